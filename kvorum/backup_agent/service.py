@@ -185,7 +185,7 @@ class Service:
                 if not self._following.is_set():
                     if _is_older_release(error):  # later, it may be a member that returns
                         raise errors.ChangesUnsupported from error
-                    if isinstance(error, StoreError) and not isinstance(error, StoreUnavailable):
+                    if _is_misconfigured(error):
                         raise
                 self._reports.failed(task, error)
                 pause = retry_seconds = min(max(retry_seconds * 2, retry_seconds_max / 16), retry_seconds_max)
@@ -204,6 +204,13 @@ def _disk_errors(space: MemberSpace) -> Iterator[None]:
         yield
     except OSError as error:
         raise StoreUnavailable(f"cannot read the free space of {space.directory}: {error.strerror}") from error
+
+
+def _is_misconfigured(error: Exception) -> bool:
+    """The storage's settings are wrong, or those of a client URL (kvorum._grpc)."""
+    if isinstance(error, StoreError):
+        return not isinstance(error, StoreUnavailable)
+    return type(error) is errors.Refused and error.code is errors.Code.FAILED_PRECONDITION
 
 
 def _is_older_release(error: Exception) -> bool:

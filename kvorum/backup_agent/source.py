@@ -11,7 +11,9 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.backup.layout import Position, RecordedHash
 from kvorum.backup.snapshot_scan import SnapshotScan
+from kvorum.core.client_urls import TLS_SCHEMES
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
+from kvorum.overview.addresses import PIN, addresses
 from kvorum.sync.client import Client
 
 POLL_TIMEOUT = 1.5
@@ -71,9 +73,16 @@ class ClusterSource:
     def _connected(self) -> Client:
         if self._client is None:
             self._client = self._connect(self._endpoints)
-            advertised = [member.native for member in self._client.hello(timeout=self._timeout).members]
-            self._endpoints = self._given + [each for each in advertised if each.startswith("tcp://")]
+            self._endpoints = self._given + self._advertised(self._client)
         return self._client
+
+    def _advertised(self, client: Client) -> list[str]:
+        members = client.member_list(linearizable=False, timeout=self._timeout).members
+        via = client.via.removeprefix("tcp://")
+        found = addresses(client.hello(timeout=self._timeout), members, via)
+        # A backup that was asked to use TLS must not move to a URL without it.
+        schemes = ("https://",) if client._channel.address.startswith(TLS_SCHEMES) else ("tcp://", "http://")
+        return [one for route in found.values() for one in route if one.startswith(schemes) and PIN not in one]
 
 
 class ClusterMember:

@@ -20,7 +20,7 @@ from kvorum.ctl import environment, go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Revision, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health
-from kvorum.ctl.targets import Target, targets
+from kvorum.ctl.targets import Target, addresses_of, member_client, targets
 from kvorum.sync.client import Client
 
 _CLUSTER = "Use all members of the cluster instead of --endpoints, and fail if one is unreachable."
@@ -169,11 +169,13 @@ def move_leader(settings: Settings, words: tuple[str, ...]) -> None:
     printer = settings.printer()
     printer.refuse("fields", "table")
     with settings.connected() as client:
-        leader = client.status_response().leader
-        found = [one.native for one in client.hello().members if one.member_id == leader]
+        own = client.status_response()
+        leader = own.leader
+        found = [client.via] if leader == own.header.member_id else []
+        found += addresses_of(settings, client, leader)
     if not found:
         raise Failure(Exit.BAD_ARGS, f"no leader endpoint given at [{' '.join(settings.endpoints)}]")
-    with settings.client(found[0]) as client:
+    with member_client(settings, leader, [*found, *settings.endpoints]) as client:
         answer = client.move_leader(target)
     printer.changed(answer, f"Leadership transferred from {leader:x} to {target:x}")
 

@@ -1,7 +1,6 @@
 """The KVORUMCTL_ and ETCDCTL_ environment variables.
 
-A variable that has no effect causes a warning, which does not show its value. One environment can serve both tools: if
-KVORUMCTL_ENDPOINTS is set, etcdctl's variables for TLS belong to etcdctl's endpoints.
+A variable that has no effect causes a warning, which does not show its value.
 """
 
 from __future__ import annotations
@@ -9,6 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
+from kvorum.core.endpoints import ETCD_PORT
 from kvorum.ctl import unsupported_flags
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import BOOLEANS
@@ -25,10 +25,17 @@ def variables(name: str) -> list[str]:
     return [prefix + name.upper() for prefix in PREFIXES]
 
 
-def etcdctl_endpoints(environment: Mapping[str, str]) -> str:
-    """The endpoints in ETCDCTL_ENDPOINTS, as URLs. "" if it isn't set."""
-    endpoints = filter(None, map(str.strip, environment.get("ETCDCTL_ENDPOINTS", "").split(",")))
-    return ",".join(text if "://" in text else f"http://{text}" for text in endpoints)
+def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[str]:
+    """The endpoints in ETCDCTL_ENDPOINTS, which are client ports. With TLS, kvorum.ctl.protocols finds their scheme."""
+    found = []
+    for text in filter(None, map(str.strip, environment.get("ETCDCTL_ENDPOINTS", "").split(","))):
+        if "://" in text or text.startswith(("unix:", "unixs:")):
+            found.append(text)
+        elif has_tls:
+            found.append(text if text.rpartition(":")[2].isdigit() else f"{text}:{ETCD_PORT}")
+        else:
+            found.append(f"http://{text}")
+    return found
 
 
 def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
@@ -44,6 +51,12 @@ def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
     return {name.lower(): value for name, _, value in pairs if name.lower() in _OF_MEMBER}
 
 
+def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str]) -> list[str]:
+    """The variables that set these. If KVORUMCTL_ENDPOINTS is set, etcdctl's may belong to etcdctl's endpoints."""
+    prefixes = PREFIXES[:1] if environment.get("KVORUMCTL_ENDPOINTS") else PREFIXES
+    return sorted(filter(environment.get, (prefix + name.upper() for prefix in prefixes for name in settings)))
+
+
 def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each variable without effect. `settings` are the names of the supported global flags."""
     known = {variable for name in (*settings, *_OF_COMMANDS) for variable in variables(name)}
@@ -52,9 +65,6 @@ def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[
             continue
         flag = "--" + variable.partition("_")[2].lower().replace("_", "-")
         if flag in unsupported_flags.BOOLEANS and BOOLEANS.get(value) == unsupported_flags.BOOLEANS[flag]:
-            continue
-        is_etcdctls = variable.startswith("ETCDCTL_") and environment.get("KVORUMCTL_ENDPOINTS")
-        if is_etcdctls and unsupported_flags.FLAGS.get(flag) == unsupported_flags.TLS:
             continue
         if (variable, value) != ("ETCDCTL_API", "3"):
             yield f"{variable} is ignored: {unsupported_flags.FLAGS.get(flag, 'kvorumctl has no such variable')}"

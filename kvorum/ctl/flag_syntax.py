@@ -8,6 +8,7 @@ from __future__ import annotations
 from itertools import islice
 
 import click
+from click.core import ParameterSource
 
 BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True)
 BOOLEANS |= dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False)
@@ -28,6 +29,8 @@ class GoFlags(click.Command):
         plain, off = _plain(ctx, self.params, args, group=isinstance(self, click.Group))
         rest = super().parse_args(ctx, plain)
         for flag in off:
+            if not flag.expose_value:
+                ctx.set_parameter_source(flag.name, ParameterSource.COMMANDLINE)
             value = flag.callback(ctx, flag, False) if flag.callback else False
             if flag.expose_value:
                 ctx.params[flag.name] = value

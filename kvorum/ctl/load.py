@@ -19,6 +19,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum._cli import progress
 from kvorum.core.call import Call
+from kvorum.core.client_urls import ClientUrl
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings
@@ -232,8 +233,8 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
         Connections(settings, settings.command_timeout) as connections,
         _empty_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag),
     ):
-        measured = client.via
-        before = _memory(connections, measured, "before")
+        measured, url = client.via, client._channel.address
+        before = _memory(connections, measured, url, "before")
         what = f"{chosen.limit} key-value pairs, 1024 bytes per key-value, {chosen.clients} concurrent clients"
         print(f"Start data scale check for work load [{what}].", flush=True)
         with progress.bar("Writing") as show:
@@ -243,17 +244,37 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
                 return chosen.limit if begun < chosen.limit else None
 
             report = write(client, prefix, (512, 512), chosen.clients, due)
-        after = _memory(connections, measured, "after")
+        after = _memory(connections, measured, url, "after")
     report.print_errors()
     if report.errors:
         raise click.exceptions.Exit(Exit.ERROR)
     print(f"PASS: Approximate system memory used : {(after - before) / (1 << 20):.2f} MB.")
 
 
-def _memory(connections: Connections, endpoint: str, when: str) -> float:
+def _etcds_metrics(url: ClientUrl) -> dict[str, float]:
+    import urllib.request
+
+    from prometheus_client.parser import text_string_to_metric_families
+
+    from kvorum import _tls
+
+    try:
+        tls = urllib.request.HTTPSHandler(context=_tls.from_files(*url.options.tls))
+        with urllib.request.build_opener(urllib.request.ProxyHandler({}), tls).open(
+            f"{url}/metrics", timeout=10
+        ) as page:
+            families = text_string_to_metric_families(page.read().decode())
+            return {sample.name: sample.value for family in families for sample in family.samples}
+    except (OSError, ValueError) as error:
+        raise Failure(Exit.ERROR, f"cannot read {url}/metrics: {error}") from None
+
+
+def _memory(connections: Connections, endpoint: str, url: str, when: str) -> float:
     """The resident memory of the whole node, in bytes."""
     answer = connections.ask(endpoint, Method.STATUS, pb.StatusRequest(metrics=True).SerializeToString())
     found = {one.name: one.value for one in pb.StatusResponse.FromString(answer).metrics}
+    if not found and isinstance(url, ClientUrl):
+        found = _etcds_metrics(url)
     if not found.get("process_resident_memory_bytes"):
         print(f"FAIL: Could not read process_resident_memory_bytes {when} the put operations.")
         raise click.exceptions.Exit(Exit.ERROR)

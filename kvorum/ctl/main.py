@@ -27,7 +27,7 @@ COMPLETE = "_KVORUMCTL_COMPLETE"
 
 _CHANGES = {"put", "del", "txn", "compaction", "compact", "add", "remove", "update", "promote", "replace"}
 _CHANGES |= {"delete", "passwd", "grant-role", "revoke-role", "grant-permission", "revoke-permission"}
-_CHANGES |= {"enable", "disable"}
+_CHANGES |= {"enable", "disable", "grant", "revoke", "disarm", "move-leader", "make-mirror"}
 
 
 _COMMANDS = {

@@ -18,6 +18,7 @@ from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import Printer
+from kvorum.ctl.targets import addresses_of, member_client
 from kvorum.overview import quorum
 from kvorum.overview.survey import Surveyor
 from kvorum.results import Member
@@ -263,11 +264,8 @@ def _await_caught_up(settings: Settings, client: Client, id: int) -> None:
 def _progress(settings: Settings, client: Client, id: int) -> tuple[int, int]:
     """The member's applied index (0 while it is unreachable) and the cluster's latest Raft index."""
     newest = client.status_response().raftIndex
-    for endpoint in client.hello().members:
-        if endpoint.member_id == id:
-            try:
-                with settings.client(endpoint.native) as own:
-                    return own.status_response(timeout=2.0).raftAppliedIndex, newest
-            except errors.KvorumError:
-                break
-    return 0, newest
+    try:
+        with member_client(settings, id, addresses_of(settings, client, id), 2.0) as own:
+            return own.status_response(timeout=2.0).raftAppliedIndex, newest
+    except errors.KvorumError:
+        return 0, newest

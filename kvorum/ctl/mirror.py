@@ -13,15 +13,18 @@ import os
 import threading
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from itertools import groupby
 
 import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
-from kvorum.ctl import passwords, unsupported_flags
+from kvorum.core.client_urls import Tls
+from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Revision, Settings, with_settings
+from kvorum.ctl.protocols import Protocols
 from kvorum.results import Event, PutEvent
 from kvorum.sync.client import Client
 
@@ -43,8 +46,15 @@ TXN_BYTES_MAX = 1 << 20
     help="Maximum number of operations per transaction at the destination.  [default: 128]",
 )
 @click.option("--dest-prefix", default="", help="Replace --prefix with this prefix in the destination's keys.")
-@unsupported_flags.flags(
-    "--dest-cacert", "--dest-cert", "--dest-key", "--dest-insecure-transport", reason=unsupported_flags.TLS
+@click.option("--dest-cacert", default="", metavar="FILE", help="Like --cacert, for the destination.")
+@click.option("--dest-cert", default="", metavar="FILE", help="Like --cert, for the destination.")
+@click.option("--dest-key", default="", metavar="FILE", help="Like --key, for the destination.")
+@click.option(
+    "--dest-insecure-transport",
+    is_flag=True,
+    flag_value=True,
+    default=True,
+    help="Like --insecure-transport, for the destination.",
 )
 @click.option("--dest-user", default="", metavar="NAME[:PASSWORD]", help="Log in at the destination as this user.")
 @click.option("--dest-password", default="", help="The password for --dest-user, which is then only a name.")
@@ -57,12 +67,16 @@ def make_mirror(
     rev: int,
     max_txn_ops: int,
     dest_prefix: str,
+    dest_cacert: str,
+    dest_cert: str,
+    dest_key: str,
+    dest_insecure_transport: bool,
     dest_user: str,
     dest_password: str,
     no_dest_prefix: bool,
 ) -> None:
     """Copies the keys to another cluster, and then replicates every change until interrupted. DESTINATION is a
-    comma-separated list of that cluster's native endpoints (HOST:2381,...). Prints the number of copied changes every
+    comma-separated list of that cluster's endpoints, as for --endpoints. Prints the number of copied changes every
     30 seconds. Leases are not copied."""
     settings.ignore_format()
     if len(words) != 1:
@@ -72,7 +86,11 @@ def make_mirror(
         raise Failure(Exit.BAD_ARGS, text)
     new_prefix = "" if no_dest_prefix else dest_prefix or prefix
     login = passwords.user(dest_user, dest_password, "Destination Password: ")
-    with settings.connected() as source, settings.client_of(login, words[0].split(",")) as destination:
+    tls = Tls(dest_cacert, dest_cert, dest_key)
+    secured = tls != Tls() or not dest_insecure_transport
+    options = settings.protocols.options._replace(tls=tls)
+    there = replace(settings, protocols=Protocols(options, secured, secured, settings.protocols.has_curve))
+    with settings.connected() as source, there.client_of(login, words[0].split(",")) as destination:
         mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
             mirror.follow(rev or mirror.copy() + 1)

@@ -13,7 +13,7 @@ import sys
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from typing import Any, TypeVar
 
@@ -21,18 +21,24 @@ import click
 from click.core import ParameterSource
 
 from kvorum import _durations, errors
-from kvorum.core.endpoints import DEFAULT_PORT
+from kvorum.core.client_urls import GrpcOptions, Tls
+from kvorum.core.login import Token
 from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import LAST_LIST, GoFlags, ListOption
 from kvorum.ctl.printer import FORMATS, Printer
+from kvorum.ctl.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, NO_TLS, Protocols, is_native
 from kvorum.keys import Keyring
 from kvorum.sync.client import Client
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 _OF_THE_SERVER = {("snapshot", "restore"), ("backup", "restore")}
-_FORMAT_GIVEN, _ENDPOINTS_GIVEN = "--write-out is given", "the endpoints are given"
+_FLAGS_GIVEN, _ENDPOINTS_GIVEN = "the global flags on the command line", "the endpoints are given"
+_NEED_KVORUM = {"undo", "diff", "history", "ls", "du", "top", "migrate"}
+_NEED_KVORUM |= {"check health", "backup run", "snapshot rotate", "member replace", "user import"}
+_WITHOUT_TLS = {"cacert": "", "cert": "", "key": "", "insecure_transport": True, "insecure_skip_tls_verify": False}
+"""Any other value of these flags asks for TLS."""
 
 
 @dataclass
@@ -49,6 +55,8 @@ class Settings:
     curve_server_key: str
     curve_client_key: str
     debug: bool
+    auth_jwt_token: str = ""
+    protocols: Protocols = field(default_factory=Protocols)
     _preferred: list[str] = field(
         default_factory=list
     )  # the last of several --endpoints, the only one that older releases used
@@ -56,6 +64,10 @@ class Settings:
 
     @cached_property
     def _login(self) -> passwords.User | None:
+        if self.auth_jwt_token:
+            if not re.fullmatch("[!-~]+", token := self.auth_jwt_token.strip()):
+                raise Failure(Exit.BAD_ARGS, "--auth-jwt-token has characters that no token has")
+            return passwords.User("the token's user", Token(token))
         return passwords.user(self.user, self.password)
 
     @cached_property
@@ -68,7 +80,7 @@ class Settings:
 
     def ignore_format(self) -> None:
         """Warn that --write-out has no effect on this command, unless it is a valid default from the environment."""
-        given = click.get_current_context().meta.get(_FORMAT_GIVEN)
+        given = "write_out" in click.get_current_context().meta.get(_FLAGS_GIVEN, ())
         if self.write_out != "simple" and (given or self.write_out not in FORMATS):
             warn(f"--write-out={self.write_out} has no effect on this command")
 
@@ -103,15 +115,10 @@ class Settings:
         )
 
     def _open(self, endpoints: list[str], login: passwords.User | None) -> Client:
-        for endpoint in endpoints:
-            if endpoint.startswith("https://"):
-                raise Failure(
-                    Exit.BAD_ARGS, f"{endpoint}: kvorumctl has no TLS yet; use the node's --listen-native-url"
-                )
         try:
             self._keys.reread()
             client = Client(
-                endpoints,
+                map(self.protocols.endpoint, endpoints),
                 timeout=self.command_timeout,
                 discover=False,
                 spread=False,
@@ -171,6 +178,9 @@ class Duration(click.ParamType[float]):
 
     name = "duration"
 
+    def __init__(self, *, zero: bool = False) -> None:
+        self._allows_zero = zero
+
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         if isinstance(value, float):
             return value
@@ -180,7 +190,7 @@ class Duration(click.ParamType[float]):
             self.fail(f"{value!r} is not a duration like 5s, 250ms or 1m30s", param, ctx)
         except ValueError as error:
             self.fail(f"{value!r} {error}", param, ctx)
-        if found <= 0:
+        if found < 0 or not (found or self._allows_zero):
             self.fail(f"{value!r} is not positive", param, ctx)
         return found
 
@@ -251,8 +261,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
     def keep(ctx: click.Context, param: click.Parameter, value: Any) -> None:
         if top or value is not None:
             ctx.find_root().ensure_object(dict)[param.name] = value
-        if param.name == "write_out" and ctx.get_parameter_source("write_out") is ParameterSource.COMMANDLINE:
-            ctx.meta[_FORMAT_GIVEN] = True
+        if ctx.get_parameter_source(param.name) is ParameterSource.COMMANDLINE:
+            ctx.meta.setdefault(_FLAGS_GIVEN, set()).add(param.name)
         if param.name == "endpoints" and ctx.get_parameter_source("endpoints") is not ParameterSource.DEFAULT:
             ctx.meta[_ENDPOINTS_GIVEN] = True
 
@@ -268,11 +278,11 @@ def global_options(*, top: bool) -> list[click.Parameter]:
     return [
         option(
             "--endpoints",
-            default=environment.etcdctl_endpoints(os.environ) or f"127.0.0.1:{DEFAULT_PORT}",
+            default=DEFAULT_ENDPOINT,
             type=Endpoints(),
             metavar="HOST:PORT,...",
-            help="Comma-separated endpoints: native ones (HOST:PORT) or etcd client URLs (http://HOST:PORT).  "
-            f"[default: 127.0.0.1:{DEFAULT_PORT}]",
+            help="Comma-separated endpoints: native ones (HOST:PORT) or client URLs (http://, https://, unix://).  "
+            f"[default: {DEFAULT_ENDPOINT}, or with TLS {DEFAULT_CLIENT_PORT}]",
         ),
         option(
             "--command-timeout",
@@ -301,6 +311,44 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             help="Log in as this user. Prompts for the password if none is given.",
         ),
         option("--password", default="", help="The password for --user, which is then only a name."),
+        option("--auth-jwt-token", default="", metavar="TOKEN", help="Use this auth token instead of logging in."),
+        option("--cacert", default="", metavar="FILE", help="Verify the server's certificate with this CA bundle."),
+        option("--cert", default="", metavar="FILE", help="Authenticate with this TLS client certificate."),
+        option("--key", default="", metavar="FILE", help="The private key for --cert."),
+        option(
+            "--insecure-transport",
+            default=True,
+            is_flag=True,
+            flag_value=True,
+            help="With =false, use TLS for HOST:PORT, and trust the system's CAs.",
+        ),
+        option(
+            "--insecure-skip-tls-verify",
+            default=False,
+            is_flag=True,
+            help="Use TLS, but do not verify the server's certificate.",
+        ),
+        option(
+            "--keepalive-time",
+            default="2s",
+            type=Duration(zero=True),
+            help="For gRPC: ping a silent server after this time, but at least 10s. 0 turns it off.  [default: 2s]",
+        ),
+        option(
+            "--keepalive-timeout",
+            default="6s",
+            type=Duration(zero=True),
+            help="For gRPC: how long to wait for the response to a ping.  [default: 6s]",
+        ),
+        option(
+            "--max-request-bytes",
+            default=0,
+            type=Revision(),
+            help="For gRPC: the largest request.  [default: the server's limit]",
+        ),
+        option(
+            "--max-recv-bytes", default=0, type=Revision(), help="For gRPC: the largest response.  [default: 2 GiB]"
+        ),
         option(
             "--curve-server-key",
             default="",
@@ -320,19 +368,60 @@ def global_options(*, top: bool) -> list[click.Parameter]:
 
 def settings(ctx: click.Context) -> Settings:
     """The global flags of the running command. Warns of the environment variables that have no effect."""
-    values = ctx.find_root().obj
+    values, given = dict(ctx.find_root().obj), ctx.meta.get(_FLAGS_GIVEN, set())
     for text in environment.unused(os.environ, values):
         warn(text)
-    if not ctx.meta.get(_ENDPOINTS_GIVEN) and not environment.etcdctl_endpoints(os.environ):
+    protocols = _protocols(values, given, needs_kvorum=ctx.command_path.partition(" ")[2] in _NEED_KVORUM)
+    if ctx.meta.get(_ENDPOINTS_GIVEN):
+        pass
+    elif etcdctls := environment.etcdctl_endpoints(os.environ, has_tls=protocols.has_tls):
+        values["endpoints"] = etcdctls
+    elif protocols.requires_tls:
+        values["endpoints"] = [DEFAULT_CLIENT_PORT]
+    else:
         own = environment.of_this_member(environment.MEMBER_FILE)  # its credentials go to no other endpoint
-        values = values | {name: value for name, value in own.items() if not values[name]}
+        values |= {name: value for name, value in own.items() if not values[name]}
         values["endpoints"] = Endpoints().convert(own.get("endpoints") or values["endpoints"], None, None)
-    found = Settings(**values, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
-    if found.debug:
-        shown = values | {"user": found.user.partition(":")[0], "password": "***" if found.password else ""}
-        for name, value in sorted((shown | {"endpoints": ",".join(found.endpoints)}).items()):
-            print(f"{environment.variables(name)[0]}={value}", file=sys.stderr)
-    return found
+        protocols.is_default = not own.get("endpoints")
+    protocols.has_curve = bool(values["curve_server_key"])
+    if not (protocols.is_default or protocols.requires_tls) and all(map(is_native, values["endpoints"])):
+        for variable in environment.meant_for_kvorumctl(os.environ, _for_tls(values)):
+            warn(f"{variable} is ignored: {NO_TLS}")
+    if {"auth_jwt_token", "user"} <= given and values["auth_jwt_token"] and values["user"]:
+        raise Failure(Exit.BAD_ARGS, "give either --user or --auth-jwt-token, not both")
+    if (values["user"] or protocols.has_curve) and "auth_jwt_token" not in given:  # the variable may be etcdctl's
+        values["auth_jwt_token"] = ""
+    if values["debug"]:
+        _print_settings(values)
+    kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
+    return Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
+
+
+def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -> Protocols:
+    for name in ("cert", "key", "cacert"):
+        if name in given and not values[name]:  # an unset shell variable must not turn TLS off
+            raise Failure(Exit.BAD_ARGS, f"empty string is passed to --{name} option")
+    options = GrpcOptions(
+        Tls(values["cacert"], values["cert"], values["key"], verify=not values["insecure_skip_tls_verify"]),
+        values["keepalive_time"],
+        values["keepalive_timeout"],
+        values["max_request_bytes"],
+        values["max_recv_bytes"],
+        needs_kvorum,
+    )
+    for_tls = _for_tls(values)
+    return Protocols(options, has_tls=bool(for_tls), requires_tls=bool(for_tls & given))
+
+
+def _for_tls(values: dict[str, Any]) -> set[str]:
+    return {name for name, plain in _WITHOUT_TLS.items() if values[name] != plain}
+
+
+def _print_settings(values: dict[str, Any]) -> None:
+    shown = values | {name: "***" for name in ("password", "auth_jwt_token") if values[name]}
+    shown |= {"user": values["user"].partition(":")[0], "endpoints": ",".join(values["endpoints"])}
+    for name, value in sorted(shown.items()):
+        print(f"{environment.variables(name)[0]}={value}", file=sys.stderr)
 
 
 def is_given(name: str) -> bool:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from kvorum.ctl import go_format
 from kvorum.ctl.errors import Exit, Failure, warn
 
-_PASSWORDS = {"--password", "--new-user-password", "--dest-password"}
+_PASSWORDS = {"--password", "--new-user-password", "--dest-password", "--auth-jwt-token"}
 _USERS = {"--user", "--dest-user"}
 
 

@@ -165,7 +165,8 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
             raise Failure(Exit.INTERRUPTED, error.text) from None
         raise
     print(f"Snapshot saved at {target}")
-    print(f"Server version {version}")
+    if version:  # etcd reports none before 3.6
+        print(f"Server version {version}")
 
 
 @snapshot.command("status", cls=Command, short_help="Gets the status of a snapshot file")

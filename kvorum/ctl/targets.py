@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 import time
+from collections.abc import Iterable
+from contextlib import ExitStack
 from typing import NamedTuple
 
 import click
@@ -12,6 +14,7 @@ from kvorum import errors
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
+from kvorum.overview.addresses import addresses
 from kvorum.overview.roster import Entry, RollCall, Roster
 from kvorum.sync.client import Client
 
@@ -25,12 +28,40 @@ class Target(NamedTuple):
 
     endpoint: str
     error: str = ""
+    entry: Entry | None = None
 
     def client(self, settings: Settings) -> Client:
         """Raises Unreachable with `error`, so that a missing member fails like an endpoint that does not respond."""
         if self.error:
             raise errors.Unreachable(self.error)
-        return settings.client(self.endpoint)
+        if self.entry is None:
+            return settings.client(self.endpoint)
+        return member_client(settings, self.entry.member.ID, [self.entry.endpoint, *self.entry.alternatives])
+
+
+def member_client(settings: Settings, id: int, endpoints: Iterable[str], timeout: float | None = None) -> Client:
+    """A client at the first of the endpoints that leads to this member. Raises Unreachable with the first failure."""
+    failures = []
+    for endpoint in dict.fromkeys(endpoints):
+        with ExitStack() as stack:
+            try:
+                client = stack.enter_context(settings.client(endpoint))
+                found = client.hello(timeout=timeout).header.member_id
+            except (errors.KvorumError, Failure) as error:
+                failures.append(error.text)
+                continue
+            if found == id:
+                stack.pop_all()
+                return client
+            failures.append(f"{endpoint} leads to member {found:x}, not to {id:x}")
+    raise errors.Unreachable(failures[0] if failures else f"member {id:x} has never started")
+
+
+def addresses_of(settings: Settings, client: Client, id: int) -> list[str]:
+    """Where the member may be reached, according to the member that `client` is connected to."""
+    members = client.member_list(linearizable=False).members
+    via = client.via.removeprefix("tcp://")
+    return addresses(client.hello(), members, via, client_urls=settings.protocols.is_default).get(id, [])
 
 
 class Targets(NamedTuple):
@@ -63,7 +94,7 @@ def targets(settings: Settings, cluster: bool | None) -> Targets:
 def _roster(settings: Settings) -> Roster:
     deadline = time.monotonic() + STARTING_SECONDS
     with Connections(settings, settings.command_timeout) as connections:
-        roll_call = RollCall(connections.ask, settings.endpoints)
+        roll_call = RollCall(connections.ask, settings.endpoints, client_urls=settings.protocols.is_default)
         while True:
             try:
                 roster = roll_call.take()
@@ -78,7 +109,7 @@ def _target(entry: Entry) -> Target:
     if not entry.endpoint:
         return Target(f"{entry.member.ID:x}", f"{_named(entry)} has never started")
     error = f"{_named(entry)} was not reached: {entry.error}" if entry.error else ""
-    return Target(entry.endpoint.removeprefix("tcp://"), error)
+    return Target(entry.endpoint.removeprefix("tcp://"), error, entry)
 
 
 def _named(entry: Entry) -> str:

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.overview.addresses import PIN, addresses, is_grpc
 from kvorum.wire import PROTOCOL, Method
 
 Ask = Callable[[str, Method, bytes], bytes]
@@ -38,6 +39,8 @@ class Entry(NamedTuple):
     """Whether a different node responded at the endpoint."""
     disagreement: str = ""
     """How the member's own member list differs from the roster."""
+    alternatives: tuple[str, ...] = ()
+    """The addresses to try if a new connection to the endpoint leads elsewhere, as behind a balancer."""
 
 
 class Roster(NamedTuple):
@@ -67,10 +70,12 @@ class RollCall:
     Args:
       endpoints: the first that responds determines the cluster. If none of them responds later, the endpoints
         that its members have advertised are used.
+      client_urls: see addresses().
     """
 
-    def __init__(self, ask: Ask, endpoints: Iterable[str]) -> None:
-        self._ask, self._given = ask, list(endpoints)
+    def __init__(self, ask: Ask, endpoints: Iterable[str], *, client_urls: bool = False) -> None:
+        self._ask, self._given, self._client_urls = ask, list(endpoints), client_urls
+        self._reached: dict[int, str] = {}  # the address that has last led to each member
         self._advertised: list[str] = []
         self._cluster_id: int | None = None
 
@@ -78,22 +83,43 @@ class RollCall:
         """Query the members and return the roster. Raises KvorumError if no member responds."""
         nodes: _Nodes = {}
         self._visit([*self._given, *self._advertised], nodes)
-        first = self._first(nodes)
+        via, first = self._first(nodes)
         cluster_id = self._cluster_id = first.ids[0]
-        endpoints = {one.member_id: one.native for one in first.hello.members if one.native}
-        self._advertised = list(endpoints.values())
+        routes = addresses(first.hello, first.members.members, via, client_urls=self._client_urls)
+        for id, address in self._reached.items():
+            if id in routes and address in routes[id]:
+                routes[id].insert(0, address)
+        advertised = {id: found[0] for id, found in routes.items() if found}
         members, outsiders = {member.ID: member for member in first.members.members}, []
         for endpoint in reversed(self._given):
             node = nodes[_address(endpoint)]
             if isinstance(node, errors.KvorumError):
                 continue
             if node.ids[0] == cluster_id and node.ids[1] in members:
-                endpoints[node.ids[1]] = endpoint  # the advertised address may not work from here
+                # The advertised address may not work from here. Client URLs come first, because etcdctl prints them.
+                route = routes[node.ids[1]]
+                route.insert(sum(PIN not in one for one in route) if is_grpc(node.hello) else 0, endpoint)
             else:
                 outsiders.append(f"{endpoint} is {_described(node)}, which is not a member of cluster {cluster_id:x}")
-        self._visit([endpoints[id] for id in members if id in endpoints], nodes)
-        entries = [_entry(member, endpoints.get(id, ""), nodes, first) for id, member in members.items()]
+        entries = self._reach(members, routes, nodes, first)
+        self._reached |= {one.member.ID: one.endpoint for one in entries if one.endpoint and not one.error}
+        self._advertised = [self._reached.get(id, address) for id, address in advertised.items()]
         return Roster(cluster_id, entries, outsiders[::-1])
+
+    def _reach(
+        self, members: dict[int, pb.Member], routes: dict[int, list[str]], nodes: _Nodes, first: _Node
+    ) -> list[Entry]:
+        """Try each member's addresses in turn. If none works, its entry has the failure of the first."""
+        entries = {id: Entry(member, "") for id, member in members.items()}
+        while trying := {id: route.pop(0) for id, route in routes.items() if route}:
+            self._visit(trying.values(), nodes)
+            for id, address in trying.items():
+                entry = _entry(members[id], address, nodes, first)
+                if not entry.error:
+                    entries[id] = entry._replace(alternatives=tuple(routes.pop(id)))
+                elif not entries[id].endpoint:
+                    entries[id] = entry
+        return list(entries.values())
 
     def _visit(self, endpoints: Iterable[str], nodes: _Nodes) -> None:
         """Query these endpoints concurrently and add the results to `nodes`."""
@@ -109,21 +135,19 @@ class RollCall:
             return error
         return _Node(pb.HelloResponse.FromString(hello), pb.MemberListResponse.FromString(members))
 
-    def _first(self, nodes: _Nodes) -> _Node:
+    def _first(self, nodes: _Nodes) -> tuple[str, _Node]:
         failure: Exception = ValueError("no endpoint is given")
         for address, node in nodes.items():
             if isinstance(node, errors.KvorumError):
                 failure = node
             elif self._cluster_id in (None, node.ids[0]):
-                return node
+                return address, node
             else:
                 failure = errors.Unreachable(f"{address} is {_described(node)}")
         raise failure
 
 
 def _entry(member: pb.Member, endpoint: str, nodes: _Nodes, first: _Node) -> Entry:
-    if not endpoint:
-        return Entry(member, "")
     node = nodes[_address(endpoint)]
     if isinstance(node, errors.KvorumError):
         return Entry(member, endpoint, node.text)

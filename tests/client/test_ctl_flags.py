@@ -13,8 +13,8 @@ from typing import Any
 import click
 import pytest
 
-from kvorum.ctl import archives, kv, main, watch
-from kvorum.ctl.environment import unused
+from kvorum.ctl import archives, kv, main, options, watch
+from kvorum.ctl.environment import meant_for_kvorumctl, unused
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings
 from kvorum.undo import plan
@@ -81,7 +81,8 @@ def test_every_global_flag_is_read_or_refused() -> None:
     }
     flags = [param for param in main.cli.params if param.name != "version"]
     kept = {param.name for param in flags if param.callback.__module__ != "kvorum.ctl.unsupported_flags"}
-    assert kept == {field.name for field in fields(Settings) if not field.name.startswith("_")}
+    kept -= {*options._WITHOUT_TLS, *options._protocols.__code__.co_consts}  # these become `protocols`
+    assert kept | {"protocols"} == {field.name for field in fields(Settings) if not field.name.startswith("_")}
     assert kept <= read
 
 
@@ -127,7 +128,7 @@ def test_it_works(run: Run, line: str, out: str) -> None:
     [
         ("--insecure-transport=false get a", "CURVE instead of TLS"),
         ("get a --insecure-skip-tls-verify", "CURVE instead of TLS"),
-        ("make-mirror x --dest-insecure-transport=false", "CURVE instead of TLS"),
+        ("make-mirror tcp://127.0.0.1:1 --dest-insecure-transport=false", "CURVE instead of TLS"),
         ("-d example.test get a", "SRV records"),
         ("get a --insecure-discovery=false", "SRV records"),
         ("get a --prefix=maybe", "does not take a value"),
@@ -149,7 +150,6 @@ def test_it_is_refused(run: Run, line: str, reason: str) -> None:
     [
         ("ETCDCTL_CACERT=secret get a", "ETCDCTL_CACERT is ignored: kvorum's own protocol has CURVE"),
         ("ETCDCTL_INSECURE_TRANSPORT=false get a", "ETCDCTL_INSECURE_TRANSPORT is ignored"),
-        ("ETCDCTL_AUTH_JWT_TOKEN=secret get a", "ETCDCTL_AUTH_JWT_TOKEN is ignored"),
         ("ETCDCTL_DISCOVERY_SRV=secret get a", "ETCDCTL_DISCOVERY_SRV is ignored"),
         ("KVORUMCTL_PASWORD=secret get a", "KVORUMCTL_PASWORD is ignored: kvorumctl has no such variable"),
         ("user add u --no-password --new-user-password=secret", "--new-user-password has no effect"),
@@ -241,6 +241,7 @@ def test_a_range_is_deleted_after_a_pause_at_a_terminal(
 
 def test_one_environment_serves_both_tools() -> None:
     variables = dict.fromkeys(("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY", "KVORUMCTL_KEY", "ETCDCTL_TYPO"), "x")
-    assert len(list(unused(variables, ["endpoints"]))) == 5
-    warnings = unused(variables | {"KVORUMCTL_ENDPOINTS": "a:2381"}, ["endpoints"])
-    assert [warning.split()[0] for warning in warnings] == ["ETCDCTL_TYPO", "KVORUMCTL_KEY"]
+    assert meant_for_kvorumctl(variables, ["key", "cacert"]) == ["ETCDCTL_CACERT", "ETCDCTL_KEY", "KVORUMCTL_KEY"]
+    variables["KVORUMCTL_ENDPOINTS"] = "a:2381"
+    assert meant_for_kvorumctl(variables, ["key", "cacert"]) == ["KVORUMCTL_KEY"]
+    assert [text.split()[0] for text in unused(variables, ["endpoints", "cacert", "cert", "key"])] == ["ETCDCTL_TYPO"]

@@ -52,6 +52,7 @@ def etcd(
     names: Sequence[str] = ("default",),
     settings: Mapping[str, str] | None = None,
     scheme: str = "http",
+    program: str = "",
 ) -> Iterator[Etcd]:
     """Run etcd with a member for each name. A fixture of wider scope than one test may use this.
 
@@ -60,6 +61,7 @@ def etcd(
       settings: flags of every member; they replace those that are set here. "listen-metrics-urls" are added to the one
         that tells when a member is ready, which never needs a certificate.
       scheme: of the client URLs.
+      program: another version of etcd.
     """
     directory.mkdir(parents=True, exist_ok=True)
     block, running, settings = PortBlock(200), list[subprocess.Popen[bytes]](), settings or {}
@@ -84,7 +86,9 @@ def etcd(
                 filter(None, (f"http://{page}", settings.get("listen-metrics-urls")))
             )
             words = [f"--{option}={text}" for option, text in options.items()]
-            running.append(subprocess.Popen([binary("etcd"), "--unsafe-no-fsync", *words], env=environment()))
+            running.append(
+                subprocess.Popen([program or binary("etcd"), "--unsafe-no-fsync", *words], env=environment())
+            )
             OUTLIVING.add(running[-1].pid)
         try:
             for page in ready:

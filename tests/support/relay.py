@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import socket
 import threading
 import time
@@ -34,6 +35,9 @@ class Relay:
         self.reset()
         self._flows.set()
 
+    def next_target(self) -> str:
+        return self.target
+
     def reset(self) -> None:
         """End all connections, but none that a client makes in response."""
         for each in self._open.copy():
@@ -62,7 +66,7 @@ class Relay:
 
     def _serve(self, near: socket.socket) -> None:
         self.accepted += 1
-        host, _, port = self.target.rpartition(":")
+        host, _, port = self.next_target().rpartition(":")
         with contextlib.suppress(OSError), near, socket.create_connection((host, int(port))) as far:
             self._open += [near, far]
             if not self._refuses:
@@ -82,3 +86,12 @@ class Relay:
         for each in (source, sink):
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
+
+
+class RoundRobin(Relay):
+    def __init__(self, targets: list[str]) -> None:
+        self._targets = itertools.cycle(targets)
+        super().__init__(targets[0])
+
+    def next_target(self) -> str:
+        return next(self._targets)

@@ -1,0 +1,128 @@
+"""The transport to a client URL (kvorum._grpc), against grpcio's server."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import grpc
+import pytest
+
+from kvorum import etcd_pb2 as pb
+from kvorum._grpc.bridge import Bridge
+from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum.ctl.protocols import Protocols
+from kvorum.overview.addresses import addresses
+from tests.support.ctl import ctl
+from tests.support.relay import Relay
+from tests.timing import HANG_SECONDS
+
+
+class Server(grpc.GenericRpcHandler):
+    """Serves Put and Range behind a relay. The first of them calls `fault(context)`."""
+
+    def __init__(self):
+        self.calls, self.fault = [], lambda _: None
+        self.grpc = grpc.server(ThreadPoolExecutor(2), [self])
+        self.relay = Relay(f"127.0.0.1:{self.grpc.add_insecure_port('127.0.0.1:0')}")
+        self.grpc.start()
+
+    def service(self, details):
+        return grpc.unary_unary_rpc_method_handler(self._call) if "KV/" in details.method else None
+
+    def _call(self, request, context):
+        self.calls.append(dict(context.invocation_metadata()))
+        if len(self.calls) == 1:
+            self.fault(context)
+        return b""
+
+    def ctl(self, *words):
+        patient = f"--dial-timeout={HANG_SECONDS}s", f"--command-timeout={HANG_SECONDS}s"
+        return ctl(f"--endpoints=http://{self.relay.address}", *patient, *words)
+
+
+@pytest.fixture
+def server():
+    made = Server()
+    with made.relay:
+        yield made
+    made.grpc.stop(None).wait()
+
+
+@pytest.fixture(params=["connection lost", "timed out"])
+def failing(server, request):
+    if request.param == "connection lost":
+        server.fault = lambda _: server.relay.reset()
+    else:
+        server.fault = lambda context: context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: request timed out")
+    return server
+
+
+@pytest.mark.parametrize("command", ["put a b", "del a", "compaction 5"])
+def test_a_write_is_sent_once_and_its_unknown_outcome_is_reported(failing, command):
+    code, out, err = failing.ctl(*command.split())
+    assert (code, out, len(failing.calls)) == (1, b"", 1)
+    assert b"may have been done" in err
+
+
+def test_a_read_is_sent_again(failing):
+    assert failing.ctl("get", "a") == (0, b"", b"")
+    assert len(failing.calls) == 2
+
+
+def test_a_server_that_is_stopping_completes_a_write(server, monkeypatch):
+    told, announce = threading.Event(), Bridge.server_is_stopping
+    monkeypatch.setattr(Bridge, "server_is_stopping", lambda self: (announce(self), told.set()))
+    server.fault = lambda _: (server.grpc.stop(HANG_SECONDS), told.wait(HANG_SECONDS))
+    assert server.ctl("put", "a", "b") == (0, b"OK\n", b"")
+    assert told.is_set()
+
+
+def test_a_given_token_is_sent_and_not_shown(server):
+    code, _, err = server.ctl("--debug", "--auth-jwt-token=a.b.c\n", "put", "a", "b")
+    assert (code, server.calls[0]["token"], b"a.b.c" in err) == (0, "a.b.c", False)
+
+
+def test_a_native_command_does_not_import_the_transport():
+    program = "import sys, kvorum.ctl.main, kvorum.ctl.kv; print({'h2', 'kvorum._grpc'} & sys.modules.keys())"
+    assert subprocess.check_output([sys.executable, "-c", program]) == b"set()\n"
+
+
+@pytest.mark.parametrize(
+    ("text", "settings", "native", "url"),
+    [
+        ("tcp://h:1", {"has_tls": True}, "tcp://h:1", None),
+        ("h:1", {}, "tcp://h:1", "http://h:1"),
+        ("h:1", {"has_tls": True}, "tcp://h:1", "https://h:1"),
+        ("h", {"has_tls": True, "requires_tls": True}, None, "https://h:2379"),
+        ("http://h/", {"has_tls": True}, "http://h:2379", "http://h:2379"),
+        ("http://h:1", {"has_curve": True}, "http://h:1", None),
+        ("h:1", {"has_curve": True}, "tcp://h:1", None),
+        ("HTTPS://[::1]:1/v3", {}, None, "https://[::1]:1"),
+        ("unix://etcd.sock:0", {}, None, "unix://etcd.sock:0"),
+        ("127.0.0.1:2381", {"has_tls": True, "is_default": True}, "tcp://127.0.0.1:2381", "https://127.0.0.1:2379"),
+    ],
+)
+def test_the_protocols_of_an_endpoint(text, settings, native, url):
+    chosen = Protocols(**settings).endpoint(text)
+    if isinstance(chosen, NativeFirst):
+        assert (chosen, chosen.url) == (native, url)
+    else:
+        assert ((None, chosen) if isinstance(chosen, ClientUrl) else (chosen, None)) == (native, url)
+
+
+@pytest.mark.parametrize(
+    ("via", "native", "expected"),
+    [
+        ("a:2381", "tcp://b:2381", ["tcp://b:2381"]),
+        ("a:2379", "tcp://b:2381", ["tcp://b:2381", "https://b:2379"]),
+        ("https://a:2379", "", ["https://b:2379"]),
+        ("https://balancer:443", "", ["https://b:2379", "https://balancer:443#b"]),
+    ],
+)
+def test_the_addresses_of_another_member(via, native, expected):
+    members = [pb.Member(ID=int(name, 16), clientURLs=[f"https://{name}:2379"]) for name in "ab"]
+    hello = pb.HelloResponse(header={"member_id": 0xA}, members=[{"member_id": 0xB, "native": native}])
+    assert addresses(hello, members, via)[0xB] == expected
