@@ -21,7 +21,9 @@ from ops.release.places import ARCHITECTURE, ENVIRONMENT, MACHINE, TREE, WORK
 _HOME, _DATA = "opt/kvorum", "var/lib/kvorum"
 _SYSROOT = ENVIRONMENT / f"{MACHINE}-conda-linux-gnu/sysroot"
 _NAME_SERVICES = ("libnss_files.so.2", "libnss_dns.so.2")
-_COMMANDS = {"kvorum": "kvorum", "kvorumctl": "kvorumctl", "etcd": "etcd", "etcdctl": "kvorumctl"}
+_COMMANDS = ("kvorum", "kvorumctl", "etcd", "etcdctl", "etcdutl")
+_PROGRAMS = {"etcd": "etcd.py", "etcdctl": "etcd_tools.py", "etcdutl": "etcd_tools.py", "standalone": "standalone.py"}
+"""Only the image has these. On a host, they would shadow etcd's programs."""
 _TEXTS = {
     "etc/passwd": f"root:x:0:0::/{_DATA}:/sbin/nologin\nnonroot:x:65532:65532::/{_DATA}:/sbin/nologin\n",
     "etc/group": "root:x:0:\nnonroot:x:65532:\n",
@@ -58,14 +60,14 @@ def write(target: Path) -> None:
 def _assemble(root: Path) -> None:
     home = root / _HOME
     shutil.copytree(TREE, home, symlinks=True)
-    tree.add_program(home, "etcd", "etcd.py")
-    tree.add_program(home, "standalone", "standalone.py")
+    for name, script in _PROGRAMS.items():
+        tree.add_program(home, name, script)
     for name in ("etc/ssl/certs", "lib64", "tmp", "usr/local/bin", _DATA):
         (root / name).mkdir(parents=True)
     for name, text in _TEXTS.items():
         (root / name).write_text(text)
-    for name, program in _COMMANDS.items():
-        (root / "usr/local/bin" / name).symlink_to(f"/{_HOME}/bin/{program}")
+    for name in _COMMANDS:
+        (root / "usr/local/bin" / name).symlink_to(f"/{_HOME}/bin/{name}")
     (root / "lib").symlink_to("lib64")
     for path in (_SYSROOT / "lib64").iterdir():
         if binaries.OF_GLIBC.fullmatch(path.name) or path.name in _NAME_SERVICES:

@@ -82,6 +82,11 @@ def podman(tmp_path_factory):
             shutil.rmtree(directory)
 
 
+def job(podman, options, *command):
+    """Run a command in a container of its own, which reaches the members only through the network."""
+    return podman("run", "--rm", f"--network=ns:{podman.namespace(3)}", "--http-proxy=false", *options, IMAGE, *command)
+
+
 def etcdctl(endpoint, *words):
     command = [etcd_build.program("etcdctl"), f"--endpoints={endpoint}", *words]
     return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
@@ -176,6 +181,24 @@ def test_three_members_of_a_compose_file_return_on_their_volumes(podman):
     assert count == "x"
 
 
+def test_a_service_is_checked_and_saved_through_its_client_port(podman, tmp_path):
+    network, endpoint = podman.network, "http://etcd:2379"
+    options = [f"--dns={network.host(253)}", "--dns-search=.", f"--volume={tmp_path}:/backup"]
+    node = ["run", "--detach", "--replace", "--name=etcd", f"--network=ns:{podman.namespace(0)}", *options, IMAGE]
+    node += ["etcd", "--listen-client-urls=http://0.0.0.0:2379", f"--advertise-client-urls={endpoint}"]
+    remote = ["etcdctl", f"--endpoints={endpoint}"]
+    with name_server(network.host(253), {"etcd": network.host(0)}):
+        podman(*node)
+        podman.wait_for("etcd", *remote, "endpoint", "health")
+        assert job(podman, [*options, f"--env=ETCDCTL_ENDPOINTS={endpoint}"], "etcdctl", "put", "a", "b") == "OK\n"
+        job(podman, options, *remote, "snapshot", "save", "/backup/s.db")
+        podman.stop("etcd")
+        job(podman, options, *remote, "snapshot", "restore", "/backup/s.db", "--data-dir=/backup/restored")
+        podman(*node, "--data-dir=/backup/restored")
+        podman.wait_for("etcd", *remote, "endpoint", "health")
+        assert etcdctl(f"{network.host(0)}:2379", "get", "a") == "a\nb\n"
+
+
 def test_kubeadms_static_pod(podman, tmp_path):
     address, pki, data = podman.network.host(0), tmp_path / "pki", tmp_path / "data"
     pki.mkdir(), data.mkdir(mode=0o700)
@@ -193,6 +216,7 @@ def test_kubeadms_static_pod(podman, tmp_path):
         --listen-metrics-urls=http://0.0.0.0:2381 --listen-peer-urls=https://{address}:2380 --name=node
         --peer-client-cert-auth=true --snapshot-count=10000 --watch-progress-notify-interval=5s""".split()
     options = [f"--volume={data}:/var/lib/etcd", f"--volume={pki}:/etc/kubernetes/pki/etcd"]
+    options += [f"--volume={tmp_path}:/backup"]
     podman("run", "--detach", "--name=pod", f"--network=ns:{podman.namespace(0)}", *options, IMAGE, "etcd", *flags)
     replacement = manual.section("Replace etcd's image").partition("Replace it by `")[2].partition("`")[0]
     podman.wait_for("pod", *json.loads(replacement)[1:])
@@ -200,4 +224,21 @@ def test_kubeadms_static_pod(podman, tmp_path):
     assert [direct.open(f"http://{address}:2381/{path}").status for path in ("livez", "readyz", "health")] == [200] * 3
     keys = [f"--cacert={pki}/ca.crt", f"--cert={pki}/server.crt", f"--key={pki}/server.key"]
     assert etcdctl(f"https://{address}:2379", *keys, "put", "a", "b") == "OK\n"
+
+    save, status, restore = map(shlex.split, manual.commands("Back up and restore in a container"))
+    podman("exec", "--workdir=/etc/kubernetes/pki/etcd", "pod", *save)
+    files = {"CACERT": "ca.crt", "CERT": "server.crt", "KEY": "server.key"}
+    variables = [f"--env=ETCDCTL_{name}=/etc/kubernetes/pki/etcd/{file}" for name, file in files.items()]
+    variables += ["--env=ETCDCTL_API=3", f"--env=ETCDCTL_ENDPOINTS=https://{address}:2379"]
+    job(podman, options + variables, "etcdctl", "snapshot", "save", "/backup/remote.db")
+    assert json.loads(job(podman, options, "etcdutl", "snapshot", "status", "/backup/remote.db", "-wjson"))["totalKey"]
+    assert "TOTAL KEYS" in job(podman, options, *status)
+    etcdctl(f"https://{address}:2379", *keys, "put", "a", "after the backup")
+    podman.stop("pod")
+
+    shutil.rmtree(data), data.mkdir(mode=0o700)
+    assert job(podman, options, *restore) == ""
+    podman("start", "pod")
+    podman.wait_for("pod", "etcdctl", "endpoint", "health")
+    assert etcdctl(f"https://{address}:2379", *keys, "get", "a") == "a\nb\n"
     podman.stop("pod")
