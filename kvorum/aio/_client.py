@@ -280,17 +280,20 @@ class Client(BrowseMethods):
 
         return Lock(self, name, ttl)
 
-    def diff(self, prefix: Key, from_revision: int, to_revision: int | None = None) -> AsyncGenerator[Difference, None]:
+    def diff(
+        self, prefix: Key, from_revision: int, to_revision: int | None = None, *, exact: bool = False
+    ) -> AsyncGenerator[Difference, None]:
         """Iterate over the keys under `prefix` whose value or lease differs between two revisions, in key order.
 
         Args:
           to_revision: None is the newest.
+          exact: select only the key that equals `prefix`.
         Raises:
           Compacted, FutureRevision, PermissionDenied: during the iteration.
         """
         from kvorum.undo import aio, reading  # lazily, as in lock()
 
-        return aio.differences(self, reading.Diff(prefix, from_revision, to_revision))
+        return aio.differences(self, reading.Diff(prefix, from_revision, to_revision, exact))
 
     async def plan_undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
         """Plan the writes that put the keys under `prefix` back as they were. Nothing changes until Plan.apply().

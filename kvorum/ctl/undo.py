@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, cast
 
 import click
 
-from kvorum import errors, txn
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._cli import progress, times
 from kvorum._printable import printable
@@ -29,6 +29,7 @@ from kvorum.recipes.steps import run
 from kvorum.undo import Change, Conflict, Difference, Plan
 from kvorum.undo.comparing import Side
 from kvorum.undo.reading import Merge, check_revision
+from kvorum.undo.selection import Selection
 
 SHOWN_KEYS = 20
 """How many keys of each action a plan lists, except with --dry-run."""
@@ -42,9 +43,19 @@ _LEFT_ALONE = {
     "conflict": "somebody else has changed them",
 }
 
+_key_argument = click.argument("one_key", type=Bytes(), required=False, metavar="[KEY]")  # "key" is the TLS flag
 _prefix_option = click.option(
-    "--prefix", type=Bytes(), required=True, help="The keys that start with this text. '' selects all keys."
+    "--prefix", type=Bytes(), help="Instead of one KEY, the keys that start with this text. '' selects all keys."
 )
+
+
+def _selection(key: bytes | None, prefix: bytes | None) -> Selection:
+    if (key is None) == (prefix is None):
+        raise click.UsageError("give either a KEY or --prefix PREFIX", click.get_current_context())
+    try:
+        return Selection(key or prefix or b"", exact=key is not None)
+    except ValueError as error:
+        raise Failure(Exit.BAD_ARGS, str(error)) from None
 
 
 class _Output:
@@ -96,15 +107,24 @@ class _RevisionOrTime(click.ParamType[_Moment]):
 
 
 @click.command("diff", cls=Command, short_help="Shows what has changed between two revisions or times")
+@_key_argument
 @_prefix_option
 @click.option("--from", "first", type=_RevisionOrTime(), required=True, help=f"The older revision, or {times.HELP}.")
 @click.option("--to", "last", type=_RevisionOrTime(), help="The newer revision or time.  [default: the newest]")
 @archives.options
 @with_settings
-def diff(settings: Settings, prefix: bytes, first: _Moment, last: _Moment | None, **archive: Any) -> None:
+def diff(
+    settings: Settings,
+    one_key: bytes | None,
+    prefix: bytes | None,
+    first: _Moment,
+    last: _Moment | None,
+    **archive: Any,
+) -> None:
     """Lists the keys that were added, changed or deleted between two revisions or times, with their old (-) and new (+)
-    values. A key has changed if its value or its lease differs. With --archive, it also works without the cluster."""
-    out = _Output(settings)
+    values: one KEY, or those under --prefix. A key has changed if its value or its lease differs.
+    With --archive, it also works without the cluster."""
+    keys, out = _selection(one_key, prefix), _Output(settings)
     ends = {"--from": first, "--to": last or _Moment()}
     for flag, moment in ends.items():
         _check_revisions(moment.revision)
@@ -112,9 +132,9 @@ def diff(settings: Settings, prefix: bytes, first: _Moment, last: _Moment | None
             times.announce(flag, moment.time)
             if moment.time > time.time():
                 raise Failure(Exit.BAD_ARGS, f"the time of {flag} is in the future")
-    with archives.sources(settings, txn.prefix_range(prefix)[0], **archive) as found, ExitStack() as stack:
+    with archives.sources(settings, keys.start, **archive) as found, ExitStack() as stack:
         client = cast(SyncClient, found.client)  # the steps that read a backup do not use it
-        old, new = sides = [Side(prefix, found.backup, stack) for _ in ends]
+        old, new = sides = [Side(keys, found.backup, stack) for _ in ends]
         warn_once = functools.cache(warn)
         for side, (flag, moment) in zip(sides, ends.items(), strict=True):
             run(client, side.open_cluster(*moment, flag, warn_once) if found.client else side.open_backup(*moment))
@@ -160,7 +180,8 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 # ---- undo
 
 
-@click.command("undo", cls=Command, short_help="Puts a range of keys back as it was")
+@click.command("undo", cls=Command, short_help="Puts a key or a range of keys back as it was")
+@_key_argument
 @_prefix_option
 @click.option("--to-revision", type=Revision(), metavar="REV", help="Put the keys back as they were at this revision.")
 @click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at this time: {times.HELP}.")
@@ -192,18 +213,20 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 @with_settings
 def undo(
     settings: Settings,
-    prefix: bytes,
+    one_key: bytes | None,
+    prefix: bytes | None,
     yes: bool,
     dry_run: bool,
     skip_conflicts: bool,
     **options: Any,
 ) -> None:
-    """Puts the keys under a prefix back as they were, with new writes that watchers see. Shows the plan and asks first.
+    """Puts one KEY, or the keys under --prefix, back as they were, with new writes that watchers see. Shows the plan
+    and asks first.
 
     It stops if somebody else changes a key of the range meanwhile. An undo that needs several transactions can be
     interrupted, and the same command resumes it.
     """
-    out = _Output(settings)
+    keys, out = _selection(one_key, prefix), _Output(settings)
     if (options["to_revision"] is None) == (options["to_time"] is None):
         raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time")
     _check_revisions(options["to_revision"])
@@ -211,7 +234,7 @@ def undo(
     if options["to_time"] is not None:
         times.announce("--to-time", options["to_time"])
     with settings.connected() as client:
-        path = options["state_file"] or _state_file(client.hello().header.cluster_id, prefix)
+        path = options["state_file"] or _state_file(client.hello().header.cluster_id, keys)
         if dry_run and (options["restart"] or not os.path.exists(path)):
             path = None
         elif not options["state_file"]:
@@ -219,11 +242,11 @@ def undo(
         options["state_file"] = path
         try:
             with progress.clock("Planning"):
-                plan = client.plan_undo(prefix, **options)
+                plan = client.plan_undo(keys.key, exact=keys.exact, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
-            _print_plan(out, plan, prefix, whole=dry_run)
+            _print_plan(out, plan, keys, whole=dry_run)
             if dry_run:
                 return
             if plan.remaining and not yes:
@@ -232,10 +255,11 @@ def undo(
             _print_result(out, plan)
 
 
-def _state_file(cluster_id: int, prefix: bytes) -> Path:
+def _state_file(cluster_id: int, keys: Selection) -> Path:
     """The target is not part of the name, so that a repeated `--to-time 10m` finds the unfinished undo."""
     home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
-    return Path(home, "kvorum", f"undo-{cluster_id:x}-{hashlib.sha256(prefix).hexdigest()[:16]}.db")
+    digest = hashlib.sha256(keys.key).hexdigest()[:16]
+    return Path(home, "kvorum", f"undo-{cluster_id:x}-{'key-' * keys.exact}{digest}.db")
 
 
 def _make_directory(path: Path) -> None:
@@ -245,7 +269,7 @@ def _make_directory(path: Path) -> None:
         raise Failure(Exit.IO, f"cannot create {path}: {error.strerror}. Choose a file with --state-file") from None
 
 
-def _print_plan(out: _Output, plan: Plan, prefix: bytes, *, whole: bool) -> None:
+def _print_plan(out: _Output, plan: Plan, keys: Selection, *, whole: bool) -> None:
     counts = plan.counts
     if not plan.verified:
         warn(f"nothing shows whether {plan.source} is a backup of this cluster: check the plan")
@@ -256,7 +280,8 @@ def _print_plan(out: _Output, plan: Plan, prefix: bytes, *, whole: bool) -> None
     else:
         source = f", read from {plan.source}" if plan.source else ""
         title = "Resuming the undo" if plan.resumed else "Undo"
-        out.line(f'{title} of "{out.text(prefix)}" from revision {plan.base_revision} to {plan.revision}{source}:')
+        subject = "the key " * keys.exact + f'"{out.text(keys.key)}"'
+        out.line(f"{title} of {subject} from revision {plan.base_revision} to {plan.revision}{source}:")
         listed = dict.fromkeys(counts, 0)
         for change in plan.changes():
             listed[change.action] += 1
@@ -313,7 +338,8 @@ def _confirm() -> None:
 def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool) -> None:
     def status() -> str:
         total = sum(count for action, count in plan.counts.items() if action not in _LEFT_ALONE)
-        return f"The undo has stopped after {total - plan.remaining} of {_keys(total)}"
+        doubt = ", and perhaps one more transaction" if plan.in_doubt is True else ""
+        return f"The undo has stopped after {total - plan.remaining} of {_keys(total)}{doubt}"
 
     resume = f"To resume it, repeat the command with --to-revision {plan.revision}{' instead of --to-time' * by_time}"
     try:
@@ -326,8 +352,7 @@ def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool) -> None:
             "--restart makes a new plan that includes them.",
         ) from None
     except errors.KvorumError as error:
-        doubt = ", and perhaps one more transaction" if isinstance(error, errors.Ambiguous) else ""
-        raise Failure(Exit.ERROR, f"{error.text}\n{status()}{doubt}. {resume}.") from None
+        raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {resume}.") from None
     except KeyboardInterrupt:
         print(f"\nInterrupted. {resume}.", file=sys.stderr)
         raise

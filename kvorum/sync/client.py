@@ -269,17 +269,20 @@ class Client(WatchMethods, BrowseMethods):
 
         return Lock(self, name, ttl)
 
-    def diff(self, prefix: Key, from_revision: int, to_revision: int | None = None) -> Iterator[Difference]:
+    def diff(
+        self, prefix: Key, from_revision: int, to_revision: int | None = None, *, exact: bool = False
+    ) -> Iterator[Difference]:
         """Iterate over the keys under `prefix` whose value or lease differs between two revisions, in key order.
 
         Args:
           to_revision: None is the newest.
+          exact: select only the key that equals `prefix`.
         Raises:
           Compacted, FutureRevision, PermissionDenied: during the iteration.
         """
         from kvorum.undo import differences, reading  # lazily, as in lock()
 
-        return differences(self, reading.Diff(prefix, from_revision, to_revision))
+        return differences(self, reading.Diff(prefix, from_revision, to_revision, exact))
 
     def plan_undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
         """Plan the writes that put the keys under `prefix` back as they were. Nothing changes until Plan.apply().

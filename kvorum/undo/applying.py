@@ -7,7 +7,8 @@ range, and find conflicts before anything is written.
 
 A crash is harmless at any point. A transaction is recorded as pending before it is sent, and only one is pending. The
 next run finds out from the cluster whether it took effect (_settle). If it is still on its way, it and its repetition
-have the same comparisons, so only one of them takes effect.
+have the same comparisons, so only one of them takes effect. The exception is a transaction that only creates keys:
+once somebody has deleted them all, its comparisons hold again, and only the history shows that it took effect.
 
 Private (docs/python.md).
 """
@@ -18,14 +19,16 @@ from collections.abc import Callable
 from itertools import islice, takewhile
 from time import monotonic
 
-from kvorum import errors, txn
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import batches, leases
 from kvorum.undo.plan_file import UNWRITTEN, Head, PlanFile, Row
+from kvorum.undo.planning import warn
 from kvorum.undo.reading import Merge, Stream, newest
 from kvorum.undo.results import Conflict, UndoError, name
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -40,7 +43,7 @@ class Applier:
 
     def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool) -> None:
         self._file, self._limits, self._skip_conflicts = file, limits, skip_conflicts
-        self._start, self._end = txn.prefix_range(bytes.fromhex(self._head.prefix))
+        self._start, self._end = Selection.decode(self._head.prefix).range
         self._checked = self._head.base_revision  # up to this revision, nobody else has changed the range
         self._ends = leases.Ends(file.leases(), self._head.revision, self._head.base_revision - 1)
         self._seen = 0  # the newest revision that is known to exist
@@ -227,6 +230,11 @@ class Applier:
             witnesses = [row for row, kv in puts if oldest and kv.mod_revision == oldest]
             if len(witnesses) >= min(2, len(puts)) > 0 and (yield from self._have_values(witnesses, oldest, 0)):
                 return oldest
+            if not any(row.mod_revision or kv.mod_revision for row, kv in pairs):
+                warn(
+                    f"the history is compacted, so nothing shows whether the interrupted transaction created "
+                    f"{name(batch[0].key)} and somebody has deleted it since: it counts as not written"
+                )
         return now if not puts and not any(kv.mod_revision for kv in found) else 0
 
     def _written_at(self, batch: list[Row], revision: int) -> Steps[bool]:

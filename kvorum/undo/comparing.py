@@ -8,22 +8,23 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from contextlib import ExitStack
 
-from kvorum import errors, txn
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.recipes.steps import Steps
 from kvorum.undo import backups, moments
 from kvorum.undo.backups import Backup
 from kvorum.undo.reading import Pages, Stream, newest
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
 
 class Side:
-    """The keys under a prefix at one end of a diff. They come from the cluster for as long as it has the revision: a
+    """The selected keys at one end of a diff. They come from the cluster for as long as it has the revision: a
     compaction can also overtake the reading. `stack` closes the backup."""
 
-    def __init__(self, prefix: bytes, backup: Backup | None, stack: ExitStack) -> None:
-        self._start, self._end = txn.prefix_range(prefix)
+    def __init__(self, keys: Selection, backup: Backup | None, stack: ExitStack) -> None:
+        self._start, self._end = keys.range
         self._backup, self._stack = backup, stack
         self._source: Stream | Pages | None = None
         self._live = b""

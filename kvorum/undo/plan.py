@@ -22,6 +22,7 @@ from kvorum.undo.plan_file import UNCHANGED, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
 from kvorum.undo.reading import check_revision, newest
 from kvorum.undo.results import Change, UndoError
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -32,6 +33,7 @@ class UndoOptions(TypedDict, total=False):
     """The options of an undo.
 
     to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
+    exact: select only the key that equals `prefix`.
     ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
       restores it without a lease, so that it never expires.
     live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
@@ -52,6 +54,7 @@ class UndoOptions(TypedDict, total=False):
     snapshot: Path | None
     state_file: Path | None
     restart: bool
+    exact: bool
 
 
 def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
@@ -85,7 +88,7 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     elif snapshot is not None:
         backup = SnapshotBackup(snapshot)
     return Target(
-        txn.to_bytes(prefix),
+        Selection(txn.to_bytes(prefix), bool(options.get("exact"))),
         revision,
         seconds,
         ended_leases == "detach",
@@ -117,7 +120,7 @@ class BasePlan:
                 self.resumed = True
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
-            operations = yield from batches.operations_max(txn.prefix_range(target.prefix)[0], self.remaining)
+            operations = yield from batches.operations_max(target.keys.start, self.remaining)
             self._limits = batches.Limits(operations, request_bytes)
             if self._head.overwrite_live is None and not target.overwrite_live:
                 yield from planning.spare_owners(file, self._limits)
@@ -130,10 +133,12 @@ class BasePlan:
 
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
         head = self._head
-        header = yield from newest(txn.prefix_range(target.prefix)[0])
+        header = yield from newest(target.keys.start)
         overwrite = target.overwrite_live if head.overwrite_live is None else head.overwrite_live
-        if (head.cluster_id, head.prefix) != (header.cluster_id, target.prefix.hex()):
+        if (head.cluster_id, head.prefix) != (header.cluster_id, target.keys.encode()):
             problem = "of another cluster or prefix"
+            if target.keys.exact or Selection.decode(head.prefix).exact:
+                problem = "of another cluster or of other keys"
         elif header.revision < max(head.base_revision, head.last_revision):
             problem = "from before the cluster was restored"
         elif (head.revision, head.detach) != (revision, target.detach) or overwrite != target.overwrite_live:
@@ -192,6 +197,11 @@ class BasePlan:
     def remaining(self) -> int:
         """The number of keys that are not known to be written yet."""
         return self._file.count(UNWRITTEN)
+
+    @property
+    def in_doubt(self) -> bool:
+        """Whether a transaction has an unknown outcome. Its keys count as remaining until apply() finds out."""
+        return self._head.pending is not None
 
     @guarded
     def changes(self) -> Iterator[Change]:

@@ -44,7 +44,7 @@ COMMIT;
 @dataclass(frozen=True)
 class Head:
     cluster_id: int
-    prefix: str  # hexadecimal
+    prefix: str  # Selection.encode()
     revision: int  # the target
     base_revision: int  # the state that the plan was made from
     detach: bool

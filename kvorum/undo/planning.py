@@ -9,7 +9,7 @@ import logging
 from contextlib import ExitStack
 from dataclasses import dataclass
 
-from kvorum import errors, txn
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
@@ -18,6 +18,7 @@ from kvorum.undo.backups import Backup, State
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile, Row
 from kvorum.undo.reading import Merge, Stream, differs, newest
 from kvorum.undo.results import Difference, UndoError, name
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -32,7 +33,7 @@ warn = logging.getLogger("kvorum").warning
 class Target:
     """What to undo. Exactly one of `revision` and `time` is set."""
 
-    prefix: bytes
+    keys: Selection
     revision: int | None
     time: float | None
     detach: bool
@@ -67,7 +68,7 @@ def _open(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: 
 def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, *, use_backup: bool) -> Steps[None]:
     """Replace the content of `file` with a new plan. `use_backup` reads and checks the backup even if the cluster has
     the revision. A time is then looked up again, because another of its histories can have the same revision."""
-    start, end = txn.prefix_range(target.prefix)
+    start, end = target.keys.range
     state: State | None = None
     at = target.revision if use_backup else revision
     with ExitStack() as stack:
@@ -130,7 +131,7 @@ class _Planner:
     def run(self, at: int | None) -> Steps[None]:
         """`at` is as for _open()."""
         target, header, state = self._target, self._header, self._state
-        start, end = txn.prefix_range(target.prefix)
+        start, end = target.keys.range
         old = Stream(start, end, self._revision).page if state is None else backups.pages(state)
         merge = Merge(old, Stream(start, end, header.revision).page)
         count = 0
@@ -150,7 +151,7 @@ class _Planner:
         self._file.save(
             Head(
                 header.cluster_id,
-                target.prefix.hex(),
+                target.keys.encode(),
                 self._revision,
                 header.revision,
                 target.detach,

@@ -13,6 +13,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import NextPart, Steps
 from kvorum.undo.results import Difference
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -32,7 +33,10 @@ class Stream:
         while True:
             reopened = self._parts is None
             if self._parts is None:
-                request = txn.range_request(self.start, self._end, revision=self._revision, keys_only=self._keys_only)
+                if self.start == self._end != b"\0":  # nothing is left, and no permission covers an empty range
+                    return None
+                end = None if self._end == self.start + b"\0" else self._end
+                request = txn.range_request(self.start, end, revision=self._revision, keys_only=self._keys_only)
                 self._parts = NextPart(api.stream(request))
             parts, self._parts = self._parts, None  # any exception ends the stream
             try:
@@ -112,11 +116,11 @@ def newest(start: bytes, *revisions: int) -> Steps[pb.ResponseHeader]:
 class Diff:
     """The steps of diff(), for both clients."""
 
-    def __init__(self, prefix: txn.Key, from_revision: int, to_revision: int | None) -> None:
+    def __init__(self, prefix: txn.Key, from_revision: int, to_revision: int | None, exact: bool = False) -> None:
         check_revision(from_revision)
         if to_revision is not None:
             check_revision(to_revision)
-        self._range = txn.prefix_range(prefix)
+        self._range = Selection(txn.to_bytes(prefix), bool(exact)).range
         self._from, self._to = from_revision, to_revision or 0
         self._merge: Merge | None = None
 

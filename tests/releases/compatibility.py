@@ -21,6 +21,8 @@ LIFTED = {
     "key max-concurrent-streams = '10000'": "key max-concurrent-streams = '0'",
     "kvorum can-stop ARGUMENT": "kvorum can-stop",
     "kvorum local --data-dir": "kvorum local",
+    "kvorumctl diff --prefix --from": "kvorumctl diff --from",
+    "kvorumctl undo --prefix": "kvorumctl undo",
 }
 """Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces
 it."""

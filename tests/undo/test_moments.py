@@ -11,6 +11,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.undo import UndoError, moments
 from kvorum.undo.comparing import Side
+from kvorum.undo.selection import Selection
 from tests.undo.world import Copy, World
 
 
@@ -42,7 +43,7 @@ def test_a_backup_continues_where_a_compaction_ends_the_reading(pages_before: in
     target = max(world.put(b"p/%d" % number) for number in range(10))
     world.delete(b"p/", b"p0")
     with ExitStack() as stack:
-        side = Side(b"p/", Copy(world) if has_backup else None, stack)
+        side = Side(Selection(b"p/"), Copy(world) if has_backup else None, stack)
         world.run(side.open_cluster(target, None, "--from", pytest.fail))
         found = [kv for _ in range(pages_before) for kv in world.run(side.page())]
         world.store.compact(world.revision)

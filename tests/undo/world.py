@@ -14,6 +14,7 @@ from kvorum.recipes.steps import Blocking, NextPart, Step, Steps, WatchOnce
 from kvorum.undo.backups import Backup
 from kvorum.undo.plan import BasePlan
 from kvorum.undo.planning import Target
+from kvorum.undo.selection import Selection
 from kvorum.wire import METHODS, Method
 from storage.state import methods, requests
 from tests.support.stores import Store
@@ -73,9 +74,10 @@ class World:
         overwrite: bool = False,
         backup: Backup | None = None,
         restart: bool = False,
+        exact: bool = False,
     ) -> BasePlan:
         plan = BasePlan(path)
-        self.run(plan._prepare(Target(prefix, revision, None, detach, backup, overwrite), restart))
+        self.run(plan._prepare(Target(Selection(prefix, exact), revision, None, detach, backup, overwrite), restart))
         return plan
 
     def apply(self, plan: BasePlan, *, skip_conflicts: bool = False) -> None:

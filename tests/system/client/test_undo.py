@@ -17,7 +17,7 @@ import pytest
 
 import kvorum
 import kvorum.aio
-from kvorum import txn
+from kvorum import errors, txn
 from kvorum.undo import Conflict
 from tests.backup.archived import Archived
 from tests.releases import trees
@@ -25,6 +25,7 @@ from tests.support import manual
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
+from tests.undo.world import is_write
 
 OPERATIONS, REQUEST_BYTES = 8, 4000
 
@@ -82,6 +83,8 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
     [
         ("undo --prefix a", 128, "either --to-revision or --to-time"),
         ("undo --to-revision 1", 1, "--prefix"),
+        ("undo a --prefix '' --to-revision 1", 1, "either a KEY or --prefix"),
+        ("undo '' --to-revision 1", 128, "the key is empty"),
         ("undo --prefix a --to-revision 0", 128, "no revision 0"),
         ("undo --prefix a --to-revision 999999", 1, "after the newest revision"),
         ("undo --prefix a --to-time '2999-01-01 00:00'", 128, "in the future"),
@@ -200,6 +203,7 @@ def test_an_undo_resumes_after_a_nospace_alarm(node: Node, state_home: Path) -> 
 
 def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> None:
     target = node.fill_and_delete("auth/", 20)
+    node.client.put("single", "new")
     for line in (
         "user add root:r",
         "role add root",
@@ -209,6 +213,7 @@ def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> 
         "user grant-role ada some",
         "role grant-permission some read auth/ --prefix",
         "role grant-permission some readwrite auth/000000 auth/000015",
+        "role grant-permission some readwrite single",
         "auth enable",
     ):
         assert node.ctl(line).code == 0
@@ -216,9 +221,45 @@ def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> 
         assert "permission denied" in node.ctl(f"--user ada:a diff --prefix a --from {target}").err
         assert 'write "auth/000015"' in node.ctl(f"--user ada:a undo --prefix auth/ --to-revision {target} -y").err
         assert node.ctl(f"--user ada:a undo --prefix auth/00000 --to-revision {target} -y").code == 0
+        assert "Wrote 1 key." in node.ctl(f"--user ada:a undo single --to-revision {target} -y").out
     finally:
         assert node.ctl("--user root:r auth disable").code == 0
     assert node.count("auth/") == 10
+
+
+def test_one_key_is_undone_without_the_keys_that_it_begins(node: Node) -> None:
+    target = node.client.put("user/1", "old").header.revision
+    for key in ("user/", "user/\0", "user/1", "user/10"):
+        node.client.put(key, "new")
+    assert node.ctl(f"diff user/1 --from {target}").out == "changed user/1\n  - old\n  + new\n"
+    assert node.ctl(f"undo user/1 --to-revision {target} -y").out.startswith('Undo of the key "user/1" from')
+    assert node.client.namespace("user/").undo("\0", exact=True, to_revision=target) == {"delete": 1}
+    assert [one.key for one in node.client.diff("user/", target)] == [b"user/", b"user/10"]
+    assert list(node.client.diff("user/1", target, exact=True)) == []
+
+
+def test_without_a_session_a_lost_response_does_not_repeat_a_write(node: Node, monkeypatch) -> None:
+    target = node.fill_and_delete("lost/", 2 * OPERATIONS)
+    with (
+        kvorum.Client(node.endpoint, timeout=30, exactly_once=False) as client,
+        client.plan_undo("lost/", to_revision=target) as plan,
+    ):
+        call = client.call
+
+        def lose_response(request, *arguments, **options):
+            response = call(request, *arguments, **options)
+            if is_write(request):
+                raise errors.ConnectionLost
+            return response
+
+        monkeypatch.setattr(client, "call", lose_response)
+        for _ in range(2):
+            with pytest.raises(errors.Ambiguous):
+                plan.apply()
+            assert plan.in_doubt
+        assert node.client.delete_prefix("lost/").deleted == 2 * OPERATIONS  # the comparisons hold again
+        plan.apply(skip_conflicts=True)
+        assert (plan.remaining, plan.in_doubt, plan.last_revision, node.count("lost/")) == (0, False, target + 3, 0)
 
 
 def test_asyncio(node: Node) -> None:
@@ -227,6 +268,7 @@ def test_asyncio(node: Node) -> None:
     async def main() -> None:
         async with kvorum.aio.client(node.endpoint, timeout=30) as client:
             assert [one.kind async for one in client.diff("aio/", target)] == ["deleted"] * 20
+            assert [one async for one in client.diff("aio/", target, exact=True)] == []
             with await client.plan_undo("aio/", to_revision=target) as plan:
                 task = asyncio.create_task(plan.apply(progress=lambda done, total: done and task.cancel()))
                 await asyncio.wait([task])
@@ -250,6 +292,9 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert "--archive or --snapshot" in node.ctl(line).err
     assert "cannot read the snapshot" in node.ctl(f"{line} --snapshot {tmp_path}/missing").err
     assert "cannot read the archive" in node.ctl(f"{line} --archive {tmp_path}/missing").err
+    for key, count in (("snap/00000", 0), ("snap/000001", 1)):
+        assert node.ctl(f"undo {key} --to-revision {target} -y --snapshot {tmp_path}/db")[::2] == (0, "")
+        assert node.count("snap/") == count
     assert node.ctl(f"{line} --snapshot {tmp_path}/db")[::2] == (0, "")
     assert node.count("snap/") == 20
 
@@ -273,6 +318,7 @@ def test_a_compacted_revision_is_read_from_an_archive(node: Node, tmp_path: Path
     diff = f"diff --prefix archived/ --from {target} --archive {archive}"
     assert "--archive" in node.ctl(f"diff --prefix archived/ --from {target}").err
     assert node.ctl(diff).out == "changed archived/000001\n  - 1\n  + after the backup\n"
+    assert node.ctl(f"diff archived/000001 --from {target} --archive {archive}").out.count("archived/") == 1
     listed = json.loads(node.ctl(history).out)
     assert ([one["type"] for one in listed["versions"]], listed["gaps"]) == (["PUT", "PUT", "DELETE", "PUT"], [])
     assert json.loads(node.ctl(f"{history} --limit 3").out)["more"]

@@ -1,0 +1,44 @@
+"""The keys that a diff or an undo covers.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from kvorum import txn
+
+__all__: list[str] = []
+
+_EXACT = "key:"
+
+
+@dataclass(frozen=True)
+class Selection:
+    """The keys that start with `key`, or with `exact` that key alone. Raises ValueError if that one is empty."""
+
+    key: bytes
+    exact: bool = False
+
+    def __post_init__(self) -> None:
+        if self.exact and not self.key:
+            raise ValueError("the key is empty")
+
+    @property
+    def range(self) -> tuple[bytes, bytes]:
+        """The start and the exclusive end. An end of one zero byte is the end of the keyspace."""
+        return (self.key, self.key + b"\0") if self.exact else txn.prefix_range(self.key)
+
+    @property
+    def start(self) -> bytes:
+        return self.range[0]
+
+    def encode(self) -> str:
+        """The form in a state file. Releases up to 0.4.0 compare it with their prefix in hexadecimal, so they resume
+        the plan of a prefix and refuse that of one key."""
+        return _EXACT * self.exact + self.key.hex()
+
+    @classmethod
+    def decode(cls, text: str) -> Selection:
+        return cls(bytes.fromhex(text.removeprefix(_EXACT)), text.startswith(_EXACT))

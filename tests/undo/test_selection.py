@@ -1,0 +1,66 @@
+"""A diff or an undo of exactly one key."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from kvorum import errors
+from kvorum.ctl.undo import _state_file
+from kvorum.recipes.steps import NextPart
+from kvorum.undo import UndoError
+from kvorum.undo.reading import Diff
+from kvorum.undo.selection import Selection
+from tests.undo.world import Copy, World, contents
+
+KEYS = [b"\0", b"\0\0", b"a", b"a\0", b"a0", b"\xff", b"\xff\xff"]
+
+
+def break_streams(step, perform):
+    if isinstance(step, NextPart) and step.parts:
+        raise errors.ConnectionLost
+    return perform()
+
+
+@pytest.mark.parametrize("compacted", [False, True])
+@pytest.mark.parametrize("key", KEYS)
+def test_other_keys_are_neither_written_nor_conflicts(key: bytes, compacted: bool) -> None:
+    world = World()
+    target = max(world.put(one, b"old") for one in KEYS)
+    backup = Copy(world)
+    for one in KEYS:
+        world.put(one, b"new")
+    world.intercept = break_streams
+    diff = Diff(key, target, None, exact=True)
+    assert [[one.key for one in world.run(diff.page())] for _ in range(2)] == [[key], []]
+    if compacted:
+        world.store.compact(world.revision)
+    with world.plan(key, target, exact=True, backup=backup) as plan:
+        expected = contents(world.states[world.put(key + b"\0", b"later")]) | {key: (b"old", 0)}
+        world.apply(plan)
+    assert contents(world.now) == expected
+
+
+@pytest.mark.parametrize(("exact", "stored"), [(False, "61"), (True, "key:61")])
+def test_a_key_and_a_prefix_do_not_resume_each_other(exact: bool, stored: str, tmp_path: Path) -> None:
+    world, path = World(), tmp_path / "state"
+    world.put(b"a"), world.put(b"a0")
+    with world.plan(b"a", 1, path, exact=exact) as plan:
+        plan._file.update(started=True)
+    with closing(sqlite3.connect(path)) as database:
+        assert json.loads(database.execute("SELECT json FROM head").fetchone()[0])["prefix"] == stored
+    with pytest.raises(UndoError, match="other keys"):
+        world.plan(b"a", 1, path, exact=not exact)
+    with world.plan(b"a", 1, path, exact=exact) as plan:
+        assert plan.resumed
+        world.apply(plan)
+    assert list(world.now) == [b"a0"] * exact
+
+
+def test_a_prefix_keeps_the_file_name_of_0_4_0_and_a_key_has_another() -> None:
+    names = [_state_file(1, Selection(b"a", exact)).name for exact in (False, True)]
+    assert names == ["undo-1-ca978112ca1bbdca.db", "undo-1-key-ca978112ca1bbdca.db"]
