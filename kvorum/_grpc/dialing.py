@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import ssl
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from kvorum import _tls
@@ -17,9 +19,11 @@ from kvorum._grpc.http2 import Http2, NotHttp2
 from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, Tls
 
 DIAGNOSIS_SECONDS = 1.0
+KEY_BYTES_MAX = 1 << 20
 NEXT_ADDRESS_SECONDS = 0.25
 """After this time, the next address of a host name is dialed too (RFC 8305)."""
 
+_ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")
 _WRONG_NAME = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
 _WRONG_TIME = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED
 _CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHttp2)
@@ -29,11 +33,22 @@ class Misconfigured(Exception):
     """The message names the cause and the remedy."""
 
 
+def tls_context(tls: Tls) -> ssl.SSLContext:
+    """Raises ValueError, which names the unusable file."""
+    key = tls.key_file or tls.cert_file
+    with suppress(OSError), open(key, "rb") as file:  # from_files() reports an unreadable file
+        if _ENCRYPTED.search(file.read(KEY_BYTES_MAX)):  # OpenSSL would prompt for each connection
+            raise ValueError(f"--key: {key} is encrypted: decrypt it with `openssl pkey`")
+    context = _tls.from_files(*tls)
+    context.hostname_checks_common_name = False  # as in Go: a user's certificate must not pass for a host's
+    return context
+
+
 async def dial(url: ClientUrl) -> Http2:
     """The TLS files are read for each connection, so a long-running command follows their renewal."""
     tls = url.options.tls
     try:
-        context = _tls.from_files(*tls) if url.startswith(TLS_SCHEMES) else None
+        context = tls_context(tls) if url.startswith(TLS_SCHEMES) else None
     except ValueError as error:
         raise Misconfigured(str(error)) from None
     try:
@@ -44,6 +59,8 @@ async def dial(url: ClientUrl) -> Http2:
         alert = (getattr(error, "reason", None) or "").partition("_ALERT_")[2].lower().replace("_", " ")
         if "certificate" in alert or alert == "unknown ca":
             raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert})") from None
+        if alert == "handshake failure":  # TLS 1.2 has no alert for a missing certificate
+            raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert}; or it shares no cipher suite)") from None
         if await _speaks_tls(url):
             if context is None:
                 raise Misconfigured("the server uses TLS: use an https:// URL, and --cacert") from None
@@ -99,7 +116,7 @@ async def _speaks_plain_grpc(url: ClientUrl) -> bool:
 
 def _unverified(error: ssl.SSLCertVerificationError, tls: Tls) -> str:
     if error.verify_code in _WRONG_NAME:
-        remedy = "use a name or address that it lists"
+        remedy = "use a name or address that it lists as a subject alternative name"
     elif error.verify_code in _WRONG_TIME:
         remedy = "renew it, or correct this machine's clock"
     else:

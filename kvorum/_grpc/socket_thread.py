@@ -14,6 +14,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import closing, suppress
+from typing import Any
 
 from google.protobuf.message import DecodeError
 
@@ -23,6 +24,20 @@ from kvorum._grpc.dialing import Misconfigured, dial
 from kvorum.core.client_urls import ClientUrl
 from kvorum.errors import Code
 from kvorum.keys import Curve
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    async def getaddrinfo(self, *args: Any, **kwargs: Any) -> Any:
+        """Blocks this daemon thread. The program's exit would wait for an executor, and so for a silent name server."""
+        return socket.getaddrinfo(*args, **kwargs)
+
+    def close(self) -> None:
+        """A cancelled dial leaves the tasks for its addresses behind, which still have to close their sockets."""
+        while tasks := asyncio.all_tasks(self):
+            for task in tasks:
+                task.cancel()
+            self.run_until_complete(asyncio.wait(tasks))
+        super().close()
 
 
 class GrpcSocket:
@@ -41,7 +56,7 @@ class GrpcSocket:
         self._requests: asyncio.Queue[bytes] = asyncio.Queue()
         self._responses: deque[bytes] = deque()
         self._ending = ""  # becomes `reason` in the owner's thread
-        self._loop = asyncio.new_event_loop()
+        self._loop = _Loop()
         self._task = self._loop.create_task(self._serve())
         threading.Thread(target=self._run, name="kvorum-grpc", daemon=True).start()
 

@@ -65,7 +65,7 @@ def _health(settings: Settings, target: Target) -> Health:
             error = _unwell(client)
     except errors.KvorumError as failure:
         error = failure.text
-    return Health(target.endpoint, not error, perf_counter_ns() - begun, error)
+    return Health(settings.protocols.shown(target.endpoint), not error, perf_counter_ns() - begun, error)
 
 
 def _unwell(client: Client) -> str:
@@ -97,7 +97,8 @@ def status(settings: Settings, cluster: bool | None) -> None:
     for one in chosen.all:
         try:
             with one.client(settings) as client:
-                found.append(EndpointStatus(one.endpoint, client.status_response()))
+                response = client.status_response()
+            found.append(EndpointStatus(settings.protocols.shown(one.endpoint), response))
         except errors.KvorumError as error:
             failed = True
             print(f"Failed to get the status of endpoint {one.endpoint} ({error.text})", file=sys.stderr)
@@ -122,7 +123,8 @@ def hashkv(settings: Settings, cluster: bool | None, rev: int) -> None:
     for one in chosen.all:
         try:
             with one.client(settings) as client:
-                found.append(EndpointHash(one.endpoint, client.hash_kv(rev)))
+                response = client.hash_kv(rev)
+            found.append(EndpointHash(settings.protocols.shown(one.endpoint), response))
         except errors.KvorumError as error:
             last = error
             print(f"Failed to get the hash of endpoint {one.endpoint} ({error.text})", file=sys.stderr)
@@ -151,7 +153,7 @@ def defrag(settings: Settings, cluster: bool | None) -> None:
         if error:
             print(f"Failed to defragment etcd member[{one.endpoint}]. took {took}. ({error})", file=sys.stderr)
         else:
-            print(f"Finished defragmenting etcd member[{one.endpoint}]. took {took}")
+            print(f"Finished defragmenting etcd member[{settings.protocols.shown(one.endpoint)}]. took {took}")
     chosen.fail_on_conflicts()
     if failed:
         click.get_current_context().exit(Exit.ERROR)

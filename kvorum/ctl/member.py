@@ -20,6 +20,7 @@ from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_setti
 from kvorum.ctl.printer import Printer
 from kvorum.ctl.targets import addresses_of, member_client
 from kvorum.overview import quorum
+from kvorum.overview.addresses import is_etcd
 from kvorum.overview.survey import Surveyor
 from kvorum.results import Member
 from kvorum.sync.client import Client
@@ -99,16 +100,17 @@ def add(settings: Settings, words: tuple[str, ...], peer_urls: str, learner: boo
         raise Failure(Exit.BAD_ARGS, "too many arguments" if words else "member name not provided")
     printer, urls = _printer(settings), _urls(peer_urls)
     with settings.connected() as client:
+        prefix = "ETCD" if is_etcd(client.hello()) else "KVORUM"
         answer = client.add_member_response(urls, learner)
         printer.changed_members(
             answer, f"Member {answer.member.ID:16x} added to cluster {answer.header.cluster_id:16x}"
         )
         if printer.format == "simple":
-            for line in _settings_for(words[0], answer.member.ID, answer.members):
+            for line in _settings_for(words[0], answer.member.ID, answer.members, prefix):
                 print(line)
 
 
-def _settings_for(name: str, id: int, members: Collection[pb.Member]) -> list[str]:
+def _settings_for(name: str, id: int, members: Collection[pb.Member], prefix: str = "KVORUM") -> list[str]:
     """The environment variables for a new member, as lines that can be pasted into a shell.
 
     Names in the initial cluster must be unique. A member is therefore listed under its ID if it has not started yet, or
@@ -120,10 +122,10 @@ def _settings_for(name: str, id: int, members: Collection[pb.Member]) -> list[st
     cluster = ",".join(f"{member}={url}" for member, url, _ in named)
     return [
         "",
-        f'KVORUM_NAME="{name}"',
-        f'KVORUM_INITIAL_CLUSTER="{cluster}"',
-        f'KVORUM_INITIAL_ADVERTISE_PEER_URLS="{own}"',
-        'KVORUM_INITIAL_CLUSTER_STATE="existing"',
+        f'{prefix}_NAME="{name}"',
+        f'{prefix}_INITIAL_CLUSTER="{cluster}"',
+        f'{prefix}_INITIAL_ADVERTISE_PEER_URLS="{own}"',
+        f'{prefix}_INITIAL_CLUSTER_STATE="existing"',
     ]
 
 

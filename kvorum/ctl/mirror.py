@@ -89,8 +89,9 @@ def make_mirror(
     tls = Tls(dest_cacert, dest_cert, dest_key)
     secured = tls != Tls() or not dest_insecure_transport
     options = settings.protocols.options._replace(tls=tls)
-    there = replace(settings, protocols=Protocols(options, secured, secured, settings.protocols.has_curve))
-    with settings.connected() as source, there.client_of(login, words[0].split(",")) as destination:
+    protocols = Protocols(options, secured, secured, settings.protocols.has_curve)
+    there = replace(settings, endpoints=words[0].split(","), protocols=protocols)
+    with settings.connected() as source, there.client_of(login, there.endpoints) as destination:
         mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
             mirror.follow(rev or mirror.copy() + 1)

@@ -115,6 +115,10 @@ class Settings:
         )
 
     def _open(self, endpoints: list[str], login: passwords.User | None) -> Client:
+        for endpoint in endpoints:
+            if login and self.protocols.is_downgrade(endpoint, self.endpoints):
+                text = f"{endpoint} has no TLS: to send it your credentials anyway, add it to --endpoints"
+                raise Failure(Exit.BAD_ARGS, text)
         try:
             self._keys.reread()
             client = Client(
@@ -144,6 +148,8 @@ class Settings:
                 client.hello(timeout=self.dial_timeout * len(self.endpoints))
             except (errors.Unavailable, errors.AuthFailed) as error:
                 raise Failure(Exit.BAD_CONNECTION, error.text) from None
+            except errors.DeadlineExceeded as error:  # not ambiguous: the command has sent nothing yet
+                raise Failure(Exit.ERROR, error.text) from None
             if self.debug:
                 print(f"connected to {client.via}", file=sys.stderr)
             yield client
@@ -387,6 +393,9 @@ def settings(ctx: click.Context) -> Settings:
     if not (protocols.is_default or protocols.requires_tls) and all(map(is_native, values["endpoints"])):
         for variable in environment.meant_for_kvorumctl(os.environ, _for_tls(values)):
             warn(f"{variable} is ignored: {NO_TLS}")
+        if values["auth_jwt_token"] and not ("auth_jwt_token" in given or os.environ.get("KVORUMCTL_AUTH_JWT_TOKEN")):
+            warn("ETCDCTL_AUTH_JWT_TOKEN is ignored: for a native endpoint, set KVORUMCTL_AUTH_JWT_TOKEN")
+            values["auth_jwt_token"] = ""
     if {"auth_jwt_token", "user"} <= given and values["auth_jwt_token"] and values["user"]:
         raise Failure(Exit.BAD_ARGS, "give either --user or --auth-jwt-token, not both")
     if (values["user"] or protocols.has_curve) and "auth_jwt_token" not in given:  # the variable may be etcdctl's

@@ -49,6 +49,25 @@ class Protocols:
             return text
         return self._chosen.get(text) or self._chosen.setdefault(text, self._choose(text.strip()))
 
+    def is_downgrade(self, text: str, given: list[str]) -> bool:
+        """Whether `text` is an http:// URL, although the `given` endpoints have only been used with TLS."""
+        if text in given or not text.lower().startswith("http://"):
+            return False
+        used = [address for one in given if (address := self._address(one))]
+        return bool(used) and all(address.startswith(TLS_SCHEMES) for address in used)
+
+    def shown(self, text: str) -> str:
+        """The endpoint for the output. The default one has another port if it has turned to TLS."""
+        has_turned = self.is_default and text == DEFAULT_ENDPOINT and self._address(text).startswith(TLS_SCHEMES)
+        return DEFAULT_CLIENT_PORT if has_turned else text
+
+    def _address(self, text: str) -> str:
+        """Empty until the protocol is known."""
+        chosen = self._chosen.get(text, "")
+        if isinstance(chosen, NativeFirst):
+            return {None: "", True: chosen, False: chosen.url}[chosen.is_native]
+        return chosen
+
     def _choose(self, text: str) -> str:
         if text.startswith(("unix:", "unixs:")):
             secured = self.has_tls and text.startswith("unix:")  # as in clientv3
@@ -63,9 +82,11 @@ class Protocols:
             raise ValueError(f"endpoint {text!r}: expected HOST:PORT, or a URL with http, https, unix or unixs")
         rest, _, member = rest.partition(PIN)
         rest = rest.partition("/")[0] if scheme else rest  # etcdctl ignores a path
+        if rest.startswith(":") and rest[1:].isdigit():  # Go dials this machine
+            rest = f"localhost{rest}"
         (native,) = parse([f"http://{rest}" if scheme or self.requires_tls else rest])
         authority = native.partition("://")[2]
-        if self.is_default and self.has_tls and text == DEFAULT_ENDPOINT:
+        if self.is_default and self.has_tls and rest == DEFAULT_ENDPOINT:
             authority = DEFAULT_CLIENT_PORT
         url = f"{scheme or ('https' if self.has_tls else 'http')}://{authority}"
         if self.has_curve and url.startswith("http://"):
@@ -75,8 +96,9 @@ class Protocols:
         return NativeFirst(native, ClientUrl(url, self.options))
 
     def _url(self, url: str, member_id: int = 0) -> ClientUrl:
-        if url.startswith(TLS_SCHEMES):
-            from kvorum import _tls  # lazily: importing ssl would slow down every command
+        # Not at the top, which would slow down every command, and not later, which would count towards --dial-timeout.
+        from kvorum._grpc.dialing import tls_context
 
-            _tls.from_files(*self.options.tls)
+        if url.startswith(TLS_SCHEMES):
+            tls_context(self.options.tls)
         return ClientUrl(url, self.options._replace(member_id=member_id))

@@ -40,6 +40,11 @@ def is_grpc(hello: pb.HelloResponse) -> bool:
     return bool(hello.members) and not any(one.native for one in hello.members)
 
 
+def is_etcd(hello: pb.HelloResponse) -> bool:
+    """Whether kvorum._grpc has made this response up for a server that has only etcd's methods."""
+    return is_grpc(hello) and not hello.name
+
+
 def _authority(url: str) -> str:
     return url.rpartition("://")[2].removesuffix("/")
 

@@ -150,6 +150,7 @@ def test_it_is_refused(run: Run, line: str, reason: str) -> None:
     [
         ("ETCDCTL_CACERT=secret get a", "ETCDCTL_CACERT is ignored: kvorum's own protocol has CURVE"),
         ("ETCDCTL_INSECURE_TRANSPORT=false get a", "ETCDCTL_INSECURE_TRANSPORT is ignored"),
+        ("ETCDCTL_AUTH_JWT_TOKEN=secret get a", "ETCDCTL_AUTH_JWT_TOKEN is ignored"),
         ("ETCDCTL_DISCOVERY_SRV=secret get a", "ETCDCTL_DISCOVERY_SRV is ignored"),
         ("KVORUMCTL_PASWORD=secret get a", "KVORUMCTL_PASWORD is ignored: kvorumctl has no such variable"),
         ("user add u --no-password --new-user-password=secret", "--new-user-password has no effect"),

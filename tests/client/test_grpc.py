@@ -101,6 +101,7 @@ def test_a_native_command_does_not_import_the_transport():
         ("http://h:1", {"has_curve": True}, "http://h:1", None),
         ("h:1", {"has_curve": True}, "tcp://h:1", None),
         ("HTTPS://[::1]:1/v3", {}, None, "https://[::1]:1"),
+        (":1", {}, "tcp://localhost:1", "http://localhost:1"),
         ("unix://etcd.sock:0", {}, None, "unix://etcd.sock:0"),
         ("127.0.0.1:2381", {"has_tls": True, "is_default": True}, "tcp://127.0.0.1:2381", "https://127.0.0.1:2379"),
     ],
