@@ -57,6 +57,8 @@ class Bridge:
                 await self._stream(record, metadata, inbox)
         except KvorumError as error:
             status, payload = error.code, error.text.encode()
+            if error.text.endswith("rpc not supported for learner"):  # etcd 3.4 reports this refusal as an outage
+                status = Code.FAILED_PRECONDITION
         del self._running[record.id]
         self._respond(
             wire.encode(record.method, Kind.REPLY if is_call else Kind.STREAM_CLOSE, status, record.id, payload)

@@ -90,12 +90,16 @@ class Http2:
             self._changed.set()
 
     async def keep_alive(self) -> None:
-        """Raises TimeoutError if the server stays silent after a ping. etcd allows pings only during calls."""
+        """Raises TimeoutError if the server stays silent after a ping. An idle connection is checked too, or the next
+        write, such as the release of a lock, would go to a member that has long been dead."""
         interval = max(self._options.keepalive_seconds, PING_SECONDS_MIN)
         while self._options.keepalive_seconds:
             await asyncio.sleep(interval)
-            if self._calls and (now := monotonic()) - self._heard_at >= interval / 2:
-                self._h2.ping(bytes(8))
+            if (now := monotonic()) - self._heard_at >= interval / 2:
+                if self._calls:
+                    self._h2.ping(bytes(8))
+                else:  # etcd allows pings only during calls, but must acknowledge any SETTINGS frame
+                    self._h2.update_settings({})
                 self._flush()
                 await asyncio.sleep(self._options.keepalive_timeout_seconds or interval)
                 if self._heard_at < now:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.overview.addresses import PIN, addresses, is_grpc
+from kvorum.overview.addresses import PIN, addresses, is_etcd, is_grpc
 from kvorum.wire import PROTOCOL, Method
 
 Ask = Callable[[str, Method, bytes], bytes]
@@ -55,6 +55,8 @@ class _Node(NamedTuple):
 
     hello: pb.HelloResponse
     members: pb.MemberListResponse
+    refusal: errors.KvorumError | None = None
+    """Why `members` is empty: etcd's learners do not serve MemberList."""
 
     @property
     def ids(self) -> tuple[int, int]:
@@ -129,17 +131,23 @@ class RollCall:
 
     def _node(self, endpoint: str) -> _Node | errors.KvorumError:
         try:
-            hello = self._ask(endpoint, Method.HELLO, _HELLO)
-            members = self._ask(endpoint, Method.MEMBER_LIST, b"")  # not linearizable: it needs no leader
+            hello = pb.HelloResponse.FromString(self._ask(endpoint, Method.HELLO, _HELLO))
         except errors.KvorumError as error:
             return error
-        return _Node(pb.HelloResponse.FromString(hello), pb.MemberListResponse.FromString(members))
+        try:
+            members = self._ask(endpoint, Method.MEMBER_LIST, b"")  # not linearizable: it needs no leader
+        except errors.KvorumError as error:
+            is_learner = is_etcd(hello) and error.code is errors.Code.FAILED_PRECONDITION
+            return _Node(hello, pb.MemberListResponse(), error) if is_learner else error
+        return _Node(hello, pb.MemberListResponse.FromString(members))
 
     def _first(self, nodes: _Nodes) -> tuple[str, _Node]:
         failure: Exception = ValueError("no endpoint is given")
         for address, node in nodes.items():
             if isinstance(node, errors.KvorumError):
                 failure = node
+            elif node.refusal is not None:
+                failure = node.refusal
             elif self._cluster_id in (None, node.ids[0]):
                 return address, node
             else:
@@ -154,7 +162,7 @@ def _entry(member: pb.Member, endpoint: str, nodes: _Nodes, first: _Node) -> Ent
     if node.ids != (first.ids[0], member.ID):
         return Entry(member, endpoint, f"its endpoint {_address(endpoint)} leads to {_described(node)}", True)
     own, expected = _member_ids(node), _member_ids(first)
-    if own != expected:
+    if own != expected and node.refusal is None:
         return Entry(member, endpoint, disagreement=f"lists the members {own}, but {first.hello.name} lists {expected}")
     return Entry(member, endpoint)
 

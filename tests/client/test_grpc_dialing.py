@@ -7,7 +7,7 @@ import socket
 import ssl
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from queue import SimpleQueue
 from unittest.mock import Mock
@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives import serialization as pem
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import socket_thread
+from kvorum._grpc import dialing, socket_thread
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.sync.client import Client
 from tests.support.ctl import ctl
@@ -34,25 +34,28 @@ def files(tmp_path_factory):
 
 
 class Etcd(grpc.GenericRpcHandler):
-    """A member with a TLS port, which advertises its port without TLS."""
+    """A member with a TLS port, which advertises its port without TLS. Without `members`, it is a learner."""
 
     def __init__(self, certificate, key):
         self.grpc, self.plain_calls = grpc.server(ThreadPoolExecutor(2), [self]), 0
         credentials = grpc.ssl_server_credentials([(Path(key).read_bytes(), Path(certificate).read_bytes())])
         self.port = self.grpc.add_secure_port("127.0.0.1:0", credentials)
         self.plain = f"http://127.0.0.1:{self.grpc.add_insecure_port('127.0.0.1:0')}"
+        self.id, self.members = 1, [pb.Member(ID=1, name="a", clientURLs=[self.plain])]
 
     def service(self, details):
-        members = [pb.Member(ID=1, name="a", clientURLs=[self.plain])]
+        members = self.members
         response = {
             "Authenticate": pb.AuthenticateResponse(token="t"),
             "MemberList": pb.MemberListResponse(header={"member_id": 1}, members=members),
             "MemberAdd": pb.MemberAddResponse(member={"ID": 2}, members=members),
-            "Status": pb.StatusResponse(),
+            "Status": pb.StatusResponse(header={"member_id": self.id}),
         }.get(details.method.rpartition("/")[2])
 
         def call(_, context):
             self.plain_calls += context.auth_context().get("transport_security_type") != [b"ssl"]
+            if not (members or details.method.endswith("Status")):
+                context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: rpc not supported for learner")
             return response.SerializeToString()
 
         return response and grpc.unary_unary_rpc_method_handler(call)
@@ -107,6 +110,16 @@ def test_a_new_member_of_etcd_gets_etcds_variables(etcd):
     assert (out.count(b"\nETCD_"), b"KVORUM" in out) == (4, False)
 
 
+def test_a_learner_of_etcd_has_a_status_but_no_member_list(etcd, files):
+    with serving(files.certificate, files.key) as learner:
+        learner.id, learner.members = 2, []
+        etcd.members.append(pb.Member(ID=2, name="b", clientURLs=[learner.plain], isLearner=True))
+        status = *PATIENT, "--cacert", files.ca_file, "endpoint", "status", "--cluster"
+        code, out, err = ctl(f"--endpoints={learner.plain},{etcd.plain}", *status)
+        assert (code, len(out.splitlines()), err) == (0, 2, b"")
+        assert b"not supported for learner" in ctl(f"--endpoints={learner.plain}", *status)[2]
+
+
 def test_a_common_name_is_no_host_name(files):
     with serving(*files.issue_named("localhost")) as etcd:
         code, _, err = ctl(*PATIENT, f"--endpoints=localhost:{etcd.port}", "--cacert", files.ca_file, "member", "list")
@@ -153,11 +166,23 @@ def test_an_abandoned_dial_leaves_nothing_that_disturbs_the_exit(monkeypatch):
 
     monkeypatch.setattr(socket, "getaddrinfo", resolve)
     monkeypatch.setattr(asyncio.SelectorEventLoop, "sock_connect", hang)
-    dialing = socket_thread.GrpcSocket(ClientUrl("http://localhost:1", GrpcOptions()))
+    abandoned = socket_thread.GrpcSocket(ClientUrl("http://localhost:1", GrpcOptions()))
     task, thread = dials.get(timeout=HANG_SECONDS), threads.get_nowait()
-    dialing.close()
+    abandoned.close()
     thread.join(HANG_SECONDS)
     assert (thread.name, asyncio.all_tasks(task.get_loop())) == ("kvorum-grpc", set())
+
+
+def test_an_idle_connection_notices_a_silent_server(etcd, monkeypatch):
+    monkeypatch.setattr("kvorum._grpc.http2.PING_SECONDS_MIN", 0)
+    options = GrpcOptions(keepalive_seconds=0.001, keepalive_timeout_seconds=0.001)
+
+    async def idle():
+        with closing(await dialing.dial(ClientUrl(etcd.plain, options))) as connection:
+            await asyncio.wait_for(connection.keep_alive(), HANG_SECONDS)  # without serve(), nothing is heard
+
+    with pytest.raises(TimeoutError, match="does not respond"):
+        asyncio.run(idle())
 
 
 def test_a_timeout_while_connecting_is_no_unknown_outcome(monkeypatch, tmp_path):
