@@ -101,11 +101,25 @@ FAILING = (
         "_wait_ready() missing",
     ),
     Excepted(
-        ("0.3.0",),
+        ("0.3.0", "0.4.0"),
         "client/test_ctl_flags.py::test_every_global_flag_is_read_or_refused",
         Reason.INTERNALS,
         "It compares the flags with the fields of kvorum.ctl.options.Settings.",
-        "'version'",
+        "Extra items in the left set",
+    ),
+    Excepted(
+        ("0.3.0", "0.4.0"),
+        "client/test_ctl_flags.py::test_one_environment_serves_both_tools",
+        Reason.INTERNALS,
+        "It calls kvorum.ctl.environment.unused() with a list of settings that lacks those for TLS.",
+        "'ETCDCTL_CACERT' != 'ETCDCTL_TYPO'",
+    ),
+    Excepted(
+        ("0.3.0", "0.4.0"),
+        "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
+        Reason.CORRECTED,
+        "--auth-jwt-token and --cacert were refused. Now they work as in etcdctl.",
+        "- ! Error: --auth-jwt-token: kvorumctl logs in with --user and --password",
     ),
     Excepted(
         ("0.3.0",),
@@ -141,6 +155,14 @@ FAILING = (
         "[arguments9-required: --data-dir]",
         Reason.CORRECTED,
         "`kvorum local` was refused without --data-dir. Now it runs on the default ports until it is stopped.",
+        ENDLESS,
+    ),
+    Excepted(
+        ("0.3.0", "0.4.0"),
+        "client/test_ctl_flags.py::test_it_is_refused"
+        "[make-mirror x --dest-insecure-transport=false-CURVE instead of TLS]",
+        Reason.CORRECTED,
+        "TLS to a mirror's destination was refused. Now the mirror runs until it is stopped.",
         ENDLESS,
     ),
 )
