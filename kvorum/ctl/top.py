@@ -84,7 +84,8 @@ def _survey(surveyor: Surveyor) -> Survey:
     try:
         return surveyor.survey()
     except errors.KvorumError as error:
-        raise Failure(Exit.BAD_CONNECTION, error.text) from None
+        is_mistake = error.code is errors.Code.FAILED_PRECONDITION  # such as an etcd, or a wrong CA
+        raise Failure(Exit.ERROR if is_mistake else Exit.BAD_CONNECTION, error.text) from None
 
 
 def _next(surveyor: Surveyor, before: Survey, hex: bool) -> tuple[Survey | None, list[str]]:
