@@ -21,7 +21,7 @@ import click
 from click.core import ParameterSource
 
 from kvorum import _durations, errors
-from kvorum.core.client_urls import GrpcOptions, Tls
+from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.login import Token
 from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
@@ -147,7 +147,9 @@ class Settings:
                 client = stack.enter_context(self.client_of(self._login, self.endpoints))
                 client.hello(timeout=self.dial_timeout * len(self.endpoints))
             except (errors.Unavailable, errors.AuthFailed) as error:
-                raise Failure(Exit.BAD_CONNECTION, error.text) from None
+                # Without a login, etcdctl connects only for its request, and so reports a failed request.
+                by_grpc = all(isinstance(self.protocols.endpoint(one), ClientUrl) for one in self.endpoints)
+                raise Failure(Exit.ERROR if by_grpc and not self._login else Exit.BAD_CONNECTION, error.text) from None
             except errors.DeadlineExceeded as error:  # not ambiguous: the command has sent nothing yet
                 raise Failure(Exit.ERROR, error.text) from None
             if self.debug:

@@ -127,3 +127,8 @@ def test_the_addresses_of_another_member(via, native, expected):
     members = [pb.Member(ID=int(name, 16), clientURLs=[f"https://{name}:2379"]) for name in "ab"]
     hello = pb.HelloResponse(header={"member_id": 0xA}, members=[{"member_id": 0xB, "native": native}])
     assert addresses(hello, members, via)[0xB] == expected
+
+
+@pytest.mark.parametrize(("flags", "code"), [([], 1), (["--user=a:b"], 2)])
+def test_an_unreachable_url_has_etcdctls_exit_code(tmp_path, flags, code):
+    assert ctl(f"--endpoints=unix://{tmp_path}/missing", "--dial-timeout=50ms", *flags, "get", "a")[0] == code

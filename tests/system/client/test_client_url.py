@@ -80,7 +80,7 @@ def test_kvorums_own_commands(cluster, flags, tmp_path, monkeypatch):
     assert "good" in output(*at, "history", "own/key")
     assert "key" in output(*at, "ls", "own/")
     assert "own/" in output(*at, "du")
-    output(*at, "undo", "own/", f"--to-revision={good}", "--yes")
+    output(*at, "undo", "--prefix=own/", f"--to-revision={good}", "--yes")
     assert output(*at, "get", "own/", "--prefix", "--stream") == "own/key\ngood\n"
     assert all(place.name in output(*at, "top", "--once") for place in cluster.places[-1:])
     output(*at, "lock", "own/lock", "touch", tmp_path / "locked")
