@@ -22,7 +22,7 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError, StreamClosedError
 from h2.settings import SettingCodes
 
-from kvorum import __version__, errors
+from kvorum import errors
 from kvorum.core.client_urls import GrpcOptions
 from kvorum.errors import Code
 
@@ -38,7 +38,7 @@ _FRAME_HEADER_BYTES, _SETTINGS, _GOAWAY = 9, 4, 7
 _HEADERS = (
     (b"content-type", b"application/grpc"),
     (b"te", b"trailers"),
-    (b"user-agent", f"kvorumctl/{__version__}".encode()),
+    (b"user-agent", b"kvorumctl"),
 )
 
 
