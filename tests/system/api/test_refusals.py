@@ -161,7 +161,7 @@ def test_an_unknown_method_is_unimplemented(cluster: Cluster) -> None:
         for path, text in (
             ("/etcdserverpb.KV/Nothing", "unknown method Nothing for service etcdserverpb.KV"),
             ("/nobody.Nothing/At", "unknown service nobody.Nothing"),
-            ("/kvorum.Node/Hello", "unknown service kvorum.Node"),
+            ("/kvorum.Node/Nothing", "unknown method Nothing for service kvorum.Node"),
         ):
             with pytest.raises(grpc.RpcError) as refused:
                 channel.unary_unary(path)(b"", timeout=15)
