@@ -1,4 +1,4 @@
-"""Resolves the configuration at startup (cluster/config/node.py), and adds the checks for a first start."""
+"""Resolves the configuration at startup (cluster/config/node.py), in the directories that have the data."""
 
 from __future__ import annotations
 
@@ -6,12 +6,13 @@ import os
 import sys
 import time
 from collections.abc import Mapping
+from pathlib import Path
 
 from cluster.config import node
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
-from cluster.startup import data_dir, etcd_data
+from cluster.startup import data_dir, etcd_files, places
 
 RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 """As in etcd: the name of a new pod appears in DNS some seconds after its start."""
@@ -19,24 +20,35 @@ RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:
     """Validate the settings, waiting for peer host names to resolve if necessary. Raises ConfigError."""
-    if values.get("data-dir"):
-        return _resolve(values)
-    name = values.get("name", "default")
-    has_member, etcds = data_dir.has_member(f"{name}.kvorum"), os.path.abspath(f"{name}.etcd")
-    try:
-        restored = etcd_data.restored(etcds, values.get("wal-dir", "")) if os.path.isdir(etcds) else None
-    except OSError as error:
-        if not has_member:
-            raise ConfigError(f"cannot use {error.filename}: {error.strerror}") from error
-        restored = None  # etcd's files may belong to another user
-    if not has_member and (restored or data_dir.has_member(etcds)):
-        return _resolve({**values, "data-dir": etcds})  # in place, so that a restore script's next run replaces it
-    config = _resolve(values)
-    if restored and etcd_data.is_newer_than_member(restored, config.data_dir):
-        raise ConfigError(etcd_data.second_restore_refusal(restored, config))
-    if not has_member and (reason := etcd_data.default_dir_refusal(config)):
-        raise ConfigError(reason)
+    name, given, wal = values.get("name", "default"), values.get("data-dir", ""), values.get("wal-dir", "")
+    candidates = places.candidates(given, name)
+    members = [one for one in candidates if data_dir.has_member(str(one))]
+    used = members or (candidates if len(candidates) == 1 else list(filter(_has_etcd, candidates)))
+    directory = _only(used, "data-dir") or places.for_new_data(given, name)
+    settings = {**values, "data-dir": str(directory)}
+    if wal:
+        logs = [one for one in places.candidates(wal, name) if os.path.isdir(one) and not data_dir.is_vacant(str(one))]
+        settings["wal-dir"] = str(_only(logs, "wal-dir") or places.for_new_data(wal, name))
+    config = _resolve(settings)
+    if members and (others := [one for one in candidates if one != directory]):
+        try:
+            data_dir.check_etcd_data(config, others)
+        except data_dir.UnusableDataDir as unusable:
+            raise ConfigError(f"{unusable}, or name the directory to use by an absolute --data-dir") from unusable
     return config
+
+
+def _has_etcd(directory: Path) -> bool:
+    return os.path.isdir(directory / "member/wal") or etcd_files.may_exist(directory / etcd_files.DATABASE)
+
+
+def _only(used: list[Path], setting: str) -> Path | None:
+    if len(used) > 1:
+        raise ConfigError(
+            f"there is data in {' and in '.join(map(str, used))}. Name the directory to use by an absolute "
+            f"--{setting}, or move the other away"
+        )
+    return used[0] if used else None
 
 
 def _resolve(values: Mapping[str, str]) -> NodeConfig:

@@ -10,7 +10,7 @@
       quorum.json        when this member last had a leader (cluster/runtime/last_quorum.py)
       log.json           the id of this member's log (cluster/startup/own_log.py)
       refused.json       a log that the peers have refused, if there is one
-      etcdutl.json       the restore by etcdutl that the member knows of (cluster/startup/etcd_data.py)
+      etcdutl.json       the data of etcd that the member has imported (cluster/startup/etcd_receipt.py)
       pids.json          the running processes, for operators and tests; nothing depends on it
       wal/  store/       the log and the keyspace, which have checks of their own
       store.*            a received snapshot that is about to replace store/ (storage/snapshot/replacement.py)
@@ -37,17 +37,16 @@ import fcntl
 import json
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from cluster.config import bystanders
 from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
-from cluster.config.settings import ConfigError
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.startup import etcd_data, ownership
+from cluster.startup import etcd_data, etcd_files, ownership
 from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
 from storage import formats
@@ -170,7 +169,7 @@ class DataDir:
             raise UnusableDataDir(
                 Exit.USAGE, f"{path} has format {found['format']}; this version reads format {FORMAT}"
             )
-        _check_no_second_restore(self.config)
+        check_etcd_data(self.config)
         self._adopt(found)
         self._check_wal_is_mounted()
         if "members" not in found and not migrating:
@@ -189,8 +188,8 @@ class DataDir:
                 raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
             except NoResponse as timeout:
                 raise UnusableDataDir(Exit.NO_RESPONSE, str(timeout)) from timeout
-        with contextlib.suppress(OSError):  # renews it after a copy; a full disk must not prevent the start
-            etcd_data.write_receipt(self.config)
+        with contextlib.suppress(OSError):  # a full disk must not prevent the start
+            etcd_data.renew_receipt(self.config, was_restored=_was_restored(found))
         ours = _member(self.config)
         is_recorded = found is not None and ours.items() <= found.items()
         if not is_recorded and not migrating:  # with a member.json, an older release would start on half-replaced data
@@ -268,8 +267,8 @@ class DataDir:
             raise UnusableDataDir(Exit.USAGE, config.initial_cluster_error)
         wal_dir = Path(config.wal_dir)
         unexpected, wal = (
-            sorted(content(config) - etcd_data.entries(Path(self.path))),
-            entries(wal_dir) - etcd_data.entries(wal_dir),
+            sorted(content(config) - etcd_files.entries(Path(self.path))),
+            entries(wal_dir) - etcd_files.entries(wal_dir),
         )
         if "epoch" in unexpected and self._last_epoch() == 0:  # a crash between the two writes of _claim
             unexpected.remove("epoch")
@@ -283,8 +282,9 @@ class DataDir:
             raise UnusableDataDir(
                 Exit.DAMAGED, f"{self.path} holds a member's data, but its member.json is missing: its owner is unknown"
             )
-        if not imports and (reason := etcd_data.refusal(config)):
-            raise UnusableDataDir(Exit.USAGE, reason)
+        if not imports and (holder := next(filter(etcd_files.entries, (Path(self.path), wal_dir)), None)):
+            reason = f"{self.path} has no {etcd_files.DATABASE}"
+            raise UnusableDataDir(Exit.USAGE, etcd_data.import_needed(holder, reason, config))
         if wal:
             raise UnusableDataDir(
                 Exit.DAMAGED, f"{wal_dir} contains {min(wal)!r}, but its member.json is missing in {self.path}"
@@ -300,49 +300,62 @@ class DataDir:
 def inspect(config: NodeConfig) -> NodeConfig:
     """The settings with the identity that the directory records. Raises UnusableDataDir where a start would, but takes
     no lock, contacts no peer and writes nothing."""
-    if due := due_import(config):
-        return due[1]
+    if is_import_due(config):
+        return adopted(config)
     data = DataDir(config, -1)
     data._inspect()
     return data.config
 
 
-def due_import(config: NodeConfig) -> tuple[Path, NodeConfig] | None:
-    """If a start must first import what etcdutl has restored: the database, and the settings with the identity that
-    etcdutl wrote. Raises UnusableDataDir."""
+def is_import_due(config: NodeConfig) -> bool:
+    """Whether the directory has etcd's database and no member."""
     path = config.data_dir
     if any(os.path.exists(os.path.join(path, name)) for name in (detection.MEMBER, detection.MEMBER_MIGRATING)):
-        return None
+        return False
+    return os.path.isdir(os.path.join(path, "member")) and etcd_files.may_exist(Path(path, etcd_files.DATABASE))
+
+
+def adopted(config: NodeConfig) -> NodeConfig:
+    """If an import is due: the settings with the identity in etcd's files. Raises UnusableDataDir."""
+    path = config.data_dir
     try:
-        found = etcd_data.restored(path, config.wal_dir)
-        if found is None:
-            return None
+        owner = etcd_data.adoptable(config)
         if not os.path.exists(os.path.join(path, MEMBER_RESTORING)):
             DataDir(config, -1)._check_empty(config, imports=True)
-        owner = etcd_data.owner(found, config)
     except OSError as error:
         raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
-    except ConfigError as error:
-        raise UnusableDataDir(Exit.USAGE, f"cannot import the cluster that etcdutl restored: {error}") from error
+    except etcd_files.Refused as refused:
+        raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
     if reason := ownership.mismatch_reason(owner, config):
         raise UnusableDataDir(Exit.DAMAGED, f"{path} {reason}")
-    return found.database, ownership.with_recorded_identity(owner, config)._replace(name=owner.name)
+    return ownership.with_recorded_identity(owner, config)._replace(name=owner.name)
 
 
 def check_not_interrupted(path: str, but: int | None = None) -> None:
-    """Raises UnusableDataDir if `path` has an incomplete restore, unless that is of the snapshot with the id `but`."""
+    """Raises UnusableDataDir if `path` has an incomplete restore. `but` is the snapshot id of an automatic import,
+    which may replace an automatic one, or one of the same data."""
     found = _read_member(os.path.join(path, MEMBER_RESTORING))
-    if found is not None and int(str(found.get("snapshot_id", 0)), 16) != but:
+    if found is None or (but is not None and found.get("adopted")):
+        return
+    if int(str(found.get("snapshot_id", 0)), 16) != but:
         raise UnusableDataDir(Exit.DAMAGED, f"a restore into {path} was interrupted: repeat `kvorum snapshot restore`")
 
 
-def _check_no_second_restore(config: NodeConfig) -> None:
+def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
+    """Raises UnusableDataDir if etcd's data in `others`, or else in the member's directories, is not what it has
+    imported."""
+    names = (detection.MEMBER_MIGRATING, detection.MEMBER, MEMBER_RESTORING)
+    found = next(filter(None, (_read_member(os.path.join(config.data_dir, name)) for name in names)), None)
     try:
-        found = etcd_data.restored(config.data_dir, config.wal_dir)
-        if found and etcd_data.is_newer_than_member(found, config.data_dir):
-            raise UnusableDataDir(Exit.USAGE, etcd_data.second_restore_refusal(found, config))
-    except OSError as error:  # etcd's files may belong to another user
-        log.warn(f"etcd's files in {config.data_dir} are ignored: cannot read {error.filename}: {error.strerror}")
+        etcd_data.check_known(config, others, was_restored=_was_restored(found))
+    except OSError as error:
+        raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
+    except etcd_files.Refused as refused:
+        raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
+
+
+def _was_restored(member: Mapping[str, Any] | None) -> bool:
+    return member is not None and bool(int(str(member.get("snapshot_id", 0)), 16)) and not member.get("joined")
 
 
 def entries(directory: Path) -> set[str]:
@@ -384,15 +397,17 @@ def recorded_ids(path: str) -> tuple[int, int] | None:
         raise UnusableDataDir(Exit.DAMAGED, f"{path}/member.json is damaged: {error}") from error
 
 
-def begin_restored(config: NodeConfig, snapshot_id: int) -> None:
-    """Mark an empty data directory as being restored. Renaming the marker completes it. Raises OSError."""
+def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> None:
+    """Mark an empty data directory as being restored. Renaming the marker completes it. `adopts`: the import is
+    automatic. Raises OSError."""
     wal = Path(config.wal_dir)
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
     member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal)}
+    member |= {"adopted": True} if adopts else {}
     replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
     replace_file(config.data_dir, "epoch", "0\n")
-    etcd_data.write_receipt(config)
+    etcd_data.record_replaced(config)
 
 
 def restoring_wal_dir(path: str) -> Path | None:

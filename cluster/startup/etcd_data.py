@@ -1,23 +1,21 @@
-"""Recognises etcd's data files, and builds the command that imports them.
+"""The rule for etcd's data in a node's directories: it is what the member has imported, or it is imported now, or the
+node refuses to start and names the remedy.
 
-    DATA-DIR/member/snap/db                the keyspace, which `kvorum snapshot restore` reads
-    DATA-DIR/member/wal/SEQ-INDEX.wal      etcd's WAL; with --wal-dir, the files are directly in that directory
+    no member yet   a single member, or a restore of etcdutl, stopped and complete ──▶ imported (restore/from_etcd.py)
+                    anything else                                                  ──▶ refused
+    a member        the data in its receipt (etcd_receipt.py), or an empty etcd    ──▶ starts
+                    anything else                                                  ──▶ refused
 
-kvorum uses none of these names. So the import goes into the same directories, the node's settings stay as they
-are, and etcd's files are never changed.
-
-What `etcdutl snapshot restore` has written is imported without a command (cluster/cli/restore/from_etcdutl.py). A
-restore script may later replace only DATA-DIR/member, and the node must not then serve its earlier data as if that were
-the restored one. The snapshot can be the same, so the receipt DATA-DIR/etcdutl.json identifies the database that is
-known by its modification time. The receipt has that time as its content and as its own modification time. If those two
-differ, the directory was copied without its times, which then show nothing.
+The databases of a larger cluster's members differ, and all must import the same one, so that takes an operator. An
+explicit restore beside etcd's files replaces their data on purpose, and therefore enters it into the receipt too.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
-import re
 import shlex
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -25,141 +23,200 @@ from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
+from cluster.runtime import log
+from cluster.startup import etcd_files, etcd_receipt, places
+from cluster.startup.etcd_files import DATABASE, Files, Refused
+from cluster.startup.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
 from cluster.startup.ownership import Owner, own_entry
-from kvorum._files import sync_dir
 from storage.log.configuration import MEMBERS_MAX
-from storage.migrations.detection import MEMBER
 
 if TYPE_CHECKING:
-    from cluster.startup.etcdutl import Restored
+    from cluster.startup.etcd_state import State
 
-DATABASE = "member/snap/db"
-RECEIPT = "etcdutl.json"
-_WAL_FILE = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?")
-_PREALLOCATED = {"0.tmp", "1.tmp"}
-
-
-def entries(directory: Path) -> set[str]:
-    """The names in `directory` that are etcd's. Raises OSError."""
-    names = os.listdir(directory) if directory.is_dir() else []
-    found = set(filter(_WAL_FILE.fullmatch, names))
-    if found:
-        found |= _PREALLOCATED.intersection(names)
-    if any(os.path.isdir(directory / "member" / part) for part in ("snap", "wal")):
-        found.add("member")
-    return found
+_CATCH_UP = (
+    "Stop etcd's clients, start etcd on this data, wait until it is healthy, and stop it with SIGTERM. With etcd 3.4, "
+    "put any key before you stop it"
+)
+_DISCARD = "If etcd can no longer run, restore a copy of the file from another directory, which loses the latest writes"
 
 
-def restored(data_dir: str, wal_dir: str) -> Restored | None:
-    """What etcdutl has restored into these directories, unless etcd has continued from it. `wal_dir` can be "".
-    Raises OSError."""
-    data = Path(data_dir)
-    if not (data / DATABASE).is_file():
-        return None
-    from cluster.startup import etcdutl  # loads protobuf
-
-    separate = _wal_files(Path(wal_dir)) if wal_dir else []
-    return etcdutl.read(data / DATABASE, separate or _wal_files(data / "member/wal"))
+# ---- before an import
 
 
-def _wal_files(directory: Path) -> list[Path]:
-    return [directory / name for name in entries(directory) if _WAL_FILE.fullmatch(name)]
+def adoptable(config: NodeConfig) -> Owner:
+    """The member that etcd's files in the data directory belong to. Raises Refused and OSError."""
+    data = Path(config.data_dir)
+    files = etcd_files.find(data / DATABASE, config.wal_dir)
+    state = _checked_state(files)
+    if not state.has_wal:
+        reason = "its WAL is missing or incomplete. If etcd ran with --wal-dir, give the same"
+    elif state.member_id not in state.members or not (len(state.members) == 1 or state.is_restore):
+        reason = "it is not the only member of its cluster"
+    elif state.has_v2_keys:
+        reason = "it has keys of the v2 API, which an import leaves behind"
+    elif len(state.members) > MEMBERS_MAX:
+        reason = f"it has {len(state.members)} members; a cluster has at most {MEMBERS_MAX}"
+    elif places.is_lost_with_container(data):
+        raise Refused(f"only {data}/member is on a volume. Mount one at {data}, with `member` in it")
+    else:
+        try:
+            return _owner(state, config)
+        except ConfigError as error:
+            reason = str(error)
+    raise Refused(import_needed(data, reason, config))
 
 
-def owner(found: Restored, config: NodeConfig) -> Owner:
-    """The member that etcdutl has restored. Raises ConfigError if kvorum cannot be that member."""
-    if len(found.members) > MEMBERS_MAX:
-        raise ConfigError(f"it has {len(found.members)} members; a cluster has at most {MEMBERS_MAX}")
-    members = sorted(Member.at(id, name, map(peer_address, urls)) for id, (name, urls) in found.members.items())
+@contextlib.contextmanager
+def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
+    """For an explicit import: if `database` is in a directory of etcd, it must be complete, and etcd is locked out.
+    Raises Refused and OSError."""
+    database = database.resolve()
+    if database.parts[-2:] != ("snap", "db"):
+        yield
+        return
+    files = etcd_files.find(database, "")
+    with files.locked():
+        if not _checked_state(files if files.wal else etcd_files.find(database, wal_dir)).has_wal:
+            log.warn(f"etcd's WAL for {database} was not found. If etcd was killed, its latest writes may be missing")
+        yield
+
+
+def _checked_state(files: Files) -> State:
+    from cluster.startup import etcd_state  # loads protobuf
+    from kvorum._bbolt import Damaged
+    from kvorum.backup import snapshot_file
+
+    holder = f"{files.database.parents[1]} holds the data of an etcd"
+    try:
+        with files.locked() as file:
+            database = snapshot_file.database(file)
+            try:
+                state = etcd_state.read(files, database)
+            except Damaged as damage:
+                raise Refused(f"{holder} that is damaged: {damage}. {_DISCARD}") from damage
+    except Damaged as damage:
+        raise Refused(f"{holder} whose database is damaged: {damage}. Restore a snapshot") from damage
+    if state.missing:
+        raise Refused(
+            f"{holder} whose WAL is ahead of its database: {files.database} lacks {state.missing}, which etcd may have "
+            f"acknowledged. {_CATCH_UP}. Then try again. {_DISCARD}"
+        )
+    return state
+
+
+def _owner(state: State, config: NodeConfig) -> Owner:
+    """Raises ConfigError if kvorum cannot use a peer URL."""
+    named = {id: (name or config.name, urls) for id, (name, urls) in state.members.items()}
     return Owner(
-        cluster_id=found.cluster_id,
-        member_id=found.member_id,
-        name=found.members[found.member_id][0],
-        token=config.initial_cluster_token,  # etcdutl does not record its own
+        cluster_id=state.cluster_id,
+        member_id=state.member_id,
+        name=named[state.member_id][0],
+        token=config.initial_cluster_token,  # etcd does not record its own
         joined=False,
-        members=tuple(members),
+        members=tuple(sorted(Member.at(id, name, map(peer_address, urls)) for id, (name, urls) in named.items())),
         snapshot_id=1,  # not known before the import, but not 0
     )
 
 
-def write_receipt(config: NodeConfig) -> None:
-    """Record durably that the member's data is not older than the restore in its directory, if there is one. Raises
-    OSError."""
-    data_dir = config.data_dir
-    try:
-        found = restored(data_dir, config.wal_dir)
-    except PermissionError:
-        return  # etcd's files belong to another user, so no start can compare them either
-    if found is None:
-        return
-    modified, new = found.database.stat().st_mtime_ns, Path(data_dir, f".{RECEIPT}")
-    with open(new, "w", encoding="ascii") as file:
-        print(modified, file=file, flush=True)
-        os.utime(file.fileno(), ns=(modified, modified))
-        os.fsync(file.fileno())
-    new.rename(Path(data_dir, RECEIPT))
-    sync_dir(data_dir)
-
-
-def is_newer_than_member(found: Restored, data_dir: str) -> bool:
-    """Whether etcdutl has written this after the member in `data_dir` got its data. Raises OSError."""
-    modified, receipt = found.database.stat().st_mtime_ns, Path(data_dir, RECEIPT)
-    if not receipt.exists():
-        member = Path(data_dir, MEMBER)  # missing during a migration
-        return member.exists() and modified > member.stat().st_mtime_ns
-    known, written = receipt.stat().st_mtime_ns, receipt.read_bytes().strip()
-    has_times = written.isdigit() and 0 <= int(written) - known < 10**9  # tar keeps only whole seconds
-    return has_times and modified != known
-
-
-def second_restore_refusal(found: Restored, config: NodeConfig) -> str:
-    """The error message for a restore beside a member that has older data."""
-    directory, data, wal = found.database.parents[1], Path(config.data_dir), Path(config.wal_dir)
-    own = f"everything but `member` out of {data}" if directory.parent == data else f"{data} away"
-    own += "" if wal.is_relative_to(data) else f", and kvorum's files out of {wal}"
-    return (
-        f"etcdutl has restored a snapshot into {directory}, but this member has other data in {data}. To start from "
-        f"the snapshot, move {own}. To keep the member's data, move {directory} away"
-    )
-
-
-def refusal(config: NodeConfig) -> str:
-    """The error message if a new member's data or WAL directory contains etcd's data; otherwise "". Raises OSError."""
-    for directory in (Path(config.data_dir), Path(config.wal_dir)):
-        if entries(directory):
-            return f"{directory} holds the data of an etcd, which kvorum cannot open. {_remedy(config)}"
-    return ""
-
-
-def default_dir_refusal(config: NodeConfig) -> str:
-    """The error message if a new member has no --data-dir and etcd's default NAME.etcd has data; otherwise ""."""
-    directory = _default_dir(config)
-    if not os.path.isdir(directory / "member"):
-        return ""
-    return (
-        f"{directory} holds the data of an etcd, and kvorum would begin empty in {config.data_dir}. If you want "
-        f"that, give --data-dir. {_remedy(config)}"
-    )
-
-
-def _default_dir(config: NodeConfig) -> Path:
-    return Path(f"{config.name}.etcd").absolute()
-
-
-def _remedy(config: NodeConfig) -> str:
-    """Instructions for the import. They end with the command, so that it is easy to copy."""
+def import_needed(directory: Path, reason: str, config: NodeConfig) -> str:
+    """The refusal for data that needs the explicit import. It ends with the command, so that it is easy to copy."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    directories = (data / "member", wal / "member", wal.parent, _default_dir(config) / "member")
-    database = next((directory / "snap/db" for directory in directories if os.path.isfile(directory / "snap/db")), None)
-    own = own_entry(config)
+    database = next(_databases(config), None)
     members = ",".join(f"{member.name}={url}" for member in config.members for url in member.peer_urls)
-    words = ["kvorum", "snapshot", "restore", str(database or "ETCD-DATA-DIR/member/snap/db"), "--skip-hash-check"]
+    words = ["kvorum", "snapshot", "restore", str(database or f"ETCD-DATA-DIR/{DATABASE}"), "--skip-hash-check"]
     words += ["--data-dir", str(data), *(["--wal-dir", str(wal)] if wal != data / "wal" else [])]
-    words += ["--name", config.name, "--initial-advertise-peer-urls", ",".join(own.peer_urls)]
+    words += ["--name", config.name, "--initial-advertise-peer-urls", ",".join(own_entry(config).peer_urls)]
     words += ["--initial-cluster", members, "--initial-cluster-token", config.initial_cluster_token]
     hints = ["To import it, stop etcd with SIGTERM, run the command below, and start this node again."]
     if config.peers:
         hints.append("All members must import the same file: copy the last leader's, and give the same member list.")
     if database is None:
         hints.append("Replace ETCD-DATA-DIR by etcd's data directory.")
-    return f"{' '.join(hints)} etcd's files stay as they are. Command: {shlex.join(words)}"
+    return (
+        f"{directory} holds the data of an etcd that is not imported automatically: {reason}. {' '.join(hints)} "
+        f"etcd's files stay as they are. Command: {shlex.join(words)}"
+    )
+
+
+def record_replaced(config: NodeConfig) -> None:
+    """Write the receipt of a restore, before that is committed. Raises OSError."""
+    databases = _databases(config, places.alternatives(Path(config.data_dir), config.name))
+    etcd_receipt.save(config.data_dir, [_identify(database, config, None) for database in databases])
+
+
+# ---- beside a member
+
+
+def check_known(config: NodeConfig, others: Sequence[Path] = (), *, was_restored: bool) -> None:
+    """Raises Refused unless the member may serve beside etcd's data in `others`, or else in its own directories.
+    Raises OSError."""
+    for database in _in(others) if others else _databases(config):
+        receipt = etcd_receipt.load(config.data_dir)
+        data = _accepted(database, config, receipt, was_restored=was_restored)
+        if data.content == UNREADABLE:
+            log.warn(f"etcd's files in {database.parents[1]} are ignored: cannot read them")
+        elif receipt is None and data.content != EMPTY:
+            log.warn(f"etcd's files in {database.parents[1]} are ignored: this member was restored beside them")
+
+
+def renew_receipt(config: NodeConfig, *, was_restored: bool) -> None:
+    """Record the present stamps and times of the accepted data. Raises OSError."""
+    receipt, present = etcd_receipt.load(config.data_dir), []
+    for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
+        with contextlib.suppress(Refused):  # in a directory that the settings do not name
+            present.append(_accepted(database, config, receipt, was_restored=was_restored))
+    if receipt is None:
+        if present or was_restored:
+            etcd_receipt.save(config.data_dir, present)
+    elif not receipt.has_times or not set(present) <= set(receipt.known):
+        absent = [one for one in receipt.known if one.content not in {data.content for data in present}]
+        etcd_receipt.save(config.data_dir, present + absent)
+
+
+def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, was_restored: bool) -> Data:
+    """Raises Refused and OSError."""
+    with contextlib.suppress(PermissionError), Files(database, ()).locked():  # refuses while etcd runs
+        pass
+    data = _identify(database, config, receipt)
+    if receipt is not None:
+        is_known = receipt.covers(data)
+    else:
+        is_known = was_restored and not etcd_receipt.is_newer_than_release(config.data_dir, database, data)
+    if not is_known and data.content != EMPTY:
+        raise Refused(_two_stores(database.parents[1], data, config))
+    return data
+
+
+def _identify(database: Path, config: NodeConfig, receipt: Receipt | None) -> Data:
+    try:
+        return etcd_receipt.identify(etcd_files.find(database, config.wal_dir), receipt)
+    except PermissionError:
+        return Data(UNREADABLE)
+
+
+def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
+    data, wal = Path(config.data_dir), Path(config.wal_dir)
+    own = f"everything but `member` out of {data}" if directory.parent == data else f"{data} away"
+    own += "" if wal.is_relative_to(data) else f", and kvorum's files out of {wal}"
+    if found.content == UNREADABLE:
+        return (
+            f"cannot read etcd's files in {directory}, so they may be newer than this member's data in {data}. Let "
+            f"this user read them, or move {directory} away"
+        )
+    what = "etcdutl has restored a snapshot into" if found.restored_at else "etcd has written data to"
+    return (
+        f"{what} {directory}, but this member has other data in {data}. To start from etcd's data, move {own}. To "
+        f"keep the member's data, move {directory} away"
+    )
+
+
+def _databases(config: NodeConfig, others: Iterable[Path] = ()) -> Iterator[Path]:
+    """etcd's databases in the node's directories and in `others`. --wal-dir may be etcd's directory or its WAL's."""
+    wal = Path(config.wal_dir)
+    own = [directory for directory in (Path(config.data_dir), wal) if os.path.isdir(directory / "member")]
+    above = [wal.parents[1]] if wal.parent.name == "member" else []
+    return _in([*own, *above, *others])
+
+
+def _in(directories: Iterable[Path]) -> Iterator[Path]:
+    return filter(etcd_files.may_exist, (directory / DATABASE for directory in dict.fromkeys(directories)))

@@ -13,7 +13,7 @@ from cluster.runtime import log, systemd
 from cluster.runtime.exits import Exit, describe
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
-from cluster.startup.data_dir import DataDir, due_import
+from cluster.startup.data_dir import DataDir, is_import_due
 from storage.migrations import detection
 
 NOTIFY_SECONDS = 1.0
@@ -39,9 +39,8 @@ def run(data: DataDir, node_json: str, environment: dict[str, str]) -> int | Non
 
 
 def import_restored(config: NodeConfig, environment: Mapping[str, str]) -> int | None:
-    """Import what etcdutl has restored, if the directory has no member yet. It must not be locked. Returns like `run`.
-    Raises UnusableDataDir."""
-    if due_import(config) is None:
+    """Import etcd's data, if the directory has no member yet. It must not be locked. Returns like `run`."""
+    if not is_import_due(config):
         return None
     logging = log.settings(config.log_level, config.log_format, config.log_outputs)
     try:
@@ -49,7 +48,7 @@ def import_restored(config: NodeConfig, environment: Mapping[str, str]) -> int |
         try:
             node_json = os.path.join(run_dir.path, "node.json")
             config.save(node_json)
-            process = spawn(["cluster.cli.restore.from_etcdutl", node_json], environment={**environment, **logging})
+            process = spawn(["cluster.cli.restore.from_etcd", node_json], environment={**environment, **logging})
             return _outcome(process, f"the import into {config.data_dir}")
         finally:
             run_dir.remove()

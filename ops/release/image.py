@@ -2,6 +2,9 @@
 
 The image has no entry point, like etcd's, so a command such as `etcd --name a` replaces the default. The file is an OCI
 layout that also has Docker's manifest.json, so both `podman load` and `docker load` read it.
+
+The working directory is the volume. etcd's commands change to /, and a node finds data in both
+(cluster/startup/places.py).
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ import pytest
 
 from cluster.config.node import NodeConfig, resolve
 from cluster.runtime.exits import Exit
-from cluster.startup import data_dir, etcd_data
+from cluster.startup import data_dir
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from tests.support.os_errors import failing
 
@@ -54,17 +54,6 @@ def test_damaged_ids_are_not_returned(tmp_path: Path, fields: dict) -> None:
     (tmp_path / "member.json").write_text(json.dumps(fields))
     with pytest.raises(UnusableDataDir, match=r"member\.json is damaged"):
         data_dir.recorded_ids(str(tmp_path))
-
-
-def test_unreadable_files_of_etcd_stop_only_the_first_start(config: NodeConfig, monkeypatch, capfd) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(etcd_data, "restored", failing(errno.EACCES))
-        with pytest.raises(UnusableDataDir, match=r"cannot use .*: Permission denied"):
-            data_dir.due_import(config)
-    DataDir.open(config).close()
-    monkeypatch.setattr(etcd_data, "restored", failing(errno.EACCES))
-    DataDir.open(config).close()
-    assert "are ignored: cannot read" in capfd.readouterr().err
 
 
 def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(config: NodeConfig, monkeypatch) -> None:

@@ -32,6 +32,7 @@ from cluster.config import node
 from cluster.config.node import NodeConfig
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
+from cluster.startup import etcd_data, etcd_files, places
 from cluster.startup.data_dir import UnusableDataDir
 from kvorum._bbolt import Damaged, Database
 from kvorum._cli import progress
@@ -73,15 +74,15 @@ def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
 def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Callable[[NodeConfig], str]) -> int:
     """Like `main`, for any source. `create` fills the data directory and returns a summary."""
     advertised = {} if settings.get("listen-peer-urls") else {"initial-advertise-peer-urls": _PEER_URL}
-    config = node.resolve(advertised | dict(settings))
+    config = node.resolve(advertised | places.for_restore(settings))
     config = config._replace(cluster_id=options.cluster_id or config.cluster_id)
     try:
         _check(config, options)
         created = create(config)
     except (Refused, UnusableDataDir) as refused:
         return _failed(str(refused), refused.code)
-    except target_dirs.Occupied as occupied:
-        return _failed(str(occupied), Exit.USAGE)
+    except (target_dirs.Occupied, etcd_files.Refused) as refused:
+        return _failed(str(refused), Exit.USAGE)
     except Damaged as damage:
         return _failed(f"{snapshot} is damaged: {damage}", Exit.DAMAGED)
     except (FileNotFoundError, IsADirectoryError) as missing:
@@ -111,7 +112,7 @@ def _check(config: NodeConfig, options: Options) -> None:
 
 
 def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
-    with open(snapshot, "rb") as file:
+    with open(snapshot, "rb") as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
         digest = _checksum(file.fileno(), options.skip_hash_check)
         database = snapshot_file.database(file.fileno())
         check_members(config, database, options)

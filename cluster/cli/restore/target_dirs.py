@@ -19,7 +19,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.startup import data_dir, etcd_data
+from cluster.startup import data_dir, etcd_files, etcd_receipt
 from cluster.startup.data_dir import MEMBER_RESTORING
 from native import segments
 from storage.failpoint import hit
@@ -40,14 +40,14 @@ def check(config: NodeConfig) -> None:
     contain lost+found and etcd's files."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
     if not (data / MEMBER_RESTORING).exists():
-        if (data.exists() and not data.is_dir()) or data_dir.content(config) - etcd_data.entries(data):
+        if (data.exists() and not data.is_dir()) or data_dir.content(config) - etcd_files.entries(data):
             raise Occupied(f'data-dir "{data}" not empty or could not be read')
-        if (wal.exists() and not wal.is_dir()) or data_dir.entries(wal) - etcd_data.entries(wal):
+        if (wal.exists() and not wal.is_dir()) or data_dir.entries(wal) - etcd_files.entries(wal):
             raise Occupied(f'wal-dir "{wal}" exists and is not empty')
 
 
 @contextmanager
-def restoring(config: NodeConfig, snapshot_id: int) -> Iterator[None]:
+def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> Iterator[None]:
     """The `with` block fills the store and the WAL. On success they are durably committed as a member's data; after an
     exception they are removed.
 
@@ -63,7 +63,7 @@ def restoring(config: NodeConfig, snapshot_id: int) -> Iterator[None]:
         _undo(config)
         check(config)
         try:
-            data_dir.begin_restored(config, snapshot_id)
+            data_dir.begin_restored(config, snapshot_id, adopts=adopts)
             created += _create(store) + _create(wal)
             yield
             for directory in (store, wal):
@@ -119,7 +119,7 @@ def _undo(config: NodeConfig) -> None:
                 path.unlink()
                 hit("restore.undo")
         sync(store)
-    for name in ("epoch", "epoch.new"):
+    for name in ("epoch", "epoch.new", etcd_receipt.NAME):
         (data / name).unlink(missing_ok=True)
     sync(data)
     (data / MEMBER_RESTORING).unlink()

@@ -4,7 +4,8 @@
     etcdutl snapshot status, and all other commands of etcdctl        ──▶  kvorumctl
 
 Flags, defaults, stdout and exit codes are etcdutl's. Like etcdutl, a restore reads no settings from the environment,
-which in a member's container describes the running member.
+which in a member's container describes the running member. Relative paths start at /, as in etcd's image; for the
+directories of a restore, see cluster/startup/places.py.
 
 The server has its own copy of the package `kvorum`, so nothing is imported before the command is known.
 """
@@ -18,6 +19,7 @@ from contextlib import redirect_stdout
 from pathlib import Path
 
 ERROR, BAD_ARGS, INTERRUPTED = 1, 128, 130
+_IMAGE_HOME = "/var/lib/kvorum"
 
 _RESTORE_DEFAULTS = {
     "--bump-revision": "0",
@@ -131,10 +133,11 @@ def _restore(files: list[str], flags: dict[str, str]) -> int:
 
 
 def _data_dir(given: str, name: str) -> str:
-    """A node without --data-dir prefers NAME.kvorum to NAME.etcd, and a script for etcd removes only the latter."""
+    """A node without --data-dir refuses data in both NAME.kvorum and NAME.etcd. A script for etcd removes only one."""
     path = Path(given or f"{name}.etcd")
-    if path.suffix == ".etcd" and os.path.exists((preferred := path.with_suffix(".kvorum")) / "member.json"):
-        text = f"a node without --data-dir would start from {preferred}, not from {path}: move {preferred} away"
+    other = Path(_IMAGE_HOME if os.getcwd() == "/" else "", path.parent, f"{path.stem}.kvorum")
+    if path.suffix == ".etcd" and os.path.exists(other / "member.json"):
+        text = f"a node without --data-dir would find data in both {other} and {path}: move {other} away"
         if not given:
             raise Failure(text)
         print(f"Warning: {text}", file=sys.stderr)
@@ -177,6 +180,8 @@ def _etcdutl(arguments: list[str], flags: dict[str, str | None], global_flags: s
 
 def main() -> int:
     """Returns the exit code."""
+    if os.getcwd() == _IMAGE_HOME:
+        os.chdir("/")
     arguments, flags = split(sys.argv[1:])
     is_etcdctl = Path(sys.argv[0]).name == "etcdctl"
     if is_etcdctl and arguments[:2] != ["snapshot", "restore"]:

@@ -1,4 +1,4 @@
-"""A node starts in a directory that `etcdutl snapshot restore` has made, and in no other directory of etcd."""
+"""A node starts in a directory that `etcdutl snapshot restore` has made."""
 
 from __future__ import annotations
 
@@ -14,11 +14,9 @@ import pytest
 
 from cluster.cli import local
 from cluster.cli.restore import from_snapshot
-from cluster.cli.restore.from_etcdutl import import_restored
-from cluster.cli.restore.target_dirs import Occupied
 from cluster.config.node import resolve
-from cluster.startup import configuration, data_dir, etcd_data
-from cluster.startup.data_dir import DataDir, UnusableDataDir
+from cluster.startup import data_dir, etcd_files
+from cluster.startup.data_dir import UnusableDataDir
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.snapshot import export
@@ -27,6 +25,7 @@ from tests.etcd_build import program
 from tests.support.etcds import binary, etcd
 from tests.support.stores import Store
 from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.operations.etcd_swaps import start
 
 WAL = f"{0:016x}-{0:016x}.wal"
 THREE = "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,c=https://10.0.0.3:2380"
@@ -48,15 +47,6 @@ def etcds_files(*directories):
         with open(path, "rb") as file:
             found[path] = path.stat().st_mtime_ns, file.read(1 << 20)
     return found
-
-
-def start(**settings):
-    """What a supervisor does before it starts the processes. Returns the configuration."""
-    config = configuration.configuration({name.replace("_", "-"): str(value) for name, value in settings.items()})
-    import_restored(config)
-    data = DataDir.open(config)
-    data.close()
-    return data.config
 
 
 @pytest.fixture(scope="module")
@@ -115,23 +105,25 @@ def test_without_a_data_dir_etcds_default_is_used(data, monkeypatch):
     assert os.listdir() == ["default.etcd"]
 
 
-def test_a_damaged_or_continued_wal_is_not_imported(data):
-    wal = data / "member/wal" / WAL
+def test_a_restore_of_several_members_with_a_damaged_wal_is_not_imported(snapshot, tmp_path):
+    flags = ["--name", "a", "--initial-advertise-peer-urls", "http://10.0.0.1:2380", "--initial-cluster", THREE]
+    etcdutl(snapshot, tmp_path / "a", *flags)
+    wal = tmp_path / "a/member/wal" / WAL
+    os.truncate(wal, 4096)
     whole = wal.read_bytes()
     used = len(whole.rstrip(b"\0"))
-    address = whole.index(b"localhost")
-    changed = [whole[:cut] for cut in range(0, used, 7)] + [whole[:address] + b"m" + whole[address + 1 :]]
+    address = whole.index(b"10.0.0.2")
+    changed = [whole[:cut] for cut in range(0, used - 8, 7)] + [whole[:address] + b"2" + whole[address + 1 :]]
     for content in (*changed, whole[: used + -used % 8] + whole[:used]):
         wal.write_bytes(content)
-        assert etcd_data.restored(str(data), str(data / "wal")) is None
-    with pytest.raises(UnusableDataDir, match="holds the data of an etcd"):
-        start(data_dir=data)
+        with pytest.raises(UnusableDataDir, match="holds the data of an etcd"):
+            start(name="a", data_dir=tmp_path / "a")
 
 
 def test_a_database_that_etcd_has_open_is_not_imported(data):
     with open(data / "member/snap/db", "rb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
-        with pytest.raises(Occupied, match="in use by etcd"):
+        with pytest.raises(etcd_files.Refused, match="in use by etcd"):
             start(data_dir=data)
 
 
@@ -172,7 +164,7 @@ def test_the_next_start_repeats_an_interrupted_import(data, tmp_path, points):
     before = etcds_files(data)
     resolve({"data-dir": str(data)}).save(str(tmp_path / "node.json"))
     for point in points:
-        command = [sys.executable, "-m", "cluster.cli.restore.from_etcdutl", tmp_path / "node.json"]
+        command = [sys.executable, "-m", "cluster.cli.restore.from_etcd", tmp_path / "node.json"]
         env = environment(KVORUM_FAILPOINT=f"{point}:panic")
         assert subprocess.run(command, env=env, cwd=ROOT, timeout=60, check=False).returncode == -signal.SIGKILL
     with Cluster(tmp_path / "cluster", 1, {"data-dir": str(data)}) as cluster:
@@ -190,9 +182,6 @@ def test_a_restore_script_of_etcd_gives_a_cluster(tmp_path, find):
         for words in (["put", "a", "1", "--lease", lease], ["user", "add", "root:secret"], ["auth", "enable"]):
             run(*ctl, *words)
         run(*ctl, "--user", "root:secret", "snapshot", "save", saved)
-        (former,) = tmp_path.glob("etcd-*/*/member")
-        with pytest.raises(UnusableDataDir, match="holds the data of an etcd"):
-            start(data_dir=shutil.copytree(former.parent, tmp_path / "former"))
     cluster = Cluster(tmp_path / "cluster")
     members = ",".join(f"{place.name}={place.url(local.STEP_PEER, 'http')}" for place in cluster.places)
     bump = ["--bump-revision", "1000", "--mark-compacted"] if find is program else []
@@ -209,12 +198,3 @@ def test_a_restore_script_of_etcd_gives_a_cluster(tmp_path, find):
         assert [kv.get("lease") for kv in found["kvs"]] == [int(lease, 16), None]
         assert json.loads(run(*ctl, "lease", "timetolive", lease))["ttl"] > 0
     assert etcds_files(tmp_path / "cluster") == before
-
-
-@pytest.mark.soak
-def test_a_directory_in_which_etcd_has_continued_needs_the_explicit_import(snapshot, tmp_path):
-    etcdutl(snapshot, tmp_path / "data")
-    with etcd(tmp_path, settings={"data-dir": str(tmp_path / "data")}):
-        pass
-    with pytest.raises(UnusableDataDir, match="holds the data of an etcd"):
-        start(data_dir=tmp_path / "data")

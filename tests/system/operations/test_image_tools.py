@@ -13,7 +13,8 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing
-from cluster.startup import configuration, data_dir, etcd_data
+from cluster.config.node import resolve
+from cluster.startup import configuration, data_dir
 from storage.snapshot import export
 from tests import etcd_build
 from tests.conftest import environment
@@ -84,7 +85,7 @@ def test_output_exit_code_and_ids_are_etcdutls(run, tmp_path, line):
     created = os.listdir(tmp_path / "ours")
     assert created == ([] if theirs.returncode else os.listdir(tmp_path / "theirs"))
     for name in created:
-        expected = etcd_data.restored(str(tmp_path / "theirs" / name), "")
+        expected = data_dir.adopted(resolve({"data-dir": str(tmp_path / "theirs" / name), "force-new-cluster": "true"}))
         assert data_dir.recorded_ids(str(tmp_path / "ours" / name)) == (expected.cluster_id, expected.member_id)
 
 

@@ -15,7 +15,7 @@ from cluster.cli.restore import from_snapshot
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
 from cluster.runtime.exits import Exit
-from cluster.startup import configuration
+from cluster.startup import configuration, data_dir
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from storage import failpoint
 from storage.engine.rocks import RocksEngine
@@ -218,11 +218,10 @@ def test_etcds_data_is_imported_by_the_command_in_the_message(
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_bytes(data)
     with pytest.raises((UnusableDataDir, ConfigError), match="holds the data of an etcd") as caught:
-        DataDir.open(configuration.configuration(settings))
+        data_dir.inspect(configuration.configuration(settings))
     program, *words = shlex.split(str(caught.value).partition("Command: ")[2])
     assert (program, main.main(words)) == ("kvorum", 0)
-    configuration.configuration(settings)
-    assert_complete(settings)
+    assert_complete(settings | {"data-dir": configuration.configuration(settings).data_dir})
     assert {name: Path(name).read_bytes() for name in files} == files
 
 

@@ -1,0 +1,69 @@
+"""The process that imports etcd's data at a node's first start (cluster/startup/etcd_data.py has the rule).
+
+It is `kvorum snapshot restore` of member/snap/db, with the ids and members in etcd's files. Those are only read, so the
+next start can repeat an interrupted import (cluster/cli/restore/target_dirs.py). etcd is locked out from the check of
+its files to the commit.
+
+The members that etcdutl has restored must agree on a `snapshot_id`. Each has its own run of etcdutl, which does not lay
+out the file in the same way every time. So the id is a checksum of the imported entries, not of the file.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from cluster.cli.restore import from_snapshot, target_dirs
+from cluster.config.node import NodeConfig
+from cluster.runtime import log
+from cluster.runtime.child import die_with_parent
+from cluster.runtime.exits import Exit
+from cluster.runtime.process import exit_for
+from cluster.startup import data_dir, etcd_files, etcd_state
+from cluster.startup.data_dir import UnusableDataDir
+from kvorum._bbolt import Damaged
+from kvorum.backup import snapshot_file
+
+
+def import_etcd(config: NodeConfig) -> None:
+    """Import etcd's data, if that is due. Raises UnusableDataDir, Refused, Occupied, Damaged or OSError."""
+    if not data_dir.is_import_due(config):
+        return
+    path = Path(config.data_dir, etcd_files.DATABASE)
+    with etcd_files.Files(path, ()).locked() as file:
+        config = data_dir.adopted(config)
+        log.info(f"importing etcd's {path}. The member starts when this is done")
+        snapshot_id = etcd_state.content_id(snapshot_file.database(file))
+        data_dir.check_not_interrupted(config.data_dir, but=snapshot_id)
+        with target_dirs.restoring(config, snapshot_id, adopts=True):
+            found = from_snapshot.fill(Path(config.store_dir), snapshot_file.database(file), from_snapshot.Options())
+            from_snapshot.create_log(config)
+    log.info(
+        f"imported {from_snapshot.summary(found)} as member {config.member_id:x} of cluster {config.cluster_id:x}. "
+        "etcd's files are unchanged, and are not used any more"
+    )
+
+
+def main(argv: list[str]) -> int:
+    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    die_with_parent()
+    config = NodeConfig.load(argv[0])
+    log.inherit(f"{config.name}/import")
+    try:
+        import_etcd(config)
+    except UnusableDataDir as unusable:
+        code, cause = unusable.code, str(unusable)
+    except (target_dirs.Occupied, etcd_files.Refused) as refused:
+        code, cause = Exit.USAGE, str(refused)
+    except Damaged as damage:
+        code, cause = Exit.DAMAGED, f"member/snap/db is damaged: {damage}"
+    except OSError as error:
+        code, cause = Exit.USAGE if isinstance(error, PermissionError) else exit_for(error), str(error)
+    else:
+        return 0
+    log.final_error(f"cannot import etcd's data in {config.data_dir}: {cause}")
+    return code
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,78 @@
+"""Finds etcd's files, without reading them.
+
+    DATA-DIR/member/snap/db                the keyspace
+    DATA-DIR/member/snap/TERM-INDEX.snap   the v2 store
+    DATA-DIR/member/wal/SEQ-INDEX.wal      etcd's WAL; with --wal-dir, the files are directly in that directory
+
+kvorum uses none of these names. So an import goes into the same directories, the node's settings stay as they are, and
+etcd's files are never changed.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+DATABASE = "member/snap/db"
+_WAL_FILE = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?")
+_PREALLOCATED = {"0.tmp", "1.tmp"}
+
+
+class Refused(Exception):
+    """etcd's data forbids a start or an import. The text has the remedy."""
+
+
+class Files(NamedTuple):
+    """The files of one member. `wal` is empty if its WAL was not found."""
+
+    database: Path
+    wal: tuple[Path, ...]
+
+    def stamp(self) -> str:
+        """Changes with every write to the files, and with a copy. Raises OSError."""
+        stats = (path.stat() for path in (self.database, *self.wal))
+        return " ".join(f"{one.st_size}:{one.st_mtime_ns}:{one.st_ctime_ns}" for one in stats)
+
+    @contextmanager
+    def locked(self) -> Iterator[int]:
+        """A descriptor of the database, with bbolt's lock, so that etcd cannot start. Raises Refused and OSError."""
+        with open(self.database, "rb") as file:
+            try:
+                fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            except BlockingIOError:
+                raise Refused(f"{self.database} is in use by etcd or etcdutl. Stop it first, with SIGTERM") from None
+            yield file.fileno()
+
+
+def find(database: Path, wal_dir: str) -> Files:
+    """The files of the member with this database, if it has run with this --wal-dir or none. Raises OSError."""
+    separate = _wal_files(Path(wal_dir)) if wal_dir else ()
+    return Files(database, separate or _wal_files(database.parent.parent / "wal"))
+
+
+def _wal_files(directory: Path) -> tuple[Path, ...]:
+    return tuple(directory / name for name in sorted(entries(directory)) if name.endswith(".wal"))
+
+
+def may_exist(database: Path) -> bool:
+    """Whether there is such a database, or its data directory exists and this user cannot search it."""
+    try:
+        return database.is_file()
+    except PermissionError:
+        return os.path.isdir(database.parents[2])
+
+
+def entries(directory: Path) -> set[str]:
+    """The names in `directory` that are etcd's. Raises OSError."""
+    names = os.listdir(directory) if directory.is_dir() else []
+    found = set(filter(_WAL_FILE.fullmatch, names))
+    if found:
+        found |= _PREALLOCATED.intersection(names)
+    if any(os.path.isdir(directory / "member" / part) for part in ("snap", "wal")):
+        found.add("member")
+    return found

@@ -1,0 +1,128 @@
+"""The receipt: which data of etcd a member has imported, or has replaced by an explicit restore.
+
+    {"written": SECONDS, "known": [[content, stamp, restored_at], ...]}
+
+`content` identifies the data, so it survives a copy, and a run of etcd without writes. `stamp` only saves reading the
+files again while they are untouched.
+
+Content cannot show that etcdutl has restored the same snapshot again, by which an operator asks for that state. So
+`restored_at` has the modification time of a database that etcdutl wrote. The receipt's own modification time is set to
+`written`. If those two differ, the directory was copied without its times, which then show nothing.
+
+Releases up to 0.4.0 wrote only that time into the file, and only after etcdutl. They accept any other content.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import NamedTuple
+
+from cluster.startup.etcd_files import Files
+from kvorum._files import sync_dir
+
+NAME = "etcdutl.json"
+EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
+"""Values of `content`."""
+_SECOND_NS = 10**9
+
+
+class Data(NamedTuple):
+    """One state of etcd's files. `restored_at` is in nanoseconds, and 0 unless they are as etcdutl left them."""
+
+    content: str
+    stamp: str = ""
+    restored_at: int = 0
+
+
+class Receipt(NamedTuple):
+    known: list[Data]
+    has_times: bool
+
+    def covers(self, data: Data) -> bool:
+        return any(one.content == data.content and not self._is_restored_again(one, data) for one in self.known)
+
+    def _is_restored_again(self, known: Data, data: Data) -> bool:
+        if not data.restored_at:
+            return False
+        return not known.restored_at or (self.has_times and not _is_same_time(known.restored_at, data.restored_at))
+
+
+def _is_same_time(original: int, found: int) -> bool:
+    return 0 <= original - found < _SECOND_NS  # tar keeps only whole seconds
+
+
+_identified: dict[tuple[Path, str], Data] = {}
+"""A start asks more than once, and reading a large database takes long."""
+
+
+def identify(files: Files, receipt: Receipt | None) -> Data:
+    """The present state of the files, which etcd must not have open. Raises OSError."""
+    stamp = files.stamp()
+    if known := next((one for one in receipt.known if one.stamp == stamp), None) if receipt else None:
+        return known
+    if (files.database, stamp) not in _identified:
+        _identified[files.database, stamp] = _read(files, stamp)
+    return _identified[files.database, stamp]
+
+
+def _read(files: Files, stamp: str) -> Data:
+    from cluster.startup import etcd_state  # loads protobuf
+    from kvorum._bbolt import Damaged
+    from kvorum.backup import snapshot_file
+
+    with open(files.database, "rb") as file:
+        try:
+            database = snapshot_file.database(file.fileno())
+            state = etcd_state.read(files, database)
+            if etcd_state.is_empty(state, database):
+                return Data(EMPTY, stamp)
+            content = f"{etcd_state.content_id(database):x}"
+        except Damaged:
+            return Data(DAMAGED, stamp)
+        restored_at = max(os.fstat(file.fileno()).st_mtime_ns, 1) if state.is_restore else 0
+    if state.missing or state.has_v2_keys:
+        content += f" and the WAL up to {state.last_index}"
+    return Data(content, stamp, restored_at)
+
+
+def load(data_dir: str) -> Receipt | None:
+    """None if this version has not written one, or if it is damaged. Raises OSError."""
+    path = Path(data_dir, NAME)
+    try:
+        found = json.loads(path.read_bytes())
+        return Receipt([Data(*one) for one in found["known"]], int(path.stat().st_mtime) == found["written"])
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        return None
+
+
+def save(data_dir: str, known: Iterable[Data]) -> None:
+    """A crash leaves the old or the new receipt. Raises OSError."""
+    written, new = int(time.time()) - 60, Path(data_dir, f".{NAME}")  # a time that no copy gets by itself
+    with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="ascii") as file:
+        print(json.dumps({"written": written, "known": list(known)}), file=file, flush=True)
+        os.utime(file.fileno(), (written, written))
+        os.fsync(file.fileno())
+    new.rename(Path(data_dir, NAME))
+    sync_dir(data_dir)
+
+
+def is_newer_than_release(data_dir: str, database: Path, data: Data) -> bool:
+    """For a member that an earlier release has restored: whether the times show that etcd or etcdutl has written the
+    database since. Raises OSError."""
+    receipt = Path(data_dir, NAME)
+    member, epoch = (Path(data_dir, name) for name in ("member.json", "epoch"))
+    if data.content == UNREADABLE or not (member.exists() and epoch.exists()):  # a migration renames member.json
+        return False
+    created, imported, started, modified = (
+        path.stat().st_mtime_ns for path in (database.parents[1], member, epoch, database)
+    )
+    if not data.restored_at:
+        return created < imported < started < modified  # a copy does not put kvorum's files amid etcd's
+    if not receipt.exists():
+        return modified > imported
+    known, written = receipt.stat().st_mtime_ns, receipt.read_bytes().strip()
+    return written.isdigit() and _is_same_time(int(written), known) and modified != known

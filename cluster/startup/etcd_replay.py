@@ -1,0 +1,226 @@
+"""Decides whether etcd's database lacks a change that its WAL has.
+
+At its start, etcd applies the entries after the database's `consistent_index` again. Such entries do not show that
+anything is missing: etcd 3.4 saves that index only with a change of keys or users, and later versions only when they
+next commit the database. So each request is evaluated against the database. If none would change it, the database is
+what etcd would serve. Leases and alarms can come and go without the index, so for them only the final set counts.
+
+A request that is not known to be without effect counts as a change. Compactions and lease checkpoints do not: without
+them, more history remains and a lease lasts longer. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from typing import Any
+
+from cluster.startup.etcd_wal import fields
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Database
+
+_ID, _V2, _PUT, _DELETE, _TXN, _GRANT, _REVOKE, _ALARM, _HEADER = 1, 2, 4, 5, 6, 8, 9, 10, 100
+_ENABLE, _DISABLE = 1000, 1011
+_USER_ADD, _USER_DELETE, _PASSWORD, _USER_GRANT, _USER_REVOKE = 1100, 1101, 1103, 1104, 1105
+_ROLE_ADD, _ROLE_DELETE, _ROLE_GRANT, _ROLE_REVOKE = 1200, 1201, 1203, 1204
+_HARMLESS = {3, 7, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900}
+"""Reads, compactions, checkpoints, logins, and the versions and attributes of members (InternalRaftRequest)."""
+_TTL_MAX = 9_000_000_000
+_REVISION_BYTES = 17
+_COMPARED = {
+    pb.Compare.VERSION: "version",
+    pb.Compare.CREATE: "create_revision",
+    pb.Compare.MOD: "mod_revision",
+    pb.Compare.VALUE: "value",
+    pb.Compare.LEASE: "lease",
+}
+
+
+def v2_request(entry: bytes) -> dict[int, Any] | None:
+    """The fields of a request to the v2 store, which is bare or wrapped. A bare one has its method as field 2."""
+    found = fields(entry)
+    if _V2 not in found:
+        return None
+    return found if found[_V2].isalpha() else fields(found[_V2])
+
+
+def missing_change(database: Database, entries: Iterable[bytes]) -> str:
+    """What these normal entries would change in the database, as a noun phrase; "" if nothing.
+
+    Raises DecodeError and Damaged.
+    """
+    requests = []
+    for entry in entries:
+        if v2_request(entry) is None:
+            found = fields(entry)
+            user = fields(found.get(_HEADER, b"")).get(2, b"")
+            requests += [(kind, found[kind], user) for kind in found.keys() - _HARMLESS - {_ID, _HEADER}]
+    if not requests:
+        return ""
+    state = _State(database, [_as_txn(kind, body) for kind, body, _ in requests if kind in (_DELETE, _TXN)])
+    for kind, body, user in requests:
+        if change := state.apply(kind, body, user):
+            return change
+    return "a new lease" if state.new_leases else "a change of alarms" if state.alarms != _alarms(database) else ""
+
+
+class _State:
+    """The database, with the leases and alarms of the requests so far. `txns` name the keys that will be read."""
+
+    def __init__(self, database: Database, txns: list[pb.TxnRequest]) -> None:
+        self._database, self._txns = database, txns
+        self._leases = {int.from_bytes(id, "big", signed=True) for id, _ in database.entries(b"lease")}
+        self._users = {name: pb.User.FromString(user) for name, user in database.entries(b"authUsers")}
+        self._roles = {name: pb.Role.FromString(role) for name, role in database.entries(b"authRoles")}
+        self._has_auth = dict(database.entries(b"auth")).get(b"authEnabled") == b"\1"
+        self.new_leases: set[int] = set()
+        self.alarms = _alarms(database)
+
+    def apply(self, kind: int, body: bytes, user: bytes) -> str:
+        """Returns the change, unless a later request can undo it."""
+        is_full = any(alarm == pb.NOSPACE for _, alarm in self.alarms)
+        if kind in (_PUT, _DELETE, _TXN):
+            txn = _as_txn(kind, body)
+            if is_full and any(op.HasField("request_put") for op in (*txn.success, *txn.failure)):
+                return ""
+            return self._key_change(txn, user)
+        if kind == _GRANT:
+            grant = pb.LeaseGrantRequest.FromString(body)
+            if not is_full and grant.TTL <= _TTL_MAX:
+                self.new_leases |= {grant.ID} - self._leases
+        elif kind == _REVOKE:
+            id = pb.LeaseRevokeRequest.FromString(body).ID
+            self.new_leases.discard(id)
+            return "the end of a lease" if id in self._leases else ""
+        elif kind == _ALARM:
+            request = pb.AlarmRequest.FromString(body)
+            if request.action == pb.AlarmRequest.ACTIVATE and request.alarm != pb.NONE:
+                self.alarms.add((request.memberID, request.alarm))
+            elif request.action == pb.AlarmRequest.DEACTIVATE:
+                self.alarms.discard((request.memberID, request.alarm))
+        elif (changes := self._changes_auth(kind, body)) is None:
+            return f"a request of the unknown type {kind}"
+        elif changes and self._is_admin(user):
+            return "a change of users, roles or authentication"
+        return ""
+
+    def _key_change(self, txn: pb.TxnRequest, user: bytes) -> str:
+        """A transaction fails as a whole if one of its writes is invalid."""
+        change = ""
+        for op in self._executed(txn):
+            if op.HasField("request_put"):
+                put = op.request_put
+                lacks_lease = put.lease and put.lease not in self._leases and put.lease not in self.new_leases
+                if lacks_lease or not self._may_write(user, put.key):
+                    return ""
+                change = "a put"
+            elif op.HasField("request_delete_range"):
+                delete = op.request_delete_range
+                if not self._may_write(user, delete.key):
+                    return ""
+                if self._range(delete.key, delete.range_end):
+                    change = "a deletion"
+        return change
+
+    def _executed(self, txn: pb.TxnRequest) -> Iterator[pb.RequestOp]:
+        for op in txn.success if all(map(self._holds, txn.compare)) else txn.failure:
+            yield from self._executed(op.request_txn) if op.HasField("request_txn") else [op]
+
+    def _holds(self, compare: pb.Compare) -> bool:
+        found = self._range(compare.key, compare.range_end)
+        if not found and compare.target == pb.Compare.VALUE:
+            return False
+        name = _COMPARED.get(compare.target)
+        for kv in found or [pb.KeyValue()]:
+            ours, theirs = (getattr(kv, name), getattr(compare, name)) if name else (0, 0)
+            results = {
+                pb.Compare.EQUAL: ours == theirs,
+                pb.Compare.GREATER: ours > theirs,
+                pb.Compare.LESS: ours < theirs,
+                pb.Compare.NOT_EQUAL: ours != theirs,
+            }
+            if not results.get(compare.result, True):
+                return False
+        return True
+
+    def _range(self, start: bytes, end: bytes) -> list[pb.KeyValue]:
+        if not end:
+            return [self._keys[start]] if start in self._keys else []
+        return [kv for key, kv in self._keys.items() if _contains(start, end, key)]
+
+    @cached_property
+    def _keys(self) -> dict[bytes, pb.KeyValue]:
+        """The live keys that the requests compare or delete."""
+        wanted = {one for txn in self._txns for one in _read_ranges(txn)}
+        ranges = [(start, end) for start, end in wanted if end]
+        found: dict[bytes, pb.KeyValue] = {}
+        for revision, value in self._database.entries(b"key"):
+            kv = pb.KeyValue.FromString(value)
+            if len(revision) > _REVISION_BYTES:  # a tombstone
+                found.pop(kv.key, None)
+            elif kv.key and ((kv.key, b"") in wanted or any(_contains(*one, kv.key) for one in ranges)):
+                found[kv.key] = kv
+        return found
+
+    def _is_admin(self, user: bytes) -> bool:
+        return not self._has_auth or "root" in self._users.get(user, pb.User()).roles
+
+    def _may_write(self, user: bytes, key: bytes) -> bool:
+        roles = (self._roles.get(name.encode(), pb.Role()) for name in self._users.get(user, pb.User()).roles)
+        return self._is_admin(user) or any(
+            one.permType != pb.Permission.READ and _contains(one.key, one.range_end, key)
+            for role in roles
+            for one in role.keyPermission
+        )
+
+    def _changes_auth(self, kind: int, body: bytes) -> bool | None:
+        """None if it is no such request. Each names its user or role in field 1."""
+        found = fields(body)
+        name, argument = found.get(1, b""), found.get(2, b"")
+        user, role = self._users.get(name), self._roles.get(name)
+        if kind == _ENABLE:
+            return not self._has_auth and "root" in self._users.get(b"root", pb.User()).roles
+        if kind == _DISABLE:
+            return self._has_auth
+        if kind in (_USER_ADD, _ROLE_ADD):
+            return bool(name) and (user if kind == _USER_ADD else role) is None
+        if kind in (_USER_DELETE, _PASSWORD):
+            return user is not None
+        if kind == _USER_GRANT:
+            return user is not None and argument.decode() not in user.roles and argument in (b"root", *self._roles)
+        if kind == _USER_REVOKE:
+            return user is not None and argument.decode() in user.roles
+        if kind == _ROLE_DELETE:
+            return role is not None
+        if kind == _ROLE_GRANT:
+            return role is not None and pb.Permission.FromString(argument) not in role.keyPermission
+        if kind == _ROLE_REVOKE:
+            revoked = argument, found.get(3, b"")
+            return role is not None and any((one.key, one.range_end) == revoked for one in role.keyPermission)
+        return None
+
+
+def _as_txn(kind: int, body: bytes) -> pb.TxnRequest:
+    if kind == _PUT:
+        return pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest.FromString(body))])
+    if kind == _DELETE:
+        return pb.TxnRequest(success=[pb.RequestOp(request_delete_range=pb.DeleteRangeRequest.FromString(body))])
+    return pb.TxnRequest.FromString(body)
+
+
+def _read_ranges(txn: pb.TxnRequest) -> Iterator[tuple[bytes, bytes]]:
+    yield from ((compare.key, compare.range_end) for compare in txn.compare)
+    for op in (*txn.success, *txn.failure):
+        if op.HasField("request_delete_range"):
+            yield op.request_delete_range.key, op.request_delete_range.range_end
+        elif op.HasField("request_txn"):
+            yield from _read_ranges(op.request_txn)
+
+
+def _contains(start: bytes, end: bytes, key: bytes) -> bool:
+    return start <= key and (end == b"\0" or key < end) if end else key == start
+
+
+def _alarms(database: Database) -> set[tuple[int, int]]:
+    found = (pb.AlarmMember.FromString(key) for key, _ in database.entries(b"alarm"))
+    return {(one.memberID, one.alarm) for one in found}

@@ -1,0 +1,135 @@
+"""Reads what the files of a stopped member of etcd contain: its cluster, and whether its database is complete.
+
+The members are the database's, with the changes in the WAL applied. A WAL that is read from its beginning has all
+changes, and then decides alone: the restore of etcd 3.4 leaves the snapshot's members in the database.
+
+`etcdutl snapshot restore` writes N entries of term 1 that add the N members, commits them, marks a snapshot at N, and
+finally records N as the database's index. A new etcd has no such snapshot, and etcd raises the term before it votes or
+accepts an entry. So this state shows that the database is the same on all members.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import struct
+from pathlib import Path
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from cluster.startup import etcd_replay
+from cluster.startup.etcd_files import Files
+from cluster.startup.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
+from kvorum._bbolt import Damaged, Database
+from storage import row_keys
+from storage.snapshot.export import DELETIONS
+
+_REMOVE_NODE = 1
+_V2_KEYS = "/1"
+_LENGTHS = struct.Struct("<BQQ")
+
+Members = dict[int, tuple[str, list[str]]]
+"""The name and the peer URLs for each id, learners included."""
+
+
+class State(NamedTuple):
+    cluster_id: int
+    member_id: int
+    members: Members
+    last_index: int
+    has_wal: bool
+    """The WAL reaches the database's index. Otherwise it is missing, cut off, or not that of this database."""
+    missing: str
+    """A change that only the WAL has, as a noun phrase; "" if there is none."""
+    has_v2_keys: bool
+    is_restore: bool
+    """etcdutl has written the files, and etcd has decided nothing since."""
+
+
+def read(files: Files, database: Database) -> State:
+    """Raises Damaged and OSError."""
+    try:
+        return _read(files, database)
+    except Damaged:
+        raise
+    except (DecodeError, ValueError, KeyError, TypeError, AttributeError) as error:
+        raise Damaged(f"it has a record that etcd does not write ({error!r})") from error
+
+
+def _read(files: Files, database: Database) -> State:
+    meta = dict(database.entries(b"meta"))
+    applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
+    may_have_v2 = b"storageVersion" not in meta  # etcd 3.6 does not start with keys in the v2 store
+    saved, has_v2_keys = _v2_snapshot(files.database.parent) if may_have_v2 else (applied, False)
+    wal = Wal(files.wal, min(applied, saved))
+    kept: list[Entry] = []  # the membership changes, and all that the database may lack
+    for entry in wal.entries():
+        while kept and kept[-1].position >= entry.position:
+            kept.pop()
+        if entry.position > applied or entry.type != NORMAL:
+            kept.append(entry)
+        if may_have_v2 and entry.type == NORMAL and entry.position > saved:
+            has_v2_keys = has_v2_keys or _writes_v2_key(entry.data)
+    tail = [entry for entry in kept if entry.position > applied]
+    if len(tail) < wal.last - applied:
+        missing = f"the state at index {wal.last}"
+    else:
+        missing = etcd_replay.missing_change(database, (entry.data for entry in tail if entry.type == NORMAL))
+    members = _members(database, wal, [entry for entry in kept if entry.type == CONF_CHANGE], applied)
+    is_restore = wal.term == 1 and applied == wal.last == wal.commit == wal.snapshot == len(members)
+    has_wal = bool(wal.member_id and wal.term) and wal.last >= applied
+    return State(wal.cluster_id, wal.member_id, members, wal.last, has_wal, missing, has_v2_keys, is_restore)
+
+
+def _members(database: Database, wal: Wal, changes: list[Entry], applied: int) -> Members:
+    stored = {int(id, 16): _member(record) for id, record in database.entries(b"members")}
+    members = {} if wal.is_from_start else dict(stored)
+    for entry in changes:
+        change = fields(entry.data)
+        id = change.get(3, 0)
+        if change.get(2, 0) == _REMOVE_NODE:
+            if entry.position <= max(applied, wal.commit):
+                members.pop(id, None)
+        elif id:
+            name, urls = _member(change.get(4, b"{}"))
+            known_name, known_urls = members.get(id, ("", []))
+            members[id] = stored.get(id, ("",))[0] or name or known_name, urls or known_urls
+    return members
+
+
+def _member(record: bytes) -> tuple[str, list[str]]:
+    found = json.loads(record)
+    return str(found.get("name", "")), [str(url) for url in found.get("peerURLs") or ()]
+
+
+def _v2_snapshot(directory: Path) -> tuple[int, bool]:
+    """The index of the newest snapshot of the v2 store, and whether it has keys of clients."""
+    newest = max(directory.glob(f"{'[0-9a-f]' * 16}-{'[0-9a-f]' * 16}.snap"), default=None)
+    if newest is None:
+        return 0, False
+    store = json.loads(fields(fields(newest.read_bytes())[2]).get(1, b"{}"))
+    keys = (store.get("Root", {}).get("Children") or {}).get(_V2_KEYS[1:], {})
+    return int(newest.name[17:33], 16), bool(keys.get("Children"))
+
+
+def _writes_v2_key(entry: bytes) -> bool:
+    request = etcd_replay.v2_request(entry) or {}
+    return request.get(2) in (b"PUT", b"POST") and request.get(3, b"").startswith(_V2_KEYS.encode())
+
+
+def is_empty(state: State, database: Database) -> bool:
+    """Whether no client has stored anything."""
+    buckets = (b"key", b"lease", b"authUsers", b"authRoles")
+    has_rows = any(next(database.entries(bucket), None) for bucket in buckets)
+    return not (has_rows or state.missing or state.has_v2_keys or state.is_restore)
+
+
+def content_id(database: Database) -> int:
+    """A checksum of all that storage/snapshot/restore.py reads. It does not depend on the layout of the file."""
+    checksum = hashlib.sha256()
+    for number, bucket in enumerate((b"key", b"lease", b"alarm", b"meta", DELETIONS, *row_keys.AUTH)):
+        for key, value in database.entries(bucket):
+            if bucket != b"meta" or key.endswith(b"CompactRev"):
+                checksum.update(_LENGTHS.pack(number, len(key), len(value)) + key + value)
+    return int.from_bytes(checksum.digest()[:8], "big")

@@ -1,0 +1,71 @@
+"""The directories that a relative or missing --data-dir can mean.
+
+On a host, that is the path in the working directory; without the setting, kvorum's NAME.kvorum or etcd's NAME.etcd.
+
+The image has two working directories: etcd's image resolves paths in /, and kvorum's in its volume /var/lib/kvorum.
+Existing data is looked for in both. New data goes to etcd's place if a volume is mounted there, and otherwise into
+kvorum's volume, so that it never lands in the container's own layer.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
+"""Only the image has this program (ops/release/image.py)."""
+ETCD_HOME, KVORUM_HOME = Path("/"), Path("/var/lib/kvorum")
+
+
+def _homes() -> tuple[Path, ...]:
+    here, both = Path.cwd(), (KVORUM_HOME, ETCD_HOME)
+    return both if here in both and IMAGE_MARK.exists() else (here,)
+
+
+def candidates(given: str, name: str) -> list[Path]:
+    """The directories that the setting `given` can mean for the member `name`."""
+    if os.path.isabs(given):
+        return [Path(os.path.abspath(given))]
+    names = [given] if given else [f"{name}.kvorum", f"{name}.etcd"]
+    return list(dict.fromkeys(Path(os.path.abspath(home / one)) for home in _homes() for one in names))
+
+
+def alternatives(directory: Path, name: str) -> list[Path]:
+    """The other candidates of each setting that can mean `directory`."""
+    try:
+        settings = ["", *(str(directory.relative_to(home)) for home in _homes() if directory.is_relative_to(home))]
+    except FileNotFoundError:  # the working directory was removed
+        return []
+    groups = (candidates(given, name) for given in settings)
+    return list(dict.fromkeys(one for group in groups if directory in group for one in group if one != directory))
+
+
+def for_new_data(given: str, name: str) -> Path:
+    """The candidate in which to create the directory."""
+    found = candidates(given, name)
+    return found[-1] if len(found) > 1 and len(_homes()) > 1 and _is_on_volume(found[-1]) else found[0]
+
+
+def for_restore(values: Mapping[str, str]) -> dict[str, str]:
+    """The settings, with the directories in which a node with the same settings finds the restored data."""
+    name = values.get("name", "default")
+    wal = {"wal-dir": str(for_new_data(values["wal-dir"], name))} if values.get("wal-dir") else {}
+    return {**values, **wal, "data-dir": str(for_new_data(values.get("data-dir", ""), name))}
+
+
+def is_lost_with_container(directory: Path) -> bool:
+    """Whether only etcd's `member` in it is on a volume."""
+    return IMAGE_MARK.exists() and _is_on_volume(directory / "member") and not _is_on_volume(directory)
+
+
+def _is_on_volume(path: Path) -> bool:
+    return any(path.resolve().is_relative_to(point) for point in mount_points() if point != ETCD_HOME)
+
+
+def mount_points() -> list[Path]:
+    """Unlike a comparison of devices, this also shows a bind mount from the same file system."""
+    escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
+    points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), one) for one in escaped)
+    return [Path(os.fsdecode(point)) for point in points]
