@@ -56,6 +56,11 @@ def adoptable(config: NodeConfig) -> Owner:
         reason = "it has keys of the v2 API, which an import leaves behind"
     elif len(state.members) > MEMBERS_MAX:
         reason = f"it has {len(state.members)} members; a cluster has at most {MEMBERS_MAX}"
+    elif config.peers and not state.is_restore:  # it would serve old data beside the cluster that it is to join
+        raise Refused(
+            f"{data} holds the data of an etcd with a single member, but --initial-cluster has others. To import it, "
+            f"list only this member. To start without it, move {data}/member away"
+        )
     elif places.is_lost_with_container(data):
         raise Refused(f"only {data}/member is on a volume. Mount one at {data}, with `member` in it")
     else:
@@ -181,7 +186,10 @@ def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, wa
     if receipt is not None:
         is_known = receipt.covers(data)
     else:
-        is_known = was_restored and not etcd_receipt.is_newer_than_release(config.data_dir, database, data)
+        is_known = was_restored and (
+            data.content == UNREADABLE
+            or not etcd_receipt.is_newer_than_release(config.data_dir, etcd_files.find(database, config.wal_dir), data)
+        )
     if not is_known and data.content != EMPTY:
         raise Refused(_two_stores(database.parents[1], data, config))
     return data

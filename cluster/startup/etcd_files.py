@@ -36,7 +36,7 @@ class Files(NamedTuple):
     def stamp(self) -> str:
         """Changes with every write to the files, and with a copy. Raises OSError."""
         stats = (path.stat() for path in (self.database, *self.wal))
-        return " ".join(f"{one.st_size}:{one.st_mtime_ns}:{one.st_ctime_ns}" for one in stats)
+        return " ".join(f"{one.st_size}:{one.st_mtime_ns}:{one.st_ino}" for one in stats)
 
     @contextmanager
     def locked(self) -> Iterator[int]:

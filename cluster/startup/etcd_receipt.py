@@ -110,19 +110,15 @@ def save(data_dir: str, known: Iterable[Data]) -> None:
     sync_dir(data_dir)
 
 
-def is_newer_than_release(data_dir: str, database: Path, data: Data) -> bool:
-    """For a member that an earlier release has restored: whether the times show that etcd or etcdutl has written the
-    database since. Raises OSError."""
-    receipt = Path(data_dir, NAME)
-    member, epoch = (Path(data_dir, name) for name in ("member.json", "epoch"))
-    if data.content == UNREADABLE or not (member.exists() and epoch.exists()):  # a migration renames member.json
-        return False
-    created, imported, started, modified = (
-        path.stat().st_mtime_ns for path in (database.parents[1], member, epoch, database)
-    )
+def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
+    """For a member that an earlier release has restored: whether etcd has written since the member's last start, or
+    etcdutl since its import. Raises OSError."""
+    receipt, member, epoch = (Path(data_dir, name) for name in (NAME, "member.json", "epoch"))
     if not data.restored_at:
-        return created < imported < started < modified  # a copy does not put kvorum's files amid etcd's
+        from cluster.startup import etcd_state  # loads protobuf
+
+        return epoch.exists() and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
     if not receipt.exists():
-        return modified > imported
+        return member.exists() and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
     known, written = receipt.stat().st_mtime_ns, receipt.read_bytes().strip()
-    return written.isdigit() and _is_same_time(int(written), known) and modified != known
+    return written.isdigit() and _is_same_time(int(written), known) and data.restored_at != known

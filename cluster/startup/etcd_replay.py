@@ -44,6 +44,14 @@ def v2_request(entry: bytes) -> dict[int, Any] | None:
     return found if found[_V2].isalpha() else fields(found[_V2])
 
 
+def write_id(entry: bytes) -> int:
+    """The id of the request in a normal entry; 0 unless it can change something."""
+    found = fields(entry)
+    if not found.keys() - _HARMLESS - {_ID, _HEADER} or _V2 in found:
+        return 0
+    return int(fields(found.get(_HEADER, b"")).get(_ID, 0))
+
+
 def missing_change(database: Database, entries: Iterable[bytes]) -> str:
     """What these normal entries would change in the database, as a noun phrase; "" if nothing.
 

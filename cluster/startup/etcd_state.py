@@ -84,7 +84,7 @@ def _read(files: Files, database: Database) -> State:
 
 def _members(database: Database, wal: Wal, changes: list[Entry], applied: int) -> Members:
     stored = {int(id, 16): _member(record) for id, record in database.entries(b"members")}
-    members = {} if wal.is_from_start else dict(stored)
+    members = {} if wal.is_whole else dict(stored)
     for entry in changes:
         change = fields(entry.data)
         id = change.get(3, 0)
@@ -116,6 +116,20 @@ def _v2_snapshot(directory: Path) -> tuple[int, bool]:
 def _writes_v2_key(entry: bytes) -> bool:
     request = etcd_replay.v2_request(entry) or {}
     return request.get(2) in (b"PUT", b"POST") and request.get(3, b"").startswith(_V2_KEYS.encode())
+
+
+def has_written_since(files: Files, since_ns: int) -> bool:
+    """Whether an etcd that was started after this time has logged a write. Raises OSError.
+
+    Unlike the times of files, this survives a copy. A request's id is 16 bits of the member's id, the low 40 bits of
+    the process's start in milliseconds, and a counter of 8 bits, which carries into the time but cannot overtake it.
+    """
+    since_ms, modulus = since_ns // 10**6, 1 << 40
+    try:
+        ids = (etcd_replay.write_id(one.data) for one in Wal(files.wal[-2:], 0).entries() if one.type == NORMAL)
+        return any(id and 0 < ((id >> 8) - since_ms) % modulus < modulus // 2 for id in ids)
+    except (Damaged, DecodeError):
+        return False  # etcd cannot have run on such a WAL
 
 
 def is_empty(state: State, database: Database) -> bool:

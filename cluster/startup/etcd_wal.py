@@ -41,7 +41,8 @@ class Wal:
         files = sorted(files)
         first = max((at for at, path in enumerate(files) if int(path.name[17:33], 16) <= after + 1), default=0)
         self._files = files[first:]
-        self.is_from_start = bool(files) and int(files[first].name[:16], 16) == 0
+        self.is_whole = bool(files) and int(files[first].name[:16], 16) == 0
+        """No entry since the cluster's first is skipped."""
         self.cluster_id = self.member_id = self.term = self.commit = self.snapshot = self.last = 0
 
     def entries(self) -> Iterator[Entry]:
@@ -49,12 +50,14 @@ class Wal:
         for kind, data in self._records():
             found = fields(data)
             if kind == _ENTRY:
+                self.is_whole &= found.get(3, 0) <= self.last + 1
                 self.last = found.get(3, 0)
                 yield Entry(self.last, found.get(1, NORMAL), found.get(4, b""))
             elif kind == _STATE:
                 self.term, self.commit = found.get(1, 0), found.get(3, 0)
             elif kind == _SNAPSHOT:
                 self.snapshot = max(self.snapshot, found.get(1, 0))
+                self.is_whole &= self.snapshot <= self.last
                 self.last = max(self.last, self.snapshot)
             elif kind == _METADATA:
                 self.member_id, self.cluster_id = found.get(1, 0), found.get(2, 0)

@@ -1,6 +1,6 @@
 """A single member of etcd, of each version, on a data directory that outlives it.
 
-KVORUM_TEST_ETCDS names further programs `etcd` to test, separated by colons, such as those of 3.4 and 3.6.
+The variable MORE_ETCDS names further programs `etcd` to test, separated by colons, such as those of 3.4 and 3.6.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from cluster.startup.data_dir import DataDir
 from tests import etcd_build
 from tests.support import etcds
 
-VERSIONS = ["3.5", "3.7", *filter(None, os.environ.get("KVORUM_TEST_ETCDS", "").split(":"))]
+VERSIONS = ["3.5", "3.7", *filter(None, os.environ.get("MORE_ETCDS", "").split(":"))]
 LAZY = {"backend-batch-interval": "1h"}
 """etcd then commits its database only when it must."""
 

@@ -115,6 +115,26 @@ def test_a_member_with_a_learner_needs_the_printed_command(tmp_path, version, po
     assert start(data_dir=shrunk).member_id == int(added["header"]["member_id"])
 
 
+def test_one_member_of_three_is_imported_only_explicitly(tmp_path):
+    with etcds.etcd(tmp_path, ["a", "b", "c"], {"unsafe-no-fsync": "false"}) as cluster:
+        Api(cluster.endpoints[0]).put("a")
+        os.kill(cluster.pids[0], signal.SIGTERM)
+        os.waitid(os.P_PID, cluster.pids[0], os.WEXITED | os.WNOWAIT)
+        data = next(tmp_path.glob("etcd-*/a.etcd")).rename(tmp_path / "data")
+    with pytest.raises(REFUSED, match="not the only member"):
+        start(name="a", data_dir=data)
+    assert import_explicitly(data / etcd_files.DATABASE, data, name="a") == 0
+    start(name="a", data_dir=data)
+
+
+def test_a_member_that_is_to_join_does_not_adopt_leftover_data(tmp_path):
+    with running("3.5", tmp_path / "data") as api:
+        api.put("a")
+    members = "default=http://localhost:2380,b=http://127.0.0.1:1"
+    with pytest.raises(REFUSED, match="--initial-cluster has others"):
+        start(data_dir=tmp_path / "data", initial_cluster=members, initial_cluster_state="existing")
+
+
 @pytest.mark.parametrize("snapshot_count", ["2", "1000"])
 def test_v2_keys_are_not_left_behind_silently(tmp_path, snapshot_count):
     with running("3.5", tmp_path / "data", {"enable-v2": "true", "snapshot-count": snapshot_count}) as api:
@@ -157,7 +177,7 @@ def test_unreadable_files_are_ignored_only_if_the_member_was_restored_beside_the
         assert "are ignored: cannot read" in capfd.readouterr().err
 
 
-@pytest.mark.parametrize("then", ["nothing", "a copy", "etcd writes"])
+@pytest.mark.parametrize("then", ["etcd idles", "a copy", "etcd writes"])
 def test_a_restore_of_an_earlier_release_beside_etcds_files(tmp_path, then):
     data = tmp_path / "data"
     with running("3.5", data) as api:
@@ -168,6 +188,9 @@ def test_a_restore_of_an_earlier_release_beside_etcds_files(tmp_path, then):
     (data / "epoch").write_text("4\n")
     if then == "a copy":
         copy(data, with_times=False)
+    if then == "etcd idles":
+        with running("3.5", data):
+            pass
     if then != "etcd writes":
         start(data_dir=data)
     with running("3.5", data) as api:

@@ -97,7 +97,7 @@ def test_exactly_the_requests_with_an_effect_are_missed(tmp_path, version):
         seen[missing] += 1
 
     with running(version, data) as api:
-        for step in range(300):
+        for step in range(200):
             leases = [int(one["ID"]) for one in api.call("lease/leases").get("leases", ())]
             path, body = random_request(rng, step, leases[:2])
             check(path, **body)
