@@ -23,6 +23,7 @@ from cluster.startup import etcd_files, etcd_receipt
 from cluster.startup.data_dir import UnusableDataDir
 from tests import etcd_build
 from tests.conftest import environment
+from tests.releases import trees
 from tests.support import etcds
 from tests.support.os_errors import failing
 from tests.system.harness.cluster import ROOT, Cluster
@@ -30,6 +31,7 @@ from tests.system.operations.etcd_swaps import LAZY, VERSIONS, Api, b64, running
 
 pytestmark = pytest.mark.soak
 
+RELEASE_CONFIG = "import sys; from cluster.config.node import resolve; config = resolve({'data-dir': sys.argv[1]})"
 REFUSED = (UnusableDataDir, ConfigError, etcd_files.Refused)
 
 
@@ -197,6 +199,36 @@ def test_a_restore_of_an_earlier_release_beside_etcds_files(tmp_path, then):
         api.put("b")
     with pytest.raises(REFUSED, match="etcd has written data"):
         start(data_dir=data)
+
+
+@pytest.mark.parametrize("source", ["member/snap/db", "saved", "etcdutl"])
+def test_release_0_4_0_and_this_version_open_each_others_imports(tmp_path, source):
+    data, ours = tmp_path / "data", tmp_path / "ours"
+    with running("3.5", data) as api:
+        api.put("a")
+        (data.parent / "saved").write_bytes(api.snapshot())
+        api.put("b")
+    if source == "etcdutl":
+        shutil.rmtree(data)
+        command = [etcds.binary("etcdutl"), "snapshot", "restore", tmp_path / "saved", "--data-dir", data]
+        subprocess.run(command, check=True, capture_output=True)
+    subprocess.run(["cp", "-a", data, ours], check=True)
+
+    def release(*words):
+        subprocess.run([*trees.python(trees.built("d3921b87")), *words], env=environment(), cwd=tmp_path, check=True)
+
+    if source == "etcdutl":
+        release(
+            "-c", f"{RELEASE_CONFIG}; from cluster.cli.restore.from_etcdutl import *; import_restored(config)", data
+        )
+    else:
+        file = tmp_path / source if source == "saved" else data / source
+        release("-m", "cluster.cli.main", "snapshot", "restore", file, "--skip-hash-check", "--data-dir", data)
+    subprocess.run(["cp", "-r", data, tmp_path / "copied"], check=True)
+    for directory in (data, tmp_path / "copied", ours):
+        start(data_dir=directory)
+        release("-c", f"{RELEASE_CONFIG}; from cluster.startup.data_dir import *; DataDir.open(config)", directory)
+        start(data_dir=directory)
 
 
 class Model:

@@ -142,12 +142,13 @@ def test_a_wal_of_several_files_with_snapshots(tmp_path, version):
         [found.member_id],
     )
     assert state(data, early).missing == "a put"
+    with running(version, data, LAZY, kill=True) as api:
+        api.put("last")
+    found = state(data)
+    assert found.missing == "a put"
     min(data.glob("member/wal/*.wal")).unlink()
     assert state(data) == found
     assert state(data, early).missing.startswith("the state at index")
-    with running(version, data, LAZY, kill=True) as api:
-        api.put("last")
-    assert state(data).missing == "a put"
     shutil.rmtree(data)
 
 
