@@ -189,8 +189,8 @@ class DataDir:
             except NoResponse as timeout:
                 raise UnusableDataDir(Exit.NO_RESPONSE, str(timeout)) from timeout
         with contextlib.suppress(OSError):  # a full disk must not prevent the start
-            etcd_data.renew_receipt(self.config, was_restored=_was_restored(found))
-        ours = _member(self.config)
+            etcd_data.renew_receipt(self.config, may_lack_receipt=_may_lack_receipt(found))
+        ours = _member(self.config) | ({"adopted": found["adopted"]} if found and "adopted" in found else {})
         is_recorded = found is not None and ours.items() <= found.items()
         if not is_recorded and not migrating:  # with a member.json, an older release would start on half-replaced data
             try:
@@ -347,15 +347,18 @@ def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
     names = (detection.MEMBER_MIGRATING, detection.MEMBER, MEMBER_RESTORING)
     found = next(filter(None, (_read_member(os.path.join(config.data_dir, name)) for name in names)), None)
     try:
-        etcd_data.check_known(config, others, was_restored=_was_restored(found))
+        etcd_data.check_known(config, others, may_lack_receipt=_may_lack_receipt(found))
     except OSError as error:
         raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
     except etcd_files.Refused as refused:
         raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
 
 
-def _was_restored(member: Mapping[str, Any] | None) -> bool:
-    return member is not None and bool(int(str(member.get("snapshot_id", 0)), 16)) and not member.get("joined")
+def _may_lack_receipt(member: Mapping[str, Any] | None) -> bool:
+    """Whether an earlier release has restored this member, perhaps beside etcd's data."""
+    if member is None or member.get("joined") or "adopted" in member:
+        return False
+    return bool(int(str(member.get("snapshot_id", 0)), 16))
 
 
 def entries(directory: Path) -> set[str]:
@@ -379,7 +382,9 @@ def content(config: NodeConfig) -> set[str]:
     empty = {name for name in ("store", "wal") if (data / name).is_dir() and not entries(data / name)}
     above_wal = wal.relative_to(data).parts[:1] if wal.is_relative_to(data) else ()
     names = entries(data)
-    return names - bystanders.select(names, config.named_entries) - empty - set(above_wal)
+    is_etcds = os.path.isfile(data / etcd_files.DATABASE)  # so it is no mistaken directory, whatever else it has
+    tolerated = names - {"reserve"} if is_etcds else config.named_entries
+    return names - bystanders.select(names, tolerated) - empty - set(above_wal)
 
 
 def has_member(path: str) -> bool:
@@ -403,8 +408,7 @@ def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False
     wal = Path(config.wal_dir)
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
-    member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal)}
-    member |= {"adopted": True} if adopts else {}
+    member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal), "adopted": adopts}
     replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
     replace_file(config.data_dir, "epoch", "0\n")
     etcd_data.record_replaced(config)

@@ -144,41 +144,42 @@ def import_needed(directory: Path, reason: str, config: NodeConfig) -> str:
 
 
 def record_replaced(config: NodeConfig) -> None:
-    """Write the receipt of a restore, before that is committed. Raises OSError."""
+    """Write the receipt of a restore, before that is committed, if there is data of etcd. Raises OSError."""
     databases = _databases(config, places.alternatives(Path(config.data_dir), config.name))
-    etcd_receipt.save(config.data_dir, [_identify(database, config, None) for database in databases])
+    if present := [_identify(database, config, None) for database in databases]:
+        etcd_receipt.save(config.data_dir, present)
 
 
 # ---- beside a member
 
 
-def check_known(config: NodeConfig, others: Sequence[Path] = (), *, was_restored: bool) -> None:
+def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_receipt: bool) -> None:
     """Raises Refused unless the member may serve beside etcd's data in `others`, or else in its own directories.
-    Raises OSError."""
+    `may_lack_receipt`: an earlier release has restored it. Raises OSError."""
     for database in _in(others) if others else _databases(config):
         receipt = etcd_receipt.load(config.data_dir)
-        data = _accepted(database, config, receipt, was_restored=was_restored)
+        data = _accepted(database, config, receipt, may_lack_receipt=may_lack_receipt)
         if data.content == UNREADABLE:
             log.warn(f"etcd's files in {database.parents[1]} are ignored: cannot read them")
         elif receipt is None and data.content != EMPTY:
             log.warn(f"etcd's files in {database.parents[1]} are ignored: this member was restored beside them")
 
 
-def renew_receipt(config: NodeConfig, *, was_restored: bool) -> None:
+def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
     """Record the present stamps and times of the accepted data. Raises OSError."""
     receipt, present = etcd_receipt.load(config.data_dir), []
     for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
         with contextlib.suppress(Refused):  # in a directory that the settings do not name
-            present.append(_accepted(database, config, receipt, was_restored=was_restored))
+            present.append(_accepted(database, config, receipt, may_lack_receipt=may_lack_receipt))
     if receipt is None:
-        if present or was_restored:
+        if present:
             etcd_receipt.save(config.data_dir, present)
     elif not receipt.has_times or not set(present) <= set(receipt.known):
         absent = [one for one in receipt.known if one.content not in {data.content for data in present}]
         etcd_receipt.save(config.data_dir, present + absent)
 
 
-def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, was_restored: bool) -> Data:
+def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, may_lack_receipt: bool) -> Data:
     """Raises Refused and OSError."""
     with contextlib.suppress(PermissionError), Files(database, ()).locked():  # refuses while etcd runs
         pass
@@ -186,7 +187,7 @@ def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, wa
     if receipt is not None:
         is_known = receipt.covers(data)
     else:
-        is_known = was_restored and (
+        is_known = may_lack_receipt and (
             data.content == UNREADABLE
             or not etcd_receipt.is_newer_than_release(config.data_dir, etcd_files.find(database, config.wal_dir), data)
         )

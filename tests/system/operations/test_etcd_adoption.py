@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import json
 import os
 import random
 import shlex
@@ -42,6 +43,14 @@ def stamp(data):
 def import_explicitly(source, data, **settings):
     options = from_snapshot.Options(skip_hash_check=True)
     return from_snapshot.main({"data-dir": str(data), **settings}, str(source), options)
+
+
+def make_old(data):
+    """Remove what earlier releases do not write."""
+    (data / etcd_receipt.NAME).unlink()
+    member = json.loads((data / "member.json").read_text())
+    del member["adopted"]
+    (data / "member.json").write_text(json.dumps(member))
 
 
 def copy(data, *, with_times):
@@ -173,10 +182,23 @@ def test_unreadable_files_are_ignored_only_if_the_member_was_restored_beside_the
     monkeypatch.setattr(etcd_files, "find", failing(errno.EACCES))
     with pytest.raises(REFUSED, match="cannot read etcd's files"):
         start(data_dir=data)
-    (data / etcd_receipt.NAME).unlink()  # as after an earlier release
+    make_old(data)
     for _ in range(2):
         start(data_dir=data)
         assert "are ignored: cannot read" in capfd.readouterr().err
+
+
+def test_a_restored_member_notices_a_later_etcd_in_a_copy(tmp_path):
+    data = tmp_path / "data"
+    with running("3.5", tmp_path / "source") as api:
+        (tmp_path / "saved").write_bytes(api.snapshot())
+    assert import_explicitly(tmp_path / "saved", data) == 0
+    start(data_dir=data, name="renamed")
+    with running("3.5", data) as api:
+        api.put("a")
+    copy(data, with_times=False)
+    with pytest.raises(REFUSED, match="etcd has written data"):
+        start(data_dir=data)
 
 
 @pytest.mark.parametrize("then", ["etcd idles", "a copy", "etcd writes"])
@@ -186,7 +208,7 @@ def test_a_restore_of_an_earlier_release_beside_etcds_files(tmp_path, then):
         (tmp_path / "saved").write_bytes(api.snapshot())
         api.put("a")
     assert import_explicitly(tmp_path / "saved", data) == 0
-    (data / etcd_receipt.NAME).unlink()
+    make_old(data)
     (data / "epoch").write_text("4\n")
     if then == "a copy":
         copy(data, with_times=False)

@@ -98,6 +98,16 @@ def test_a_check_changes_nothing(data):
     assert os.listdir(data) == ["member"]
 
 
+def test_other_files_beside_etcds_are_left_alone(data):
+    (data / "snapshot.db").write_text("a backup")
+    (data / "epoch.old").touch()
+    with pytest.raises(UnusableDataDir, match=r"it contains 'epoch\.old'"):
+        start(data_dir=data)
+    (data / "epoch.old").unlink()
+    start(data_dir=data)
+    assert (data / "snapshot.db").read_text() == "a backup"
+
+
 def test_without_a_data_dir_etcds_default_is_used(data, monkeypatch):
     monkeypatch.chdir(data.parent)
     for _ in range(2):
