@@ -187,7 +187,8 @@ def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, ma
     if receipt is not None:
         is_known = receipt.covers(data)
     else:
-        is_known = may_lack_receipt and (
+        has_old_receipt = os.path.exists(os.path.join(config.data_dir, etcd_receipt.NAME))  # also after a rollback
+        is_known = (may_lack_receipt or has_old_receipt) and (
             data.content == UNREADABLE
             or not etcd_receipt.is_newer_than_release(config.data_dir, etcd_files.find(database, config.wal_dir), data)
         )
