@@ -183,8 +183,9 @@ class Applyd:
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
+        request_bytes_max = member.limits.max_request_bytes
         self._maintenance = maintenance = Maintenance(
-            session, calls, reads, space, catch_up, member.limits.max_request_bytes, member.measure, link.share_trouble
+            session, calls, reads, space, catch_up, auth.root, request_bytes_max, member.measure, link.share_trouble
         )
         self._readiness = maintenance.readiness
         self._membership = changes = MembershipChanges(
@@ -446,6 +447,8 @@ class Applyd:
         self._auth.logins.on_commit(commit)
         self._membership.on_commit(commit)
         self.space.sweeper.on_commit(commit)
+        if self._auth.root.is_closed:
+            self.feed.suspend()  # before it would tell the watch process that auth is off
         self.feed.on_commit(commit, mark.term)
 
     def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
@@ -494,10 +497,13 @@ class Applyd:
                 self._lessor.confirmed(read.caller)
             else:
                 self._reads.reader.confirmed(read)
-        if not self._reads.pending.recovering:
+        root = self._auth.root
+        if not (self._reads.pending.recovering or root.is_closed):
             self.feed.recovered(self.raft.high_water.term)
         if self._reads.pending.wants_index:
             self._readiness.update()
+        if root.is_required and not self._reads.pending.wants_index:
+            root.advance()
 
     # ---- time
 

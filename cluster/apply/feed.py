@@ -7,7 +7,8 @@ current revision, and the watch process requests the missed changes as history. 
 While there are no watchers there is no session, and writes cost nothing here.
 
 No session starts before a restarted process has recovered (cluster/apply/reads/recovery.py). Until then its store can
-have an older revision and older permissions than the watchers have seen.
+have an older revision and older permissions than the watchers have seen. Nor is there a session while
+the member waits for authentication to be enabled (cluster/apply/auth/root_password.py).
 
 If auth is enabled, the watch process receives the users and roles as the first message of a session, and again whenever
 they change. These messages are numbered like changes, so a lost one is detected.
@@ -120,7 +121,13 @@ class Feed:
         if self._recovering:
             self._recovering = False
             if self._deferred is not None:
-                self._attach(self._deferred, term)
+                deferred, self._deferred = self._deferred, None
+                self._attach(deferred, term)
+
+    def suspend(self) -> None:
+        """End the session, and begin none before the next `recovered`."""
+        self._recovering = True
+        self.end_session()
 
     def term_changed(self, term: int) -> None:
         """Send a higher term to the watch process, before any response of this process reveals it."""

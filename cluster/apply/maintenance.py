@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Sequence
 
 from cluster import version
+from cluster.apply.auth.root_password import RootPassword
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.membership import list_members, lowest_version
@@ -47,19 +48,22 @@ class Maintenance:
         reads: Reads,
         space: Space,
         catch_up: CatchUp,
+        root: RootPassword,
         request_bytes_max: int,
         measure: Callable[[], Sequence[pb.Metric]],
         share_trouble: Callable[[int], None],
     ) -> None:
         self._keyspace, self._node, self._raft = session.keyspace, session.node, session.raft
         self._reader, self._replies, self._catch_up = reads.reader, calls.replies, catch_up
-        self._quota, self._reclaimer = space.quota, space.reclaimer
+        self._quota, self._reclaimer, self._root = space.quota, space.reclaimer, root
         self._request_bytes_max, self._measure, self._recovery = request_bytes_max, measure, reads.recovery
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
         self.is_published = False
-        self.readiness = Readiness(session, reads.pending, space, catch_up, lambda: self.is_published, share_trouble)
+        self.readiness = Readiness(
+            session, reads.pending, space, catch_up, root, lambda: self.is_published, share_trouble
+        )
         self.cluster_version = ""
 
     @property
@@ -78,7 +82,7 @@ class Maintenance:
                 "kvorum: a Hello with watches must be the only request on a new connection to the request port",
                 errors.Code.INVALID_ARGUMENT,
             )
-        unauthenticated = self._keyspace.auth.on and caller.principal is None
+        unauthenticated = (self._keyspace.auth.on or self._root.is_closed) and caller.principal is None
         reply = self._node.hello(() if unauthenticated else self._keyspace.members, self._request_bytes_max)
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 

@@ -56,6 +56,10 @@ def method_table(
         maintenance.hello(caller, payload)
         reader.long.negotiate(caller, payload)
 
+    def login(caller: Caller, payload: bytes) -> None:
+        auth.root.require_open()  # after "authentication is not enabled", a client would continue without a token
+        passwords.login(caller, payload)
+
     def snapshot(caller: Caller, payload: bytes) -> None:
         caller.principal = snapshots.principal_of(caller, parsed(pb.SnapshotRequest, payload))
         reader.snapshot(caller, payload)
@@ -107,7 +111,7 @@ def method_table(
         Method.HASH_KV: store[Method.HASH_KV]._replace(call=reader.hash),
         Method.ALARM: store[Method.ALARM]._replace(prepare=operators_alarm),
         Method.LEASE_GRANT: store[Method.LEASE_GRANT]._replace(prepare=lessor.complete_grant),
-        Method.AUTHENTICATE: store[Method.AUTHENTICATE]._replace(read=passwords.login, needs_origin=True),
+        Method.AUTHENTICATE: store[Method.AUTHENTICATE]._replace(read=login, needs_origin=True),
         Method.USER_ADD: store[Method.USER_ADD]._replace(call=passwords.request),
         Method.USER_CHANGE_PASSWORD: store[Method.USER_CHANGE_PASSWORD]._replace(call=passwords.request),
     }

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.apply.auth.root_password import CLOSED, RootPassword
 from cluster.apply.proposer.builder import Session
 from cluster.apply.reads.read_index import PendingReads
 from cluster.apply.snapshots.catch_up import CatchUp
@@ -44,12 +45,13 @@ class Readiness:
         reads: PendingReads,
         space: Space,
         catch_up: CatchUp,
+        root: RootPassword,
         is_published: Callable[[], bool],
         share_trouble: Callable[[int], None],
     ) -> None:
         self._raft, self._metrics, self._reads = session.raft, session.metrics, reads
         self._space, self._catch_up, self._health = space, catch_up, catch_up.health
-        self._is_published, self._share_trouble = is_published, share_trouble
+        self._root, self._is_published, self._share_trouble = root, is_published, share_trouble
         self._current_at = 0  # the tick of the last read index that counted
         self._served_at = 0  # the last tick at which this member could apply calls, or no other could
         self._was_ready = False
@@ -109,12 +111,14 @@ class Readiness:
             return trouble, NO_SPACE
         if trouble:
             return trouble, CATCHING_UP
+        if self._root.is_closed:
+            return NO_TROUBLE, CLOSED
         return NO_TROUBLE, "" if self._is_published() else UNPUBLISHED
 
     def _report(self, problem: str) -> None:
         if problem == self.problem:
             return
-        if problem and (self._was_ready or problem not in (CATCHING_UP, UNPUBLISHED)):
+        if problem and (self._was_ready or problem not in (CATCHING_UP, UNPUBLISHED, CLOSED)):
             log.warn(f"this member is not ready: {problem}")
         elif self._was_ready:
             log.info("this member is ready again")

@@ -20,9 +20,10 @@ from pathlib import Path
 from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.certificates import reading
 from cluster.certificates.reading import CertificateError
-from cluster.config import exposure, listeners, tokens
+from cluster.config import exposure, listeners, root_password, tokens
 from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
+from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
@@ -199,6 +200,11 @@ class _Check:
                 JwtTokens(jwt)
             except (OSError, ValueError) as unusable:
                 self.errors.append(f"--auth-token: {unusable}")
+        if config.root_password_file:
+            try:
+                root_password.read(config.root_password_file)
+            except ConfigError as unusable:
+                self.errors.append(str(unusable))
 
 
 def _hosts(urls: Sequence[str]) -> list[str]:

@@ -23,19 +23,22 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from cluster import version
 from cluster.cli import cert_flags
-from cluster.config import etcd_settings
+from cluster.config import etcd_settings, root_password
 from cluster.config.flags import for_argparse
 from cluster.config.settings import SETTINGS, ConfigError
 from cluster.config.sources import gather
-from cluster.config.values import boolean
+from cluster.config.values import Warn, boolean
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit, exit_for_setting
+
+Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
+"""Returns the settings for these flags and this environment, like cluster.config.sources.gather."""
 
 
 class _Parser(argparse.ArgumentParser):
@@ -45,12 +48,12 @@ class _Parser(argparse.ArgumentParser):
         sys.exit(Exit.USAGE)
 
 
-def main(argv: Sequence[str] | None = None) -> int:
+def main(argv: Sequence[str] | None = None, gather: Gather = gather) -> int:
     """Run the `kvorum` command. Returns the exit code; USAGE for invalid arguments."""
     try:
         arguments = vars(_parser().parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
         run = arguments.pop("run")
-        return int(run(arguments))
+        return int(run(arguments | {"gather": gather}))
     except ConfigError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE
@@ -384,12 +387,13 @@ def _settings(arguments: dict[str, object]) -> dict[str, str]:
     return {name[4:]: str(text) for name, text in arguments.items() if name.startswith("set:") and text is not None}
 
 
-def _gathered(arguments: dict[str, object], note: Callable[[str], object] = log.warn) -> dict[str, str]:
+def _gathered(arguments: dict[str, Any], note: Warn = log.warn) -> dict[str, str]:
     """The settings from the flags, the environment and the file."""
     flags = _settings(arguments)
     if arguments["config_file"]:
         flags["config-file"] = str(arguments["config_file"])
-    return gather(flags, os.environ, note)
+    source: Gather = arguments["gather"]
+    return source(flags, os.environ, note)
 
 
 def _node(arguments: dict[str, object]) -> int:
@@ -411,6 +415,9 @@ def _node(arguments: dict[str, object]) -> int:
     values = _gathered(arguments, notes.append)
     try:
         config = configuration.configuration(find_members(values))
+        if config.root_password_file and not arguments["check"]:
+            hashed = root_password.hashed(config.root_password_file, config.bcrypt_cost)
+            config = config._replace(root_password_hash=hashed)
     except ConfigError as error:
         if arguments["check"]:
             raise

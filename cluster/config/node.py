@@ -138,6 +138,8 @@ class NodeConfig(NamedTuple):
     audit_log_reads: bool
     snapshot_id: int = 0  # identifies the snapshot that the members were restored from; 0: they started empty
     node_token: str = ""  # authenticates this node's own processes (cluster/apply/auth/logins.py)
+    root_password_file: str = ""
+    root_password_hash: str = ""  # in base64; set when the node starts (cluster/config/root_password.py)
     initial_cluster_text: str = ""  # --initial-cluster as given; a member that has data only warns about it
     initial_peer_urls_text: str = ""  # --initial-advertise-peer-urls as given, likewise
     initial_cluster_error: str = ""  # why --initial-cluster would fail a first start; set only if the member has data
@@ -283,6 +285,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         auth_token=_auth_token(get, warn),
         auth_token_seconds=unsigned("auth-token-ttl", get, 1 << 31) or int(defaults["auth-token-ttl"]),
         bcrypt_cost=_bcrypt_cost(get, warn),
+        root_password_file=get("root-password-file"),
         snapshot_count=unsigned("snapshot-count", get, 1 << 40) or int(defaults["snapshot-count"]),
         snapshot_catchup_entries=unsigned("snapshot-catchup-entries", get, 1 << 40),
         snapshot_transfer_rate_bytes=_rate(between("snapshot-transfer-rate-bytes", get, 0, 1 << 40)),

@@ -330,6 +330,13 @@ SETTINGS: tuple[Setting, ...] = (
         "SECONDS",
         "time after which an unused simple auth token expires, in seconds; 0 means the default",
     ),
+    Setting(
+        "root-password-file",
+        "",
+        "FILE",
+        "file with a password for the user root; if authentication is off at a start, the member sets this password "
+        "and enables authentication before it serves a client",
+    ),
     Setting("bcrypt-cost", "10", "N", "bcrypt cost of password hashes, 4 to 31; each step doubles the hashing time"),
     Setting(
         "watch-progress-notify-interval",

@@ -45,11 +45,13 @@ def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn)
 
     Raises ConfigError for an unknown or impossible setting, and for a file that can't be read.
     """
-    given = dict(flags)
-    file = given.pop("config-file", "") or environment.get("KVORUM_CONFIG_FILE") or environment.get("ETCD_CONFIG_FILE")
+    given = {name: text for name, text in flags.items() if name != "config-file"}
+    file = named_file(flags, environment)
     etcds = {variable: text for variable, text in _variables("ETCD_", environment).items() if text}
     if file:
         values = _from_file(file, given, warn)
+        if password_file := etcds.pop("ETCD_ROOT_PASSWORD_FILE", ""):  # not etcd's, and needed to protect the data
+            values.setdefault("root-password-file", password_file)
         for variable in etcds:
             warn(f"{variable} is ignored, as with etcd, because there is a configuration file ({file})")
     else:
@@ -58,6 +60,11 @@ def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn)
         _variables("KVORUM_", environment), _as_flag, "{} in the environment".format, warn, strict=True
     )
     return values | _translate_source(given, str, "--{}".format, warn, strict=True)
+
+
+def named_file(flags: Mapping[str, str], environment: Mapping[str, str]) -> str:
+    """The configuration file, or ""."""
+    return flags.get("config-file") or environment.get("KVORUM_CONFIG_FILE") or environment.get("ETCD_CONFIG_FILE", "")
 
 
 def _variables(prefix: str, environment: Mapping[str, str]) -> dict[str, str]:

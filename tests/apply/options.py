@@ -80,6 +80,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "token_seconds": 300,
         "jwt": None,
         "bcrypt_cost": 4,
+        "root_password_hash": "",
         "hasher": InlineWorker(),
         "key_user": lambda identity: "",
         "publish_secret": lambda secret: None,

@@ -9,6 +9,7 @@ from cluster.apply.auth.guard import Guard
 from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.apply.auth.logins import Logins
 from cluster.apply.auth.passwords import Passwords, Propose, Worker
+from cluster.apply.auth.root_password import RootPassword
 from cluster.apply.calls.builder import Calls
 from cluster.apply.proposer.builder import Session
 
@@ -20,6 +21,8 @@ class AuthOptions(NamedTuple):
     jwt: JwtTokens | None
     """None selects simple tokens."""
     bcrypt_cost: int
+    root_password_hash: str
+    """In base64; "" without --root-password-file."""
     hasher: Worker
     key_user: Callable[[bytes], str]
     """Returns the user that the CURVE key of a connection is mapped to, or ""."""
@@ -31,6 +34,7 @@ class Auth(NamedTuple):
     logins: Logins
     guard: Guard
     passwords: Passwords
+    root: RootPassword
 
 
 def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Propose) -> Auth:
@@ -38,6 +42,7 @@ def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Pr
     logins = Logins(
         keyspace, clock, options.token_seconds, options.secret, calls.origins.is_gone, jwt, options.key_user
     )
+    root = RootPassword(session, options.root_password_hash)
     passwords = Passwords(
         keyspace,
         calls.replies,
@@ -49,4 +54,4 @@ def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Pr
         clock,
         jwt,
     )
-    return Auth(logins, Guard(keyspace, calls.routes), passwords)
+    return Auth(logins, Guard(keyspace, calls.routes), passwords, root)

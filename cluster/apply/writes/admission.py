@@ -93,7 +93,7 @@ class Admission:
         self._metrics, self._raft, self._clock = session.metrics, session.raft, session.clock
         self._routes, self._replies, self._origins = calls.routes, calls.replies, calls.origins
         self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
-        self._quota, self._limits, self._audited = quota, limits, audited
+        self._quota, self._limits, self._audited, self._root = quota, limits, audited, auth.root
         self._client_sessions, self._clients = client_sessions, calls.clients
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
@@ -107,7 +107,7 @@ class Admission:
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._audited or not self._admit_plain_puts(client):
+        elif self._audited or self._root.is_closed or not self._admit_plain_puts(client):
             self._admit_records(client)
 
     def turn(self, applied: int) -> None:
@@ -187,7 +187,7 @@ class Admission:
             self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
             return
         session: wire.Record | None = None
-        auth_enabled = self._logins.on
+        auth_enabled, is_closed = self._logins.on, self._root.is_closed
         users: dict[int, Principal] = {}  # by slot
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
@@ -213,6 +213,8 @@ class Admission:
                 route = self._routes.get(record.method)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
+                elif is_closed:
+                    self._admit_only_members(caller, record)
                 self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
                 if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
@@ -263,6 +265,16 @@ class Admission:
             caller.principal = principal
             if route is not None:
                 self._guard.check_call(principal, record.method, record.payload)
+
+    def _admit_only_members(self, caller: Caller, record: wire.Record) -> None:
+        """Raise Unavailable for a client's call. Hello is exempt, and so is Authenticate: it waits for a read index,
+        and auth may be on by then."""
+        if record.kind in (Kind.CALL, Kind.STREAM_OPEN):
+            principal = self._logins.try_authenticate(caller.identity, record.status)
+            if principal is not None and principal.node:
+                caller.principal = principal
+            elif record.method not in (Method.HELLO, Method.AUTHENTICATE):
+                self._root.require_open()
 
     def _dispatch(
         self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None

@@ -1,0 +1,57 @@
+"""Reads --root-password-file. Only the supervisor does, once: the other processes get the hash
+(cluster/apply/auth/root_password.py). No message shows any part of the file."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+
+from cluster.config.settings import ConfigError
+
+BYTES_MAX = 72
+"""bcrypt would ignore further bytes."""
+FILE_BYTES_MAX = 1 << 16
+
+
+def file_text(path: str, label: str) -> str:
+    """The text of a file that holds one value, without a byte order mark and final line breaks. `label` names the
+    setting. Raises ConfigError."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise ConfigError(f"{label} {path}: {error.strerror}") from error
+    if len(content) > FILE_BYTES_MAX:
+        raise ConfigError(f"{label} {path}: larger than {FILE_BYTES_MAX} bytes")
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    try:
+        return content.decode("utf-16" if is_utf16 else "utf-8-sig").rstrip("\r\n")
+    except UnicodeError:
+        raise ConfigError(f"{label} {path}: expected text in UTF-8") from None
+
+
+def checked(text: str, label: str) -> bytes:
+    """The password as clients send it. Raises ConfigError."""
+    try:
+        password = text.encode()
+    except UnicodeError:
+        raise ConfigError(f"{label}: expected text in UTF-8") from None
+    if not text.strip():
+        raise ConfigError(f"{label}: the password is empty")
+    if set(text) & set("\r\n\0"):
+        raise ConfigError(f"{label}: expected only the password, on one line")
+    if len(password) > BYTES_MAX:
+        raise ConfigError(f"{label}: the password is longer than {BYTES_MAX} bytes, which is bcrypt's limit")
+    return password
+
+
+def read(path: str) -> bytes:
+    """Raises ConfigError."""
+    return checked(file_text(path, "--root-password-file"), f"--root-password-file {path}")
+
+
+def hashed(path: str, cost: int) -> str:
+    """The bcrypt hash of the password in the file, in base64. Raises ConfigError."""
+    import bcrypt  # most nodes have no such file
+
+    return base64.b64encode(bcrypt.hashpw(read(path), bcrypt.gensalt(cost, prefix=b"2a"))).decode()
