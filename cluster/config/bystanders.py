@@ -14,7 +14,7 @@ from pathlib import Path
 _DEPLOYERS = frozenset(
     (
         *("config", "name", "reset-flag"),  # k3s and RKE2
-        "member_id",  # Bitnami
+        *("member_id", "new_member_envs"),  # Bitnami
         "fixtures",  # etcd's certificates for --auto-tls
         "nohup.out",
     )

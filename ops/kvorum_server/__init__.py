@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 
-def main() -> int:
-    """Run the `kvorum` command (cluster/cli/main.py). Returns the exit code."""
+def main(module: str = "cluster.cli.main", function: str = "main") -> int:
+    """Run the `kvorum` command, or one of the image's commands. Returns the exit code."""
     sys.path.insert(0, str(Path(__file__).parent))
-    return int(importlib.import_module("cluster.cli.main").main())
+    return int(getattr(importlib.import_module(module), function)())

@@ -134,14 +134,6 @@ def test_the_manuals_command_gives_a_node_for_all_clients(podman):
     assert podman.attempt("run", "--network=none", IMAGE, "etcd", "--no-such-flag").returncode == 64
 
 
-def test_a_container_that_was_set_up_for_bitnamis_image_loses_nothing_silently(podman, tmp_path):
-    refused = podman.attempt("run", "--network=none", "--env=ETCD_ROOT_PASSWORD=secret", IMAGE)
-    assert (refused.returncode, "would have no effect" in refused.stderr) == (64, True)
-    podman("run", "--detach", "--name=a", "--network=none", f"--volume={tmp_path}:/bitnami/etcd", IMAGE)
-    podman.wait_for("a", "etcdctl", "endpoint", "health")
-    assert (tmp_path / "data/member.json").exists()
-
-
 def test_three_members_of_a_compose_file_return_on_their_volumes(podman):
     network, names = podman.network, ["etcd1", "etcd2", "etcd3"]
     commands = [["etcd"], ["/usr/local/bin/etcd"], []]

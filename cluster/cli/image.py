@@ -1,0 +1,125 @@
+"""The image's commands that run or check a node (ops/release/programs/). They follow Bitnami's conventions
+(cluster/config/bitnami.py), and this module adds those that concern data: the volume and the initial snapshot."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+from cluster.cli import main
+from cluster.config import sources
+from cluster.config.bitnami import Bitnami
+from cluster.config.discovery import find_members
+from cluster.config.node import NodeConfig
+from cluster.config.settings import ConfigError
+from cluster.config.values import Warn
+from cluster.runtime.spawning import spawn
+from cluster.startup import configuration, data_dir
+from cluster.startup.ownership import own_entry
+
+VOLUME = Path("/bitnami")
+"""Users mount it, its folder etcd, or etcd/data."""
+HOMES = (Path("/var/lib/kvorum"), Path("/"))
+"""The working directories of this image and of etcd's, in which a relative data directory can be."""
+
+
+def standalone() -> int:
+    """The default command, and Bitnami's run.sh. Returns the exit code."""
+    return _node(is_standalone=True)
+
+
+def etcd() -> int:
+    """The command `etcd`. Returns the exit code."""
+    return _node(is_standalone=False)
+
+
+def _node(*, is_standalone: bool) -> int:
+    given = dict(os.environ)
+    os.environ.pop("ETCD_ROOT_PASSWORD", None)  # the node's processes inherit the rest
+    may_restore = not any(word in ("--check", "-check") for word in sys.argv[1:])
+    return main.main(["node", *sys.argv[1:]], partial(_settings, given, is_standalone, may_restore))
+
+
+def _settings(
+    given: Mapping[str, str],
+    is_standalone: bool,
+    may_restore: bool,
+    flags: Mapping[str, str],
+    environment: Mapping[str, str],
+    warn: Warn,
+) -> dict[str, str]:
+    """`given` is the container's environment, and `environment` that of the node's processes."""
+    bitnami = Bitnami(given, is_standalone=is_standalone)
+    values = bitnami.settings(flags, warn)
+    plain = sources.gather(flags, given, lambda repeated: None)
+    if is_standalone and (VOLUME / "etcd").is_dir() and not sources.named_file(flags, given):
+        plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
+    if directory := _data_dir(values, plain, given.get("ETCD_DATA_DIR", ""), warn):
+        values["data-dir"] = directory
+    if snapshot := bitnami.snapshot():
+        config = configuration.configuration(find_members(values))
+        if _has_data(config.data_dir) or config.initial_cluster_state == "existing":
+            warn(
+                f"{snapshot} is not restored: only a member of a new cluster with an empty {config.data_dir} does that"
+            )
+        elif not os.path.isfile(snapshot):
+            raise ConfigError(
+                f"ETCD_START_FROM_SNAPSHOT: {snapshot} is not a file. Mount the snapshot in that directory, and set "
+                "ETCD_INIT_SNAPSHOT_FILENAME to its name"
+            )
+        elif may_restore:
+            _restore(snapshot, config, environment)
+    return values
+
+
+def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str, warn: Warn) -> str:
+    """The data directory, or "" for the node's default. Raises ConfigError if the node would leave data unused.
+
+    Args:
+      plain: the settings without Bitnami's files, with which the image of 0.4.0 has stored its data.
+      variable: ETCD_DATA_DIR. Bitnami's image overrides it, so the data can be on the volume nevertheless.
+    """
+    volume, name = str(VOLUME / "etcd/data"), plain.get("name", "default")
+    wanted = values.get("data-dir") or (volume if VOLUME.is_dir() else "")
+    if variable and wanted == variable and not _has_data(wanted) and _has_data(volume):
+        raise ConfigError(f"{volume} has data, but ETCD_DATA_DIR={wanted} has none. Remove that variable")
+    if (wanted, values.get("name")) == (plain.get("data-dir", ""), plain.get("name")):
+        return wanted
+    places = [plain["data-dir"]] if plain.get("data-dir") else [f"{name}.kvorum", f"{name}.etcd"]
+    paths = (os.path.abspath(home / place) for home in (Path.cwd(), *HOMES) for place in places)
+    earlier = next(filter(_has_data, paths), "")
+    if not earlier or (wanted and os.path.realpath(wanted) == os.path.realpath(earlier)):
+        return wanted
+    if wanted and _has_data(wanted):
+        raise ConfigError(f"both {earlier} and {wanted} have data. Move away the one that this member must not serve")
+    if wanted:
+        warn(f"this member keeps its data in {earlier}. To use {wanted}, stop it and move the files there")
+    return earlier
+
+
+def _has_data(directory: str) -> bool:
+    """Whether it has data of kvorum or etcd. An interrupted restore does not count, because it can be repeated."""
+    if os.path.exists(os.path.join(directory, data_dir.MEMBER_RESTORING)):
+        return os.path.isdir(os.path.join(directory, "member"))
+    return data_dir.has_member(directory) or os.path.isdir(os.path.join(directory, "member"))
+
+
+def _restore(snapshot: str, config: NodeConfig, environment: Mapping[str, str]) -> None:
+    """Restore in a child, because the supervisor must not load RocksDB. After a crash, the next start repeats it
+    (cluster/cli/restore/target_dirs.py). Exits with the child's code if it fails."""
+    flags = {
+        "name": config.name,
+        "data-dir": config.data_dir,
+        "wal-dir": "" if config.wal_dir == os.path.join(config.data_dir, "wal") else config.wal_dir,
+        "initial-cluster": ",".join(f"{one.name}={url}" for one in config.members for url in one.peer_urls),
+        "initial-cluster-token": config.initial_cluster_token,
+        "initial-advertise-peer-urls": ",".join(own_entry(config).peer_urls),
+    }
+    words = ["snapshot", "restore", *(f"--{name}={text}" for name, text in flags.items()), "--", snapshot]
+    others = {name: text for name, text in environment.items() if not name.startswith(("ETCD_", "KVORUM_"))}
+    if code := spawn(["cluster.cli.main", *words], environment=others).wait():
+        print(f"kvorum: ETCD_START_FROM_SNAPSHOT: the restore of {snapshot} has failed", file=sys.stderr)
+        sys.exit(max(code, 1))

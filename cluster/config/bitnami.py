@@ -1,0 +1,200 @@
+"""The conventions of Bitnami's image of etcd, as settings of a node. Only the image uses this (cluster/cli/image.py).
+
+    ETCD_* and their *_FILE forms  <  conf/etcd.yaml  <  ETCD_CFG_*  <  KVORUM_*  <  flags
+
+What protects or restores data takes effect, or is refused with the remedy. Nothing else stops a container.
+
+Bitnami's scripts run only for its default command, which is *standalone* here. With the command `etcd`, or with a
+configuration file of the user's choice, conf/etcd.yaml and ETCD_CFG_* therefore do not apply. Unlike in Bitnami's
+image, etcd.yaml does not hide the variables, which may be the ones that require certificates.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from cluster.config import etcd_settings, root_password, sources
+from cluster.config.settings import BY_NAME, ConfigError
+from cluster.config.values import Warn, texts
+
+CONF = Path("/opt/bitnami/etcd/conf")
+SNAPSHOTS = "/init-snapshot"
+
+_PASSWORD, _ALLOW_NONE = "ETCD_ROOT_PASSWORD", "ALLOW_NONE_AUTHENTICATION"
+_OWN = (
+    *(_PASSWORD, _ALLOW_NONE, "ETCD_DISASTER_RECOVERY"),
+    *("ETCD_START_FROM_SNAPSHOT", "ETCD_INIT_SNAPSHOTS_DIR", "ETCD_INIT_SNAPSHOT_FILENAME"),
+)
+"""Bitnami's variables that have an effect here. Its others get the warning for an unknown setting."""
+_ETCDS = tuple(setting.variable.replace("KVORUM_", "ETCD_", 1) for setting in BY_NAME.values())
+_CLIENT_TLS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls", "ca-file")
+_PROTECTING = ("cert-file", "cert-auth", "trusted-ca-file", "auto-tls", "crl-file", "allowed-cn", "allowed-hostname")
+"""The endings of the settings that encrypt a port or restrict it."""
+_OFF = ("", "0", "f", "false")
+_CLIENT_PORT = {"listen-client-urls": "http://0.0.0.0:2379", "advertise-client-urls": "http://localhost:2379"}
+_NATIVE_PORT = {"listen-native-url": "tcp://0.0.0.0:2381"}
+
+
+class Bitnami:
+    """Raises ConfigError, as all its methods do."""
+
+    def __init__(self, environment: Mapping[str, str], *, is_standalone: bool) -> None:
+        self._is_standalone = is_standalone
+        self._variables = variables = _with_files_read(environment)
+        self._own = {name: variables.pop(name, "") for name in (*_OWN, "ETCD_CONF_FILE")}
+        self._cfg = {name: variables.pop(name) for name in sorted(variables) if name.startswith("ETCD_CFG_")}
+
+    def settings(self, flags: Mapping[str, str], warn: Warn) -> dict[str, str]:
+        """The node's settings. Call it once: it may open a pipe with the root password."""
+        if self._is_yes("ETCD_DISASTER_RECOVERY"):
+            raise ConfigError(
+                "ETCD_DISASTER_RECOVERY is not supported: a member never replaces its data by itself. Set it to no. "
+                "After a loss of quorum, restore a snapshot with `etcdutl snapshot restore`"
+            )
+        variables = self._variables
+        values = sources.gather(flags, variables, warn)
+        has_file = bool(sources.named_file(flags, variables))
+        file = Path(self._own["ETCD_CONF_FILE"] or CONF / "etcd.yaml")
+        if self._is_standalone and not has_file:
+            values |= _from_file(file, warn)
+            if file.exists() and (members := variables.get("ETCD_INITIAL_CLUSTER")):
+                values["initial-cluster"] = members  # Bitnami writes it into the file
+            values |= _from_cfg(self._cfg, warn)
+            kvorums = {name: text for name, text in variables.items() if name.startswith("KVORUM_")}
+            values |= sources.gather(flags, kvorums, _ignore)
+        else:
+            _check_unused("ETCD_CFG_*", _from_cfg(self._cfg, _ignore), values, "Remove CFG_ from the names", warn)
+        for other in dict.fromkeys((file, CONF / "etcd.yaml", CONF / "etcd.conf.yml")):
+            if other != file or has_file or not self._is_standalone:
+                _check_unused_file(other, values, sources.named_file(flags, variables), warn)
+        self._add_password(values)
+        if not has_file and not values.get("listen-client-urls"):
+            values = self._open_ports(values) | values
+        return values
+
+    def snapshot(self) -> str:
+        """The snapshot from which a new member starts, or ""."""
+        if not self._is_yes("ETCD_START_FROM_SNAPSHOT"):
+            return ""
+        return f"{self._own['ETCD_INIT_SNAPSHOTS_DIR'] or SNAPSHOTS}/{self._own['ETCD_INIT_SNAPSHOT_FILENAME']}"
+
+    def _is_yes(self, name: str) -> bool:
+        text = self._own[name].strip().lower()
+        if text not in ("", "no", "false", "0", "off", "n", "yes", "true", "1"):
+            raise ConfigError(f"{name}={self._own[name]}: expected yes or no")
+        return text in ("yes", "true", "1")
+
+    def _add_password(self, values: dict[str, str]) -> None:
+        if values.get("root-password-file"):
+            return
+        if text := self._own[_PASSWORD]:
+            values["root-password-file"] = _pipe_with(root_password.checked(text.rstrip("\r\n"), _PASSWORD))
+        elif self._own[_ALLOW_NONE] and not self._is_yes(_ALLOW_NONE) and not _admits_only_certificates(values):
+            raise ConfigError(
+                f"{_ALLOW_NONE}={self._own[_ALLOW_NONE]} needs a password: set {_PASSWORD} or {_PASSWORD}_FILE, which "
+                f"change nothing if authentication is enabled already. To start without one, set {_ALLOW_NONE}=yes"
+            )
+
+    def _open_ports(self, values: Mapping[str, str]) -> dict[str, str]:
+        """The defaults of a container whose client port is not configured. Otherwise open native ports could bypass
+        that port's restrictions. With the command `etcd`, only Bitnami's variables show that it is not etcd's image,
+        which listens on loopback."""
+        if not (
+            self._is_standalone or self._own[_PASSWORD] or self._own[_ALLOW_NONE] or "root-password-file" in values
+        ):
+            return {}
+        if _is_on(values, "client-cert-auth") or _is_on(values, "trusted-ca-file"):
+            raise ConfigError(
+                "client certificates are required, but the default client port has no TLS and would admit everyone: "
+                "set ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379"
+            )
+        return _CLIENT_PORT | (_NATIVE_PORT if self._is_standalone else {})
+
+
+def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:
+    """NAME_FILE replaces NAME. ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings."""
+    variables = dict(environment)
+    for name in (*_OWN, *_ETCDS):
+        if f"{name}_FILE" not in _ETCDS and (path := variables.pop(f"{name}_FILE", "")):
+            variables[name] = root_password.file_text(path, f"{name}_FILE")
+    return variables
+
+
+def _pipe_with(content: bytes) -> str:
+    """A path from which this process can read `content` once. No disk has it, and no child inherits it."""
+    reader, writer = os.pipe()
+    os.write(writer, content)
+    os.close(writer)
+    return f"/proc/self/fd/{reader}"
+
+
+def _from_file(path: Path, warn: Warn) -> dict[str, str]:
+    try:
+        path.lstat()
+    except FileNotFoundError:
+        return {}
+    except OSError as error:
+        raise ConfigError(f"{path}: {error.strerror}") from error
+    if path.is_dir():  # what Docker mounts for a file that the host lacks
+        raise ConfigError(f"{path} is a directory: check the source of its mount")
+    return sources.gather({"config-file": str(path)}, {}, warn)
+
+
+def _from_cfg(variables: Mapping[str, str], warn: Warn) -> dict[str, str]:
+    """ETCD_CFG_* are keys of etcd's file, with CLIENT_ and PEER_ for its two groups of TLS settings."""
+    top: dict[str, str] = {}
+    groups: dict[str, dict[str, str]] = {}
+    for variable, text in variables.items():
+        key = variable.removeprefix("ETCD_CFG_").lower().replace("_", "-")
+        side, _, rest = key.partition("-")
+        if text and (key in _CLIENT_TLS or key == "client-crl-file"):
+            groups.setdefault("client-transport-security", {})[key] = text
+        elif text and side in ("client", "peer"):
+            rest = "client-cert-auth" if rest == "cert-auth" else rest
+            groups.setdefault(f"{side}-transport-security", {})[rest] = text
+        elif text:
+            top[key] = text
+    if not (top or groups):
+        return {}
+    from cluster.config import etcd_file  # loads the YAML parser
+
+    values: dict[str, str] = {}
+    for name, text in etcd_file.read("ETCD_CFG_*", json.dumps({**top, **groups}).encode(), warn).items():
+        values |= etcd_settings.translate(name, text, f"{name!r} in ETCD_CFG_*", warn, strict=False)
+    return values
+
+
+def _check_unused_file(path: Path, values: Mapping[str, str], used: str, warn: Warn) -> None:
+    if used and os.path.realpath(used) == os.path.realpath(path):
+        return
+    try:
+        unused = _from_file(path, _ignore)
+    except ConfigError as error:  # etcd could not have used it either
+        warn(f"{path} is ignored: {error}")
+        return
+    _check_unused(str(path), unused, values, f"Set ETCD_CONFIG_FILE={path}, or remove the file", warn)
+
+
+def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, str], remedy: str, warn: Warn) -> None:
+    """Refuse a source that does not apply, if it has a protection that the node's settings `values` lack."""
+    protecting = [name for name in unused if name.endswith(_PROTECTING) and _is_on(unused, name)]
+    if lacking := [name for name in protecting if not _is_on(values, name)]:
+        raise ConfigError(f"{source} would be ignored, and with it {', '.join(lacking)}. {remedy}")
+    if unused:
+        warn(f"{source} is ignored, as in Bitnami's image")
+
+
+def _is_on(values: Mapping[str, str], name: str) -> bool:
+    return values.get(name, "").lower() not in _OFF
+
+
+def _admits_only_certificates(values: Mapping[str, str]) -> bool:
+    urls = texts(values.get("listen-client-urls", ""))
+    return _is_on(values, "trusted-ca-file") and bool(urls) and not any(url.startswith("http:") for url in urls)
+
+
+def _ignore(warning: str) -> None:
+    """For a source that is read twice, or does not apply."""
