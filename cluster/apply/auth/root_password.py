@@ -11,7 +11,7 @@ record. So if auth is on when it is applied, each of its requests is refused as 
 it, and a late copy changes no password.
 
 Why a crash between any two steps is harmless: an entry is applied atomically, nothing else is stored, and every start
-begins with the requirement. Pure.
+begins with the requirement.
 """
 
 from __future__ import annotations

@@ -17,69 +17,20 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing
-from tests import etcd_build, skips
+from tests import etcd_build
 from tests.support import manual
 from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import writing
-from tests.system.harness.network import Network, NoNamespaces
+from tests.system.harness.image_podman import IMAGE, loaded
 from tests.system.harness.packages import built
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
-IMAGE = "localhost/kvorum"
-LIMITS = ["--ulimit=nofile=4096", "--ulimit=nproc=4096"]
-
-
-class Podman:
-    """With storage of its own. It runs in the last namespace, so its bridge and its published ports are there."""
-
-    def __init__(self, directory, network):
-        self.network, self.address = network, network.host(3)
-        places = [f"--{name}={directory}/{name}" for name in ("root", "runroot", "tmpdir", "network-config-dir")]
-        options = ["--runtime=runc", "--storage-driver=vfs", "--cgroup-manager=cgroupfs", "--events-backend=none"]
-        self._command = ["nsenter", f"--net={self.namespace(3)}", "podman", *places, *options]
-
-    def namespace(self, node):
-        return f"/run/netns/{self.network.inside(node)[-1]}"
-
-    def attempt(self, command, *words):
-        words = [command, *LIMITS * (command == "run"), *words]
-        return subprocess.run([*self._command, *words], capture_output=True, text=True, timeout=120)
-
-    def __call__(self, *words):
-        done = self.attempt(*words)
-        assert done.returncode == 0, done.stdout + done.stderr
-        return done.stdout
-
-    def wait_for(self, name, *check):
-        try:
-            eventually(lambda: self.attempt("exec", name, *check).returncode == 0, 60, what=f"{name} is healthy")
-        finally:
-            print(self.attempt("logs", name).stderr[-3000:])
-
-    def stop(self, *names):
-        self("stop", "--time=30", *names)
-        assert [one["State"]["ExitCode"] for one in json.loads(self("inspect", *names))] == [0] * len(names)
-
 
 @pytest.fixture
 def podman(tmp_path_factory):
-    if shutil.which("podman") is None:
-        skips.lacking("podman")
-    try:
-        network = Network(4)
-    except NoNamespaces as reason:
-        skips.lacking(str(reason))
-    directory = tmp_path_factory.mktemp("pod")
-    with contextlib.closing(network):
-        subprocess.run([*network.inside(3), "ip", "route", "add", "default", "dev", "eth0"], check=True)
-        found = Podman(directory, network)
-        try:
-            found("load", "--input", built("image"))
-            yield found
-        finally:
-            found("rm", "--all", "--force", "--volumes", "--time=0")
-            shutil.rmtree(directory)
+    with loaded(tmp_path_factory) as found:
+        yield found
 
 
 def job(podman, options, *command):

@@ -6,13 +6,24 @@ import time
 import pytest
 
 from cluster.certificates import issuing
-from tests.system.operations.test_image import IMAGE, etcdctl, podman
+from tests import etcd_build
+from tests.system.harness.image_podman import IMAGE, loaded
 
-__all__ = ["podman"]
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
 RUN, HEALTHCHECK = (f"/opt/bitnami/scripts/etcd/{name}.sh" for name in ("run", "healthcheck"))
 PASSWORD = "correct-horse"
+
+
+@pytest.fixture
+def podman(tmp_path_factory):
+    with loaded(tmp_path_factory) as found:
+        yield found
+
+
+def etcdctl(endpoint, *words):
+    command = [etcd_build.program("etcdctl"), f"--endpoints={endpoint}", *words]
+    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=60).stdout
 
 
 def start(podman, options, *command):

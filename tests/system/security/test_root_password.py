@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from http.client import HTTPException
+from http.client import HTTPConnection, HTTPException
 from pathlib import Path
+from typing import Any
 
+import grpc
 import pytest
 
 import kvorum
-from kvorum import errors
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.harness.catch_up import SETTINGS
+from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.security.test_auth import post
 
 pytestmark = pytest.mark.soak
 PASSWORD = "correct horse"
@@ -27,6 +30,13 @@ PASSWORD = "correct horse"
 def setting(tmp_path: Path) -> dict[str, str]:
     (tmp_path / "password").write_text(f"{PASSWORD}\r\n")
     return {"root-password-file": str(tmp_path / "password")}
+
+
+def post(gateway: str, path: str, request: object, token: str = "") -> tuple[int, Any]:
+    with closing(HTTPConnection(gateway, timeout=20)) as connection:
+        connection.request("POST", f"/v3/{path}", json.dumps(request), {"Authorization": token} if token else {})
+        response = connection.getresponse()
+        return response.status, json.load(response)
 
 
 def root(cluster: Cluster, password: str = PASSWORD, node: int = 0) -> kvorum.Client:
@@ -54,7 +64,16 @@ def nobody_is_served(cluster: Cluster) -> Iterator[None]:
         with kvorum.client([cluster.endpoint(node)], timeout=0.5) as client:
             return bool(client.watch_once("a", start_revision=1, timeout=0.5))
 
-    attempts = [partial(each, node) for node in range(len(cluster.places)) for each in (read, write, watch)]
+    def list_members(node: int) -> bool:
+        with grpc.insecure_channel(cluster.gateway(node), [("grpc.use_local_subchannel_pool", 1)]) as channel:
+            try:
+                return bool(channel.unary_unary(wire.METHODS[Method.MEMBER_LIST].path)(b"", timeout=0.5))
+            except grpc.RpcError as error:
+                raise errors.Unavailable(str(error)) from error
+
+    attempts = [
+        partial(each, node) for node in range(len(cluster.places)) for each in (read, write, watch, list_members)
+    ]
 
     def repeat(attempt: partial[bool]) -> None:
         while not done.wait(0.05):
@@ -112,6 +131,21 @@ def test_open_data_stays_closed_until_there_is_a_quorum(tmp_path: Path, setting:
             cluster.start(1, wait=False, settings=setting)
             cluster.start(2, settings=setting)
             with root(cluster, node=2) as client:
+                assert client.get("a")[0] == b"b"
+
+
+def test_a_member_that_joins_replays_the_time_without_auth(tmp_path: Path, setting: dict[str, str]) -> None:
+    with ChangingCluster(tmp_path, nodes=2) as cluster:
+        with kvorum.client([cluster.endpoint(0)], timeout=20.0) as client:
+            client.put("a", "b")
+        cluster.stop(0)
+        cluster.settings |= setting
+        with nobody_is_served(cluster):
+            cluster.begin(0, state="new")
+            token = post(cluster.gateway(0), "auth/authenticate", {"name": "root", "password": PASSWORD})[1]["token"]
+            assert post(cluster.gateway(0), "cluster/member/add", {"peerURLs": [cluster.url(1)]}, token)[0] == 200
+            cluster.begin(1, members=[0, 1])
+            with root(cluster, node=1) as client:
                 assert client.get("a")[0] == b"b"
 
 
