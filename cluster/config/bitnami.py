@@ -59,12 +59,14 @@ class Bitnami:
         has_file = bool(sources.named_file(flags, variables))
         file = Path(self._own["ETCD_CONF_FILE"] or CONF / "etcd.yaml")
         if self._is_standalone and not has_file:
+            before = dict(values)
             values |= _from_file(file, warn)
             if file.exists() and (members := variables.get("ETCD_INITIAL_CLUSTER")):
                 values["initial-cluster"] = members  # Bitnami writes it into the file
             values |= _from_cfg(self._cfg, warn)
             kvorums = {name: text for name, text in variables.items() if name.startswith("KVORUM_")}
             values |= sources.gather(flags, kvorums, _ignore)
+            _check_not_weakened(before, values, f"{file} or ETCD_CFG_*")
         else:
             _check_unused("ETCD_CFG_*", _from_cfg(self._cfg, _ignore), values, "Remove CFG_ from the names", warn)
         for other in dict.fromkeys((file, CONF / "etcd.yaml", CONF / "etcd.conf.yml")):
@@ -185,6 +187,16 @@ def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, s
         raise ConfigError(f"{source} would be ignored, and with it {', '.join(lacking)}. {remedy}")
     if unused:
         warn(f"{source} is ignored, as in Bitnami's image")
+
+
+def _check_not_weakened(before: Mapping[str, str], values: Mapping[str, str], source: str) -> None:
+    """Refuse a `source` that switches off a protection of the variables, which gave the settings `before`."""
+    lost = [name for name in before if name.endswith(_PROTECTING) and _is_on(before, name) and not _is_on(values, name)]
+    for name in ("listen-client-urls", "listen-peer-urls"):
+        if "https:" in before.get(name, "") and "http:" not in before[name] and "http:" in values[name]:
+            lost.append(f"TLS in {name}")
+    if lost:
+        raise ConfigError(f"{source} would switch off what the variables set: {', '.join(lost)}. Remove one of the two")
 
 
 def _is_on(values: Mapping[str, str], name: str) -> bool:

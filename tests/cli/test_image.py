@@ -109,6 +109,13 @@ def test_the_order_of_the_sources() -> None:
     }
 
 
+@pytest.mark.parametrize("text", ["client-transport-security: {client-cert-auth: no}", HTTPS.replace("https", "http")])
+def test_the_file_does_not_switch_off_a_protection_of_the_variables(text: str) -> None:
+    write("conf/etcd.yaml", text)
+    with pytest.raises(ConfigError, match="would switch off"):
+        settings(ETCD_CLIENT_CERT_AUTH="true", ETCD_LISTEN_CLIENT_URLS="https://0.0.0.0:2379")
+
+
 @pytest.mark.parametrize(("name", "standalone"), [("etcd.yaml", False), ("etcd.conf.yml", True)])
 def test_a_file_that_does_not_apply_is_refused_if_it_protects(name: str, standalone: bool) -> None:
     path = write(f"conf/{name}", TLS + HTTPS)

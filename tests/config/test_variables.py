@@ -24,8 +24,11 @@ NAMED |= {name for path in TOOLS for name in re.findall(r"\bKVORUM(?:_[A-Z]+)+\b
 SETTING_OF = {
     prefix + one.name.upper().replace("-", "_"): one.name for one in SETTINGS for prefix in ("KVORUM_", "ETCD_")
 }
-UNSUPPORTED = {"ETCD_ROOT_PASSWORD"}
-"""The manual names these as having no effect, so a node warns of them."""
+UNSUPPORTED = {
+    *("ETCD_ROOT_PASSWORD", "ETCD_DISASTER_RECOVERY", "ETCD_ON_K8S", "ETCD_CLUSTER_DOMAIN", "ETCD_EXTRA_AUTH_FLAGS"),
+    *("ETCD_START_FROM_SNAPSHOT", "ETCD_INIT_SNAPSHOT_FILENAME", "ETCD_INIT_SNAPSHOTS_DIR", "ETCD_SNAPSHOTS_DIR"),
+}
+"""Bitnami's variables. They have no effect outside the image's commands, so a node warns of them."""
 
 
 def test_the_variables_are_found() -> None:
