@@ -142,6 +142,7 @@ def _options(
             token_seconds=config.auth_token_seconds,
             jwt=jwt,
             bcrypt_cost=config.bcrypt_cost,
+            root_password_hash=config.root_password_hash,
             hasher=Thread(link.wake_on),
             key_user=link.user,
             publish_secret=SecretFile(config.run_dir).write,
