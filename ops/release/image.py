@@ -25,8 +25,17 @@ _HOME, _DATA = "opt/kvorum", "var/lib/kvorum"
 _SYSROOT = ENVIRONMENT / f"{MACHINE}-conda-linux-gnu/sysroot"
 _NAME_SERVICES = ("libnss_files.so.2", "libnss_dns.so.2")
 _COMMANDS = ("kvorum", "kvorumctl", "etcd", "etcdctl", "etcdutl")
-_PROGRAMS = {"etcd": "etcd.py", "etcdctl": "etcd_tools.py", "etcdutl": "etcd_tools.py", "standalone": "standalone.py"}
+_PROGRAMS = {
+    **{name: f"{name}.py" for name in ("etcd", "standalone", "healthcheck")},
+    **dict.fromkeys(("etcdctl", "etcdutl"), "etcd_tools.py"),
+}
 """Only the image has these. On a host, they would shadow etcd's programs."""
+_BITNAMI = {
+    "scripts/etcd/run.sh": "standalone",
+    "scripts/etcd/healthcheck.sh": "healthcheck",
+    **{f"etcd/bin/{name}": name for name in ("etcd", "etcdctl", "etcdutl")},
+}
+"""The programs that Compose files for Bitnami's image name by their paths in /opt/bitnami."""
 _TEXTS = {
     "etc/passwd": f"root:x:0:0::/{_DATA}:/sbin/nologin\nnonroot:x:65532:65532::/{_DATA}:/sbin/nologin\n",
     "etc/group": "root:x:0:\nnonroot:x:65532:\n",
@@ -71,6 +80,10 @@ def _assemble(root: Path) -> None:
         (root / name).write_text(text)
     for name in _COMMANDS:
         (root / "usr/local/bin" / name).symlink_to(f"/{_HOME}/bin/{name}")
+    for name, program in _BITNAMI.items():
+        link = root / "opt/bitnami" / name
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(f"/{_HOME}/bin/{program}")
     (root / "lib").symlink_to("lib64")
     for path in (_SYSROOT / "lib64").iterdir():
         if binaries.OF_GLIBC.fullmatch(path.name) or path.name in _NAME_SERVICES:

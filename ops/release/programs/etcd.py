@@ -7,5 +7,4 @@ from kvorum_server import main
 
 if os.getcwd() == "/var/lib/kvorum":  # cluster/startup/places.py still finds and keeps the data there
     os.chdir("/")
-sys.argv.insert(1, "node")
-sys.exit(main())
+sys.exit(main("cluster.cli.image", "etcd"))
