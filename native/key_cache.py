@@ -8,8 +8,6 @@ from typing import Final
 
 from native._fast_path import ffi, lib
 
-CACHE_BYTES = 8 << 20
-"""The entries use at most twice this size, which holds 150,000 keys of 12 bytes."""
 _get: Final = lib.key_cache_get
 _set: Final = lib.key_cache_set
 _unpack_meta: Final = struct.Struct("QQQqQ").unpack
@@ -24,9 +22,9 @@ class KeyMeta:
 
 
 class KeyCache:
-    """Not thread-safe."""
+    """The entries use at most twice `size` bytes. 8 MiB hold 150,000 keys of 12 bytes. Not thread-safe."""
 
-    def __init__(self, size: int = CACHE_BYTES) -> None:
+    def __init__(self, size: int) -> None:
         table = lib.key_cache_open(size)
         if not table:
             raise MemoryError("cannot allocate the key cache")

@@ -38,6 +38,7 @@ from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import Meter, Page, PageCounts, Pieces, Steps, joined, page_steps
 from storage.mvcc.recent import RecentKeys
 from storage.mvcc.states import LatestState
+from storage.sizes.memory import SIZES
 from storage.state import auth, cleaning, hashes, journal, membership, methods, requests
 from storage.state.alarms import Alarms
 from storage.state.change_feed import ChangeFeed
@@ -138,7 +139,7 @@ class Keyspace:
         self.auth = auth.stored(engine)
         self.sessions = ClientSessions(engine)
         self.permissions = Permissions()
-        self._cache = KeyCache()
+        self._cache = KeyCache(SIZES.key_cache)
         self._encoder = RowEncoder()
         self._fast = FastPath(self._cache)
         self._committed = True  # the last transaction was committed, so the key cache and the sessions are valid

@@ -44,6 +44,7 @@ LAYERS = (
     *(f"kvorum.{name}" for names in CLIENT_LAYERS.values() for name in names.split()),
     *(
         "storage.formats",
+        "storage.sizes",
         "storage.disk_space",
         "storage.tags",
         "storage.failpoint",

@@ -47,9 +47,9 @@ from cluster.ipc.message_types import (
 from kvorum import errors
 from storage.keyspace import Change, Commit, Keyspace
 from storage.mvcc.selected_history import SelectedHistory, unpack
+from storage.sizes.memory import SIZES
 from storage.state import auth
 
-WINDOW_BYTES: Final = 32 << 20
 HOLD_TICKS: Final = 50
 READ_BYTES = 16 << 10
 SELECTED_READS_MAX = 8
@@ -166,7 +166,7 @@ class Feed:
 
     def _count(self, size: int) -> bool:
         """Number the next message. If it does not fit into the window, end the session and return False."""
-        if self._unacknowledged_bytes + size > WINDOW_BYTES and self._unacknowledged:
+        if self._unacknowledged_bytes + size > SIZES.change_window and self._unacknowledged:
             self.end_session()
             return False
         self._sequence += 1

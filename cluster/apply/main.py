@@ -35,9 +35,9 @@ from cluster.config import tokens
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.ipc.shared_clock import SharedClock
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.runtime.heap import KEPT_SECONDS, Heap
+from cluster.runtime.heap import Heap
 from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
@@ -82,6 +82,7 @@ def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("apply")
     config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    memory_limit.fit(config)
     log.inherit(f"{config.name}/apply")
     metrics = ApplyMetrics()
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
@@ -196,7 +197,7 @@ def _serve(
     )
     applyd = Applyd(keyspace, link, Node(config), metrics, options)
     process.freeze_heap()
-    heap, release_at, check_at, tick = Heap(), 0, 0, -1
+    heap, check_at, tick = Heap(), 0, -1
     opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
     try:
         while not applyd.shutdown.finished:
@@ -209,11 +210,9 @@ def _serve(
             metrics.last_turn.set_to_current_time()
             if exporter.children:
                 exporter.reap()
-            if applyd.raft.ticks > release_at:
-                release_at = applyd.raft.ticks + int(1000 * KEPT_SECONDS / config.heartbeat_ms)
-                heap.release()
             if applyd.raft.ticks != tick:
                 tick = applyd.raft.ticks
+                heap.turn()
                 applyd.activity.tick(link.tracker)
                 if repair.may_compact:
                     engine.fit_compactions(applyd.space.quota.disk_free_bytes)

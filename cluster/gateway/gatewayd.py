@@ -49,8 +49,9 @@ from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.watch_frames import route_watch_frame
 from cluster.ipc.message_types import Status, Tick
 from cluster.ipc.transport import RETRY_MS
-from cluster.runtime import call_counts, log
+from cluster.runtime import call_counts, log, memory_limit
 from cluster.runtime.exits import exit_for_setting
+from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
 from cluster.runtime.process import Process
 from cluster.scheduler import Scheduler
@@ -386,6 +387,7 @@ def main(argv: Sequence[str]) -> int:
     name = argv[2]
     process = Process(name)
     config = NodeConfig.load(argv[0])
+    memory_limit.fit(config)
     log.inherit(f"{config.name}/{name}")
     metrics = GatewayMetrics(name)
     metrics.open(f"{metrics_directory(config.run_dir)}/{name}")
@@ -433,12 +435,14 @@ def main(argv: Sequence[str]) -> int:
     )
     gateway.await_apply()
     process.freeze_heap()
+    heap = Heap()
     while not process.stopping:
         relayed = gateway.has_sent_all and not gateway.dispatcher.refuses
         calls = link.wait(ms_max=gateway.wait_ms, relayed=relayed, deferred_ticks=gateway.deferred_ticks)
         gateway.count_relayed(calls)
         gateway.turn()
         metrics.last_turn.set_to_current_time()
+        heap.turn()
     gateway.drain()
     gateway.dispatcher.stop()
     deadline = time.monotonic() + GRACE_SECONDS

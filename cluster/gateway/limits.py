@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
-from cluster.serving import budget
 from native.edge import Limits
+from storage.sizes.memory import SIZES
 
 OWN_DESCRIPTORS = 150
 """File descriptors reserved for other uses than clients, as in etcd. At most a quarter of the limit is reserved."""
@@ -23,16 +23,17 @@ def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
     """
     message_max = config.max_request_bytes + (512 << 10)
     narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, STREAMS_BUDGETED)
-    inbound = max(Limits.inbound_connection_max, 4 * message_max, 2 * (narrow_windows + 2 * Limits.connection_window))
-    inbound_max = max(Limits.inbound_max, 3 * inbound)
+    inbound = max(SIZES.arriving // 4, 4 * message_max, 2 * (narrow_windows + 2 * SIZES.connection_window))
+    inbound_max = max(SIZES.arriving, min(3 * inbound, SIZES.arriving_max), inbound * 3 // 2)
     return Limits(
         connections_max=descriptors - min(OWN_DESCRIPTORS, descriptors // 4),
         message_max=message_max,
-        passed_max=Limits.passed_max // config.gateway_processes,
+        connection_window=SIZES.connection_window,
+        passed_max=SIZES.passed // config.gateway_processes,
         inbound_connection_max=inbound,
         inbound_max=inbound_max,
-        outbound_max=max(Limits.outbound_max, 4 * message_max),
-        memory_max=budget.bytes_max() + inbound_max,
+        outbound_max=max(SIZES.streamed, 4 * message_max),
+        memory_max=SIZES.unread_max + inbound_max,
         handshake_ms=5_000,
         streams_max=config.streams_max,
         ping_min_ms=config.keepalive_min_ms,
@@ -54,7 +55,7 @@ def _texts(limits: Limits) -> dict[str, str]:
         "one connection is reached, so a call was refused",
         "over_inbound_max": f"the limit of {limits.inbound_max} bytes of unfinished requests on all connections is "
         "reached, so a call was refused or the connection with the most such bytes was closed",
-        "dropped": f"clients have not read {budget.BYTES} bytes of responses, or the memory for requests and responses "
+        "dropped": f"clients have not read {SIZES.unread} bytes of responses, or the memory for requests and responses "
         "is used up, so the connection that held the most was closed",
         "over_memory_max": f"the limit of {limits.memory_max} bytes of memory for requests and responses is reached, "
         "so a client was refused or disconnected",

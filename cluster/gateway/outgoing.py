@@ -3,7 +3,7 @@
     records ──▶ to_apply, to_watch ──flush──▶ frames within the size of a batch ──▶ sockets
     calls ──▶ are held for batching (cluster/gateway/batcher.py) ─────┘    └─ unsent frames, for each process
 
-Records for the same process stay in order, and neither process waits for the other. When UNSENT_BYTES_MAX wait for
+Records for the same process stay in order, and neither process waits for the other. When SIZES.unsent wait for
 apply, the gateway must not read from the edge. When as many wait for watch, it must refuse requests to watch. A process
 that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frames are dropped, and the clients get an
 error.
@@ -19,14 +19,13 @@ from cluster.gateway.batcher import Batcher
 from cluster.gateway.clients import Clients
 from cluster.ipc.transport import RETRY_MS
 from kvorum import wire
+from storage.sizes.memory import SIZES
 
 FRAME_ITEMS_MAX = 4_096
 """The maximum number of queue items in a frame, which must stay within wire.BATCH_RECORDS_MAX. The batcher's items hold
 up to 10,240 records in total, and every other item holds one."""
 UNSENT_TICKS = 50
 """How long a call waits for an apply process that is starting or hangs."""
-UNSENT_BYTES_MAX = 32 << 20
-"""More than the edge passes on in large requests (native/src/edge/edge_dispatch.c)."""
 JOINED_BYTES_MAX: Final = 64 << 10
 """Unsent frames are joined up to this size, at which they cannot have too many records."""
 
@@ -97,11 +96,11 @@ class Outgoing:
 
     @property
     def apply_is_full(self) -> bool:
-        return self._apply.size >= UNSENT_BYTES_MAX
+        return self._apply.size >= SIZES.unsent
 
     @property
     def watch_is_full(self) -> bool:
-        return self._watch.size >= UNSENT_BYTES_MAX
+        return self._watch.size >= SIZES.unsent
 
     @property
     def empty(self) -> bool:

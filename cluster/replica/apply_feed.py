@@ -15,9 +15,8 @@ from typing import Final
 from cluster.ipc.message_types import Committed, Upcoming
 from cluster.raft.core import Raft
 from cluster.replica.links import Link
+from storage.sizes.memory import SIZES
 
-WINDOW_BYTES: Final = 16 << 20
-"""The size limit for entries that were sent to apply and are not applied yet."""
 SLICE_BYTES: Final = 1 << 20
 
 
@@ -54,7 +53,7 @@ class ApplyFeed:
     @property
     def due(self) -> bool:
         """Whether `send` would send anything."""
-        if not self._session or self._fed >= self._core.applicable or self._bytes >= WINDOW_BYTES:
+        if not self._session or self._fed >= self._core.applicable or self._bytes >= SIZES.entry_window:
             return False
         return not self.store_has_gap
 
@@ -70,7 +69,7 @@ class ApplyFeed:
     def announce(self) -> None:
         """Show apply one slice of the committed entries that wait for this member's disk."""
         first, last = max(self._fed, self._announced) + 1, self._core.commit
-        if self._session and first <= last and self._bytes < WINDOW_BYTES and not self.store_has_gap:
+        if self._session and first <= last and self._bytes < SIZES.entry_window and not self.store_has_gap:
             entries = self._core.log.slice(first, last, SLICE_BYTES)
             self._announced = entries[-1].index
             self._link.to_apply(Upcoming(self._session, entries))

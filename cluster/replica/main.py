@@ -21,9 +21,10 @@ from cluster.replica.peer_logs import PeerLogs
 from cluster.replica.raft_link import RaftLink
 from cluster.replica.raftd import MembersFound, Raftd
 from cluster.replica.second_cluster import SecondCluster
-from cluster.runtime import last_quorum
+from cluster.runtime import last_quorum, memory_limit
 from cluster.runtime import log as logger
 from cluster.runtime.exits import Exit, exit_for_setting
+from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.startup.data_dir import UnusableDataDir, is_vacant
@@ -33,6 +34,7 @@ from storage.disk_space import WAL_RESERVE_BYTES
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
+from storage.sizes.memory import SIZES
 from storage.snapshot.damage import aside, reported
 
 
@@ -75,10 +77,17 @@ def build(
         configuration=configuration,
         configured_at=base,
         changes=_changes(wal, max(first, applied + 1), found.last_index),
+        memory_bytes_max=SIZES.log_tail,
     )
     election_ticks = node.election_ms // node.heartbeat_ms
     listen_ticks = math.ceil((LISTEN_SECONDS - listened_seconds) * 1000 / node.heartbeat_ms)
-    config = Config(id=node.member_id, election_ticks=election_ticks, reserve_bytes=WAL_RESERVE_BYTES)
+    config = Config(
+        id=node.member_id,
+        election_ticks=election_ticks,
+        inflight_bytes_max=SIZES.entry_window,
+        uncommitted_bytes_max=SIZES.proposals,
+        reserve_bytes=WAL_RESERVE_BYTES,
+    )
     core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
     led_ms, recorder = last_quorum.read(node.data_dir).time_ms, last_quorum.Recorder(node.data_dir, node.run_dir)
     raftd = Raftd(
@@ -142,6 +151,7 @@ def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("raft")
     node, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    memory_limit.fit(node)
     logger.inherit(f"{node.name}/raft")
     metrics = RaftMetrics()
     metrics.open(f"{metrics_directory(node.run_dir)}/raft")
@@ -172,7 +182,7 @@ def main(argv: Sequence[str]) -> int:
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
     process.freeze_heap()
-    bootstrap_check, admitted = BootstrapCheck(node), False
+    heap, bootstrap_check, admitted = Heap(), BootstrapCheck(node), False
     try:
         while not process.stopping:
             if not admitted and raftd.participates:
@@ -181,6 +191,7 @@ def main(argv: Sequence[str]) -> int:
             link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
             raftd.turn()
             metrics.last_turn.set_to_current_time()
+            heap.turn()
             if raftd.waits_for_peers:
                 bootstrap_check.begin()
                 if bootstrap_check.conflict:

@@ -7,9 +7,10 @@ returned memory again costs a page fault for each 4 KB, which slows down large r
 from __future__ import annotations
 
 import ctypes
+import time
 
-KEPT_BYTES_MAX = 64 << 20
-"""Free memory kept at the top of the heap. glibc's own dynamic threshold rises to this value after large frees."""
+from storage.sizes.memory import SIZES
+
 PIECE_BYTES_MAX = 4 << 20
 """A larger block is allocated with mmap, and returned as soon as it is freed."""
 KEPT_SECONDS = 5.0
@@ -22,11 +23,14 @@ class Heap:
     def __init__(self) -> None:
         libc = ctypes.CDLL(None)
         self._trim = getattr(libc, "malloc_trim", None)
+        self._release_at = 0.0
         if self._trim is not None:
-            libc.mallopt(_M_TRIM_THRESHOLD, KEPT_BYTES_MAX)
-            libc.mallopt(_M_MMAP_THRESHOLD, PIECE_BYTES_MAX)
+            libc.mallopt(_M_TRIM_THRESHOLD, SIZES.heap_kept)
+            libc.mallopt(_M_MMAP_THRESHOLD, min(PIECE_BYTES_MAX, SIZES.heap_kept // 2))
 
-    def release(self) -> None:
-        """Return all free pages to the system. Call it every KEPT_SECONDS."""
-        if self._trim is not None:
+    def turn(self) -> None:
+        """Return all free pages to the system, every KEPT_SECONDS. Call it in each turn of the process's loop."""
+        now = time.monotonic()
+        if now >= self._release_at and self._trim is not None:
+            self._release_at = now + KEPT_SECONDS
             self._trim(ctypes.c_size_t(0))

@@ -8,7 +8,7 @@ import os
 import signal
 from types import FrameType
 
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
 from storage.engine.rocks_errors import StoreDamaged
@@ -19,6 +19,7 @@ class Process:
 
     def __init__(self, name: str) -> None:
         die_with_parent()
+        memory_limit.fit()
         self.name = name
         self.stopping = False
         signal.signal(signal.SIGTERM, self._stop)

@@ -7,7 +7,7 @@ Every byte is charged to a connection, as one of three kinds:
     unread     finished responses           without room, the connection's further large responses wait
 
 Room is shared by dynamic thresholds (Choudhury and Hahne, 1998): the less is free, the less a connection may hold.
-Unread responses have BYTES, and the other kinds a quarter as much each, so responses never cause a refusal. One
+Each kind has a room of its own (storage/sizes/memory.py), so responses never cause a refusal. One
 connection can take a sixth of a kind's room and one address half. So the largest holder is the first without room, and
 a lighter one still finds some.
 
@@ -25,12 +25,12 @@ A response must not wait for memory that no one will free. Unfinished ones could
 client may *withhold* flow control from its finished ones until it has got another. So among the connections that have
 nothing to read, one waiting response is always *first*, and is completed regardless of shares. It gives that place up
 as soon as it is finished, so no client's pace decides how long the others wait. Clients that withhold leave the last
-quarter of BYTES to the others, and their reads that wait for it are refused after WITHHELD_TICKS.
+quarter of the room to the others, and their reads that wait for it are refused after WITHHELD_TICKS.
 
-At BYTES of unread responses, no one is first. The largest holders are then disconnected, if others have waited
+At SIZES.unread of unread responses, no one is first. The largest holders are then disconnected, if others have waited
 PATIENCE_TICKS and the readers have freed almost nothing meanwhile. Those that have read something go last, but no
 client's pace alone decides, because socket buffers hide it for seconds. Events and the responses to writes cannot
-always wait, so at twice BYTES the largest holders are disconnected at once. Pure.
+always wait, so at SIZES.unread_max the largest holders are disconnected at once. Pure.
 """
 
 from __future__ import annotations
@@ -39,19 +39,14 @@ from collections.abc import Callable
 from typing import Final
 
 from cluster.scheduler import Scheduler, Share
+from storage.sizes.memory import SIZES
 
-BYTES = 1 << 30
 SMALL_BYTES = 64 << 10
 """A connection always has room for this much of each kind."""
 PATIENCE_TICKS = 20
 WITHHELD_TICKS = 50
 ITEM_BYTES: Final = 256
 """The memory of a queued request or task, besides its payload."""
-
-
-def bytes_max() -> int:
-    """The most that a process holds in unread responses, and so the largest response."""
-    return 2 * BYTES
 
 
 def short_bytes() -> int:
@@ -173,22 +168,22 @@ class Budget:
     # ---- room
 
     def admits_request(self, holder: Holder) -> bool:
-        return _fits(holder.requests, holder.address.requests, BYTES // 4 - self.total.requests)
+        return _fits(holder.requests, holder.address.requests, SIZES.requests - self.total.requests)
 
     def has_room(self, holder: Holder) -> bool:
         """Whether the connection's unfinished responses may grow."""
-        if not _fits(holder.unread, holder.address.unread, BYTES - self.total.unread):
+        if not _fits(holder.unread, holder.address.unread, SIZES.unread - self.total.unread):
             return False
-        if holder.building >= SMALL_BYTES and self.total.unread >= BYTES:
+        if holder.building >= SMALL_BYTES and self.total.unread >= SIZES.unread:
             return False
-        return _fits(holder.building, holder.address.building, BYTES // 4 - self.total.building)
+        return _fits(holder.building, holder.address.building, SIZES.building - self.total.building)
 
     def keeps_up(self, holder: Holder) -> bool:
         """Whether the client has read enough for further calls to start."""
         return holder.ungranted < SMALL_BYTES or self._fits_ungranted(holder, 1)
 
     def _fits_ungranted(self, holder: Holder, weight: int) -> bool:
-        free = min(BYTES // weight - self.total.ungranted, bytes_max() - self.total.unread)
+        free = min(SIZES.unread // weight - self.total.ungranted, SIZES.unread_max - self.total.unread)
         return _fits(holder.ungranted, holder.address.ungranted, free)
 
     def _may_pass(self, holder: Holder) -> bool:
@@ -234,8 +229,8 @@ class Budget:
 
     def turn(self) -> None:
         """Wake the jobs that can continue. Call it after each turn's jobs and output."""
-        if self.total.unread > bytes_max():
-            self._disconnect_largest(bytes_max(), {})
+        if self.total.unread > SIZES.unread_max:
+            self._disconnect_largest(SIZES.unread_max, {})
         if not self._waiting:
             return
         for holder in list(self._waiting):
@@ -249,7 +244,7 @@ class Budget:
                 holder.passing = self._unpark(holder, holder.parked_short)
             if not (holder.responding or holder.parked):
                 del self._waiting[holder]
-        if self._first is None and self.total.unread < BYTES:
+        if self._first is None and self.total.unread < SIZES.unread:
             starved = self._starved()
             if starved:
                 holder = min(starved, key=lambda one: one.address.held)
@@ -269,7 +264,7 @@ class Budget:
         return [one for one in self._waiting if one.parked and (one.unread < SMALL_BYTES or (one.withholds and spare))]
 
     def _has_spare(self) -> bool:
-        return self.total.unread < BYTES - BYTES // 4
+        return self.total.unread < SIZES.unread - SIZES.unread // 4
 
     # ---- time
 
@@ -291,16 +286,16 @@ class Budget:
 
     def _disconnect_stuck(self) -> None:
         unread = self.total.unread
-        if unread < BYTES or not self._starved():
+        if unread < SIZES.unread or not self._starved():
             self._stuck_ticks, self._stuck = 0, {}
-        elif not self._stuck_ticks or unread < self._stuck_bytes - BYTES // 32:
+        elif not self._stuck_ticks or unread < self._stuck_bytes - SIZES.unread // 32:
             self._stuck_ticks, self._stuck_bytes = 1, unread
             self._stuck = {holder: holder.unread for holder in self._holders}
         elif self._stuck_ticks < PATIENCE_TICKS:
             self._stuck_ticks += 1
         else:
             self._stuck_ticks = 0
-            self._disconnect_largest(BYTES // 2, self._stuck)
+            self._disconnect_largest(SIZES.unread // 2, self._stuck)
 
     def _disconnect_largest(self, goal: int, before: dict[Holder, int]) -> None:
         """Begin with those that have read nothing of what they had `before`, at the address that holds the most.

@@ -19,9 +19,9 @@ from itertools import islice
 from typing import Final
 
 from cluster.scheduler import Scheduler, Share
-from cluster.serving import budget
 from cluster.serving.budget import Budget
 from cluster.serving.connection import Connection, Connections, OpenRecord
+from storage.sizes.memory import SIZES
 
 FRAME_BYTES = 128 << 10
 BUFFERED_BYTES = 16 << 10
@@ -171,7 +171,7 @@ class Outbox:
     def _settle(self, connection: Connection) -> None:
         if connection.gone:
             self._connections.remove(connection)
-        elif connection.overdraft and connection.overdraft > budget.BYTES // 4:
+        elif connection.overdraft and connection.overdraft > SIZES.unread // 4:
             self._budget.disconnect(connection.holder)
         if self._backlogs and not connection.backlog:
             self._backlogs.pop(connection, None)

@@ -36,7 +36,7 @@ from pathlib import Path
 
 from cluster.config import exposure, listeners
 from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
-from cluster.runtime import crash_loops, log, systemd
+from cluster.runtime import crash_loops, log, memory_limit, systemd
 from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
@@ -88,6 +88,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
     except OSError as error:
         log.error(f"cannot write the log to {error.filename} (--log-outputs): {error.strerror}")
         return exit_for_setting(error)
+    _log_sizes(config)
     if config.quota_backend_bytes > QUOTA_BYTES_MAX:
         quota = config.quota_backend_bytes
         log.warn(f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes")
@@ -362,6 +363,14 @@ class Supervisor:
 
     def _metric(self, process: str, name: str) -> float:
         return self._metric_sets[process].value(os.path.join(metrics_directory(self.config.run_dir), process), name)
+
+
+def _log_sizes(config: NodeConfig) -> None:
+    """Each process derives the same sizes for itself."""
+    limit = memory_limit.fit(config)
+    log.info(f"sized for {memory_limit.describe(limit)}")
+    if shortage := memory_limit.shortage(limit):
+        log.warn(shortage)
 
 
 def _await_predecessors(data: DataDir) -> None:

@@ -40,8 +40,8 @@ from kvorum import etcd_pb2 as pb
 from storage.failpoint import hit
 from storage.keyspace import Change
 from storage.mvcc.range_tombstones import RangeTombstone
+from storage.sizes.memory import SIZES
 
-RING_BYTES = 8 << 20
 BUNDLE_BYTES = 1 << 20
 """A bundle with more queued bytes has no room."""
 DIRECT_WORK = 1024
@@ -72,7 +72,7 @@ class Delivery:
         self.compacted = 0
         self.term = 0
         self.synced = Scan(0)  # its position is `head`
-        self.ring = Ring(RING_BYTES)
+        self.ring = Ring(SIZES.event_ring)
         self.large = LargeRevisions()
         self.direct_work = 0  # in this turn
         self.fan_out = 0  # by how much the last delivery matched more bundles than changes

@@ -9,8 +9,8 @@ keys are not affected. A watcher of its keys stops before its revision, and gets
 The watcher then catches up as usual. One revision is fetched at a time, for all watchers that wait for it.
 A revision with very large values is fetched in the same way (storage.mvcc.history.events).
 
-The events are held in memory, once for each WatchSpec, and at most REVISION_BYTES_MAX of them. Beyond that the largest
-WatchSpec is dropped. Its watchers wait for another fetch, or are cancelled if it exceeds the limit alone. Pure.
+The events are held in memory, once for each WatchSpec, and at most SIZES.revision_events of them. Beyond that the
+largest WatchSpec is dropped. Its watchers wait for another fetch, or are cancelled if it exceeds the limit alone. Pure.
 """
 
 from __future__ import annotations
@@ -25,9 +25,7 @@ from cluster.watch.streams import Response, Watcher, WatcherState
 from storage import protobuf
 from storage.mvcc.history import WHOLE_REVISION
 from storage.mvcc.range_tombstones import RangeTombstone
-
-REVISION_BYTES_MAX = 128 << 20
-"""The limit for the events of one revision. A response is copied twice on its way, so it takes three times as much."""
+from storage.sizes.memory import SIZES
 
 
 class FetchedRevision(NamedTuple):
@@ -107,25 +105,25 @@ class LargeRevisions:
             self._events[spec] += _joined(events, bytes_max)
             self._counts[spec] += len(events)
             self._bytes[spec] += sum([len(event) for event in events])
-        return self._shrink() if sum(self._bytes.values()) > REVISION_BYTES_MAX else []
+        return self._shrink() if sum(self._bytes.values()) > SIZES.revision_events else []
 
     def _shrink(self) -> list[tuple[Watcher, str]]:
         sizes, total = self._bytes, sum(self._bytes.values())
         dropped: dict[WatchSpec, int] = {}
         for spec in sorted(sizes, key=lambda one: sizes[one], reverse=True):
-            if total <= REVISION_BYTES_MAX:
+            if total <= SIZES.revision_events:
                 break
             dropped[spec] = sizes.pop(spec)
             total -= dropped[spec]
             del self._events[spec]
             self._specs.remove(spec.key, spec.end, spec)
         reason = (
-            f"kvorum: the events of revision {self.fetching} exceed {REVISION_BYTES_MAX} bytes: "
+            f"kvorum: the events of revision {self.fetching} exceed {SIZES.revision_events} bytes: "
             "watch fewer keys, or without prev_kv, or from a later revision"
         )
         cancelled: list[tuple[Watcher, str]] = []
         for watcher in self._recipients:
-            if dropped.get(watcher.spec, 0) > REVISION_BYTES_MAX:
+            if dropped.get(watcher.spec, 0) > SIZES.revision_events:
                 cancelled.append((watcher, reason))
             elif watcher.spec in dropped:
                 self.waiting[watcher] = self.fetching

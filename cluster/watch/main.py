@@ -10,9 +10,10 @@ import zmq
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.ipc.message_types import AuditLines
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.cpu_wait import CpuWait
 from cluster.runtime.exits import exit_for_setting
+from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import WatchMetrics, metrics_directory
 from cluster.runtime.process import Process
 from cluster.watch.link import WatchLink
@@ -24,6 +25,7 @@ def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("watch")
     config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    memory_limit.fit(config)
     log.inherit(f"{config.name}/watch")
     metrics = WatchMetrics()
     metrics.open(f"{metrics_directory(config.run_dir)}/watch")
@@ -56,10 +58,12 @@ def main(argv: Sequence[str]) -> int:
     process.freeze_heap()
     process.wake_without_preempting()
     pacer, cpu_wait, delivered = Pacer(), CpuWait(), 0  # the link has started ZeroMQ's threads, which count too
+    heap = Heap()
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)
         delivered += watchd.turn()
         metrics.last_turn.set_to_current_time()
+        heap.turn()
         if delivered and not watchd.has_jobs:  # a delivery can take several turns
             delivered = 0
             seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())

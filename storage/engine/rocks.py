@@ -67,16 +67,12 @@ from storage.engine.references import Lookup
 from storage.engine.rocks_compactions import Compactions
 from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_handles import CursorHandle, Handles
-from storage.engine.rocks_options import (
-    BLOCK_CACHE_BYTES,
-    import_options,
-    store_options,
-)
+from storage.engine.rocks_options import import_options, store_options
 from storage.engine.value_cache import ValueCache
+from storage.sizes.memory import SIZES
 
 T = TypeVar("T")
 
-VALUE_CACHE_BYTES = 128 << 20
 READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
 """A blob file is the smallest unit of a garbage collection, so it must fit into the disk's reserve."""
@@ -138,7 +134,7 @@ class RocksEngine:
     @classmethod
     def for_import(cls, path: Path) -> RocksEngine:
         """A new store that is filled by many batches and hardly read meanwhile. Writes take half of the normal time.
-        The memtables take up to MEMTABLES_MAX * IMPORT_MEMTABLE_BYTES."""
+        The memtables take up to MEMTABLES_MAX * SIZES.import_memtable."""
         engine = cls(path, import_options())
         engine._is_import, engine._manifest_limit = True, None
         return engine
@@ -149,8 +145,7 @@ class RocksEngine:
         options: Options | None = None,
         access: AccessType | None = None,
         *,
-        cache_bytes: int = BLOCK_CACHE_BYTES,
-        value_cache_bytes: int = VALUE_CACHE_BYTES,
+        value_cache_bytes: int | None = None,
     ) -> None:
         if (path / "CURRENT").exists():
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
@@ -158,7 +153,7 @@ class RocksEngine:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
         elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
-        self._path, self._options = path, options or store_options(cache_bytes)
+        self._path, self._options = path, options or store_options()
         self._changed_options: dict[str, str] = {}
         self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None
         self._manifest_checked = ""
@@ -180,6 +175,8 @@ class RocksEngine:
         """Called after each write, with its number of rows and the seconds that it took."""
         self._shares = self._describes = self._is_import = False
         self._ranges = RangeCache()
+        if value_cache_bytes is None:
+            value_cache_bytes = SIZES.value_cache
         self._values = ValueCache(value_cache_bytes if access is None else 0)  # a view is read from end to end
         try:
             format = (self._stored(row_keys.STATE) or b"\0")[0]

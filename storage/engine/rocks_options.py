@@ -8,13 +8,11 @@ from pathlib import Path
 from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, MemtableFactory, Options
 
 from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
+from storage.sizes.memory import SIZES
 
 FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
 """A directory with the options that rocksdict can't set, in the form in which RocksDB keeps them."""
-MEMTABLE_BYTES = 16 << 20
 MEMTABLES_MAX = 2
-IMPORT_MEMTABLE_BYTES = 64 << 20
-BLOCK_CACHE_BYTES = 16 << 20
 OPEN_FILES_MAX = 1024
 """Tables and blob files together: enough for about 15 GB of large values. Beyond that, reads reopen files."""
 MANIFEST_BYTES = 1 << 20
@@ -22,9 +20,9 @@ MANIFEST_BYTES = 1 << 20
 engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
 
 
-def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
+def store_options() -> Options:
     table = BlockBasedOptions()
-    table.set_block_cache(Cache(cache_bytes))
+    table.set_block_cache(Cache(SIZES.block_cache))
     # Range scans are faster with blocks of 8 KB than of 4 KB. A get that misses the cache then reads more, so a short
     # restart interval limits the rows that it decodes.
     table.set_block_size(BLOCK_BYTES)
@@ -40,7 +38,7 @@ def store_options(cache_bytes: int = BLOCK_CACHE_BYTES) -> Options:
     options, _ = Options.load_latest(str(FIRST_OPTIONS))
     options.create_if_missing(True)
     options.set_block_based_table_factory(table)
-    options.set_write_buffer_size(MEMTABLE_BYTES)
+    options.set_write_buffer_size(SIZES.memtable)
     options.set_max_write_buffer_number(MEMTABLES_MAX)
     # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
     options.set_memtable_prefix_bloom_ratio(0.01)
@@ -80,6 +78,6 @@ def import_options() -> Options:
     options = store_options()
     options.set_memtable_factory(MemtableFactory.vector())  # sorted once, when it is flushed
     options.set_allow_concurrent_memtable_write(False)  # not supported by a vector
-    options.set_write_buffer_size(IMPORT_MEMTABLE_BYTES)
+    options.set_write_buffer_size(SIZES.import_memtable)
     options.set_max_manifest_file_size(1 << 40)  # an import has no age, and the next opening begins a new MANIFEST
     return options

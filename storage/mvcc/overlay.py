@@ -14,8 +14,8 @@ from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import is_ended
 from storage.mvcc.recent import RecentKeys
 from storage.mvcc.states import Batches, Entries, EntryBatches, LatestState, latest_rows
+from storage.sizes.memory import SIZES
 
-CACHE_BYTES = 16 << 20
 FETCH_KEYS: Final = 16
 """The number of keys per engine lookup. It is small because values can be large."""
 
@@ -23,8 +23,8 @@ FETCH_KEYS: Final = 16
 class Overlay:
     """Implements storage.mvcc.states.State. A change is an encoded KeyValue, or None for a deleted key.
 
-    The overlay also caches lookups, which can be briefs, up to about CACHE_BYTES. That is safe because the engine does
-    not change during a transaction.
+    The overlay also caches lookups, which can be briefs, up to about SIZES.transaction_cache. That is safe because
+    the engine does not change during a transaction.
 
     Args:
       ending, key_counts: as for LatestState.
@@ -37,7 +37,7 @@ class Overlay:
         """The keys that the changes create and delete, other than by range tombstones. The writer adds them."""
         self.kvs: dict[bytes, bytes | None] = {}
         self._ended_rows: EndedRows | None = None
-        self._bytes_left = CACHE_BYTES  # for caching lookups
+        self._bytes_left = SIZES.transaction_cache  # for caching lookups
         self._order: list[bytes] | None = None  # the keys of `kvs`, kept sorted from the first range on
         self._cleared: list[tuple[bytes, bytes]] = []  # ranges of stored `k` rows that are deleted
 

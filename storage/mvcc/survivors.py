@@ -23,12 +23,11 @@ from storage import protobuf, row_keys
 from storage.engine.base import Engine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.mvcc.range_tombstones import NO_TOMBSTONE, Coverage, RangeTombstones
+from storage.sizes.memory import SIZES
 
 ROWS_PER_MISS = 2
 ROW_BYTES: Final = 256
 """This many bytes cost as much as a row."""
-BYTES_MAX = 16 << 20
-"""The memory for the survivors of one scan: about 150,000 short keys."""
 _KEY_BYTES: Final = 80
 
 
@@ -102,7 +101,7 @@ class Survivors:
             self._known.add(key)
             heappush(self._heap, key)
             self._size += _KEY_BYTES + len(key)
-            if self._size > BYTES_MAX:
+            if self._size > SIZES.transaction_cache:
                 self._give_up()
 
     def _give_up(self) -> None:

@@ -8,8 +8,8 @@ keys or bytes is stored as a single change (storage/mvcc/range_tombstones.py). T
 (storage.state.fast_writes) writes the same bytes.
 
 Most operations on a single key need only its metadata, which the key cache holds. Stored values are processed one at a
-time. They are retained only for a response (bounded by storage.mvcc.limits) and for watchers (up to PREV_BYTES_MAX).
-Pure.
+time. They are retained only for a response (bounded by storage.mvcc.limits) and for watchers
+(up to SIZES.previous_values). Pure.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import KEY_COST, Meter, Pieces, ResponseBody, Steps, completed, deferred
 from storage.mvcc.states import Entries, State
 from storage.requests.ops import Delete, Put
+from storage.sizes.memory import SIZES
 from storage.state.alarms import Alarms
 from storage.state.alarms import Changes as AlarmChanges
 from storage.state.auth import NODE, Auth
@@ -46,8 +47,6 @@ from storage.state.operations import Operations, RequestCounts
 from storage.state.results import Check, Token
 from storage.store_state import State as Applied
 
-PREV_BYTES_MAX = 32 << 20
-"""How many bytes of previous values a transaction keeps for watchers. Beyond that, they are read from the history."""
 _ABSENT: Final = KeyMeta(0, 0, 0, 0, 0)
 ONE_DELETED: Final = tags.DELETE_RANGE_RESPONSE_DELETED + protobuf.varint(1)
 """The DeleteRangeResponse for one key, without its header."""
@@ -332,9 +331,9 @@ class Changes:
         return protobuf.field(tags.PUT_RESPONSE_PREV_KV, old) if returned and old is not None else b""
 
     def keep_prev(self, kv: bytes) -> bytes:
-        """Count a previous value against PREV_BYTES_MAX, and return it."""
+        """Count a previous value against SIZES.previous_values, and return it."""
         self._prev_bytes += len(kv)
-        if self._prev_bytes > PREV_BYTES_MAX:
+        if self._prev_bytes > SIZES.previous_values:
             self.with_prev, self.prev_dropped = False, True
         return kv
 

@@ -6,12 +6,12 @@ import pytest
 
 from cluster.apply import change_feed
 from cluster.apply.leases import keepalives
-from cluster.apply.snapshots import sender
 from cluster.apply.space import defragmenter
 from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import SIZES
 from tests.apply.harness import attached
 
 
@@ -21,7 +21,7 @@ from tests.apply.harness import attached
         (Method.CHANGES, change_feed, "FOLLOWERS_MAX"),
         (Method.DEFRAGMENT, defragmenter, "CALLERS_MAX"),
         (Method.LEASE_TIME_TO_LIVE, keepalives, "WAITING_MAX"),
-        (Method.SNAPSHOT, sender, "SNAPSHOTS_MAX"),
+        (Method.SNAPSHOT, SIZES, "exports"),
     ],
 )
 def test_a_refusal_is_counted_once(monkeypatch, method, module, limit) -> None:

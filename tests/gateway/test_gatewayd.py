@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from cluster.gateway import outgoing
 from cluster.gateway.batcher import NEVER_MS
 from cluster.gateway.dispatcher import WAITING_EVENTS_MAX
 from cluster.gateway.gateway_link import Disconnected, ResponseFrame, WatchFrame
@@ -24,6 +23,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import edge
 from native.edge import Batch
+from storage.sizes.memory import SIZES
 from tests.gateway.busy import busy, gets
 from tests.gateway.harness import CALL, Said, World, local
 from tests.gateway.http.jsonclient import Client
@@ -91,7 +91,7 @@ def test_no_call_arrives_without_the_token_that_was_sent_before_it(world: World)
 
 
 def test_while_too_much_waits_for_apply_the_edge_is_not_polled(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outgoing, "UNSENT_BYTES_MAX", 3 * 17)
+    monkeypatch.setattr(SIZES, "unsent", 3 * 17)
     world.link.refusing = "apply"
     for get in gets(4):
         world.calls(get)
@@ -111,7 +111,7 @@ def test_watch_does_not_wait_for_apply(world: World) -> None:
 
 
 def test_apply_does_not_wait_for_watch_whose_queue_is_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(outgoing, "UNSENT_BYTES_MAX", 2500)
+    monkeypatch.setattr(SIZES, "unsent", 2500)
     world.link.refusing = "watch"
     world.event(edge.BEGUN, CALL, method=Method.WATCH)
     for _ in range(10):

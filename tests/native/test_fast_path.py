@@ -14,6 +14,7 @@ from native.fast_path import ENDS, KEY_BYTES, PUTS_MAX, ROWS_BYTES, FastPath, Fa
 from native.key_cache import KeyCache
 from native.row_encoder import RowEncoder
 from storage.row_keys import AGE_MAX
+from storage.sizes.memory import SIZES
 
 KEYS = [b"\0", b"a", b"a\0", b"a\0\0", b"a\0b", b"ab", b"key-00000001", b"\xff" * 300]
 Request = pb.PutRequest | pb.TxnRequest
@@ -84,7 +85,7 @@ def test_a_put_writes_what_protobuf_would() -> None:
 
 
 def test_puts_go_on_from_the_cached_numbers() -> None:
-    cache = KeyCache()
+    cache = KeyCache(SIZES.key_cache)
     cache.set(b"ab", 0, 0, 0)
     cache.set(b"a", 5, 3, 90, size=30)
     done = applied(*scanned(cache, put(b"a", b"1"), put(b"ab"), put(b"a", b"4")))
@@ -111,7 +112,7 @@ def test_puts_go_on_from_the_cached_numbers() -> None:
     ],
 )
 def test_it_stops_before_what_it_cannot_do_and_goes_on_behind_it(stop: Request) -> None:
-    cache = KeyCache()
+    cache = KeyCache(SIZES.key_cache)
     cache.set(b"a", 1, 2, 2)
     cache.set(b"leased", 1, 2, 2, lease=7)
     fast, batch = scanned(cache, put(b"a"), stop, put(b"a"))
@@ -122,7 +123,7 @@ def test_it_stops_before_what_it_cannot_do_and_goes_on_behind_it(stop: Request) 
 
 
 def test_one_call_stops_at_its_room_its_budget_and_its_end() -> None:
-    cache = KeyCache()
+    cache = KeyCache(SIZES.key_cache)
     for count, value, most in ((PUTS_MAX + 3, b"", PUTS_MAX), (9, bytes(ROWS_BYTES // 4), 3)):
         cache.set(b"a", 1, 2, 2)
         assert applied(*scanned(cache, *[put(b"a", value)] * count)).puts == most
@@ -134,7 +135,7 @@ def test_one_call_stops_at_its_room_its_budget_and_its_end() -> None:
 
 
 def test_the_keys_of_plain_puts_are_to_be_looked_up() -> None:
-    cache = KeyCache()
+    cache = KeyCache(SIZES.key_cache)
     cache.set(b"cached", 1, 2, 2)
     fast, batch = scanned(cache, put(b"cached"), pb.PutRequest(key=b"other", lease=1), put(b"new"))
     assert fast.keys(batch, changed=False) == [b"new"]

@@ -18,7 +18,7 @@ heap, before = Heap(), resident_mb()
 pieces = [bytes([number]) * (1 << 20) for number in range(30)]
 del pieces
 kept = resident_mb() - before
-heap.release()
+heap.turn()
 print(kept, resident_mb() - before)
 """
 

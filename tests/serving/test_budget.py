@@ -11,13 +11,15 @@ from cluster import scheduler
 from cluster.scheduler import Scheduler, Share
 from cluster.serving import budget
 from cluster.serving.budget import PATIENCE_TICKS, WITHHELD_TICKS, Budget
+from storage.sizes.memory import SIZES
+from tests.support.sizes import scale_budget
 
 BYTES, SMALL, STEP = 12_000, 20, 100
 
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
-    monkeypatch.setattr(budget, "BYTES", BYTES)
+    scale_budget(monkeypatch, BYTES)
     monkeypatch.setattr(budget, "SMALL_BYTES", SMALL)
     monkeypatch.setattr(scheduler, "TURN_SECONDS", 10 * scheduler.STEP_SECONDS_MIN)
 
@@ -187,7 +189,7 @@ def test_client_that_does_not_read_never_becomes_first():
 
 def test_lone_huge_response_is_kept_however_long_it_is_not_read():
     process = Process()
-    huge = Client(process, "a").ask(budget.bytes_max() - STEP)
+    huge = Client(process, "a").ask(SIZES.unread_max - STEP)
     process.settle()
     huge.ask(10 * STEP)
     light = Client(process, "b").ask(STEP)
@@ -309,7 +311,7 @@ def check_against_the_model(process, seen):
         built_at[client.address] += client.held - client.unread
         unread_at[client.address] += client.unread
     assert memory.total.held == held
-    assert memory.total.unread <= budget.bytes_max()
+    assert memory.total.unread <= SIZES.unread_max
     assert memory.total.ungranted == sum(client.holder.ungranted for client in clients)
     for client in clients:
         assert client.holder.ungranted <= min(client.unread, client.passed)

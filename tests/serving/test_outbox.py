@@ -7,9 +7,10 @@ from collections import Counter, defaultdict
 
 import pytest
 
-from cluster.serving import budget, outbox
+from cluster.serving import outbox
 from cluster.serving.connection import CHECK_TICKS, OpenRecord
 from tests.serving.harness import LOCAL, Port
+from tests.support.sizes import scale_budget
 
 
 @pytest.fixture
@@ -140,7 +141,7 @@ def test_client_that_reads_is_retried_in_every_turn_beside_stalled_ones(port, mo
 
 @pytest.mark.parametrize("identity", [b"c", LOCAL])
 def test_client_that_keeps_causing_responses_without_reading_is_disconnected(port, monkeypatch, identity):
-    monkeypatch.setattr(budget, "BYTES", 4000)
+    scale_budget(monkeypatch, 4000)
     port.capacity[identity] = 0
     for size in (5000, 1000):  # the first was produced for a connection with space
         port.outbox.put_to(identity, bytes(size))
@@ -153,7 +154,7 @@ def test_client_that_keeps_causing_responses_without_reading_is_disconnected(por
 
 
 def test_overdraft_is_forgiven_when_the_client_reads(port, monkeypatch):
-    monkeypatch.setattr(budget, "BYTES", 4000)
+    scale_budget(monkeypatch, 4000)
     for _ in range(5):
         fill(port, b"c")
         port.outbox.put_to(b"c", bytes(900))

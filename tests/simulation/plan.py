@@ -41,6 +41,7 @@ import storage.state.client_sessions
 import storage.state.result_blocks
 import storage.state.times
 from storage.mvcc.key_counts import KeyCounts
+from storage.sizes.memory import SIZES
 from tests.simulation.clients import Habits
 from tests.simulation.faults import FaultPlan, Faults
 from tests.simulation.lease_clients import WEIGHTS
@@ -123,7 +124,7 @@ class Knobs:
     """A request that deletes more keys writes a range tombstone (storage/mvcc/range_tombstones.py)."""
     tombstone_bytes: int = storage.mvcc.limits.DELETION_BYTES
     """So does one that deletes more bytes."""
-    prev_bytes: int = storage.state.changes.PREV_BYTES_MAX
+    prev_bytes: int = SIZES.previous_values
     cleaning_rows: int = 200
     history_rows: int = 500
     count_leaf_keys: int = 4096
@@ -186,7 +187,7 @@ class Knobs:
             (cluster.apply.applyd, "REPORT_BYTES", self.window_bytes // 8),
             (cluster.apply.applyd, "hit", hit),
             (cluster.replica.raftd, "DURABLE_INDEX_TICKS", self.floor_ticks),
-            (cluster.replica.apply_feed, "WINDOW_BYTES", self.window_bytes),
+            (SIZES, "entry_window", self.window_bytes),
             (cluster.replica.apply_feed, "SLICE_BYTES", self.slice_bytes),
             (cluster.replica.raftd, "hit", hit),
             (cluster.apply.leases.lease_timer, "EXPIRE_WORK", self.expire_leases),
@@ -198,14 +199,14 @@ class Knobs:
             (cluster.watch.catch_up, "SLICE_BYTES", self.history_bytes),
             (cluster.watch.delivery, "DIRECT_WORK", self.delivery_bytes // 1024),
             (cluster.watch.delivery, "BUNDLE_BYTES", self.delivery_bytes),
-            (cluster.watch.delivery, "RING_BYTES", self.ring_bytes),
+            (SIZES, "event_ring", self.ring_bytes),
             (cluster.watch.session, "DELIVERY_BYTES", self.delivery_bytes),
             (cluster.watch.delivery, "hit", hit),
             (storage.mvcc.compaction, "STEP_CHANGES", self.sweep_changes),
             (storage.state.cleaning, "STEP_ROWS", self.cleaning_rows),
             (storage.mvcc.range_tombstones, "KEYS_MAX", self.tombstone_keys),
             (storage.mvcc.limits, "DELETION_BYTES", self.tombstone_bytes),
-            (storage.state.changes, "PREV_BYTES_MAX", self.prev_bytes),
+            (SIZES, "previous_values", self.prev_bytes),
             (storage.mvcc.history, "STEP_ROWS", self.history_rows),
             (storage.keyspace, "KeyCounts", key_counts),
             (cluster.apply.space.sweeper, "CHANGES_MAX", self.pause_changes),

@@ -18,11 +18,12 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from native import scanner
 from storage.keyspace import Keyspace
-from storage.mvcc import limits, overlay
+from storage.mvcc import limits
 from storage.mvcc.selection import bounds_of
 from storage.proposal_format import pack_proposal, time_record
 from storage.requests.normalizer import normalize
 from storage.requests.ops import Compare, Delete, Get, Op, Put, Txn
+from storage.sizes.memory import SIZES
 from storage.state import methods, requests
 from tests.storage.encodings import is_repeated
 from tests.storage.fast_paths import Counted, NoFastPath
@@ -232,7 +233,7 @@ class Members:
         before = self.warm._fast.done - self.cold._fast.done
         assert apply(self.warm, batch, prev=True) == expected
         self.cold._cache.clear()
-        with mock.patch.object(overlay, "CACHE_BYTES", 0):  # as after large values: no keys are loaded in advance
+        with mock.patch.object(SIZES, "transaction_cache", 0):  # as after large values: no keys are loaded in advance
             assert apply(self.cold, batch) == expected
         assert apply(self.follower, batch, proposer=False)[0] == expected[0]
         self.reached["in C only if warm"] += self.warm._fast.done - self.cold._fast.done - before

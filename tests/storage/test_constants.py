@@ -14,6 +14,7 @@ from native._fast_path import lib
 from native.fast_path import FastPath
 from native.key_cache import KeyCache
 from storage import protobuf, row_keys, tags
+from storage.sizes.memory import SIZES
 
 
 def constant_name(name: str) -> str:
@@ -52,7 +53,7 @@ def test_offsets_of_a_scanned_put() -> None:
 
 
 def test_offsets_of_an_applied_change() -> None:
-    cache = KeyCache()
+    cache = KeyCache(SIZES.key_cache)
     cache.set(b"key", version=1, create=3, mod=3)
     fast = FastPath(cache)
     batch = wire.encode(Method.PUT, Kind.CALL, 0, 1, pb.PutRequest(key=b"key", value=b"value").SerializeToString())

@@ -11,7 +11,8 @@ from kvorum.overview.diagnosis import problems
 from kvorum.overview.survey import Seen, Survey
 from kvorum.overview.thresholds import DISK_SPARE_BYTES
 from storage import disk_space
-from storage.engine.rocks_options import MEMTABLE_BYTES, MEMTABLES_MAX
+from storage.engine.rocks_options import MEMTABLES_MAX
+from storage.sizes.memory import SIZES
 from storage.state.requests import Limits
 
 ROOT = Path(__file__).parents[2]
@@ -23,7 +24,7 @@ def test_the_wal_writer_leaves_the_same_reserve():
 
 
 def test_memtables_and_batches_fit_into_their_reserves():
-    assert min(disk_space.FLUSH_FREE_BYTES, disk_space.FLUSHES_BYTES // 2) >= MEMTABLES_MAX * MEMTABLE_BYTES
+    assert min(disk_space.FLUSH_FREE_BYTES, disk_space.FLUSHES_BYTES // 2) >= MEMTABLES_MAX * SIZES.memtable
     assert Limits().batch_bytes_max < disk_space.WAL_RESERVE_BYTES
 
 

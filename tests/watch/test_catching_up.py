@@ -7,10 +7,11 @@ from collections.abc import Callable
 import pytest
 
 from cluster.ipc.message_types import ROW_BYTES
-from cluster.serving import budget
 from cluster.watch import catch_up
 from cluster.watch.ring import Ring
 from kvorum.wire import Kind
+from storage.sizes.memory import SIZES
+from tests.support.sizes import scale_budget
 from tests.watch.crowd import Crowd, Watch
 
 WRITES = 10  # in each turn; a plain slice holds two
@@ -141,7 +142,7 @@ def test_repeated_mass_deletions(noisy: bool, prev_kv: bool, monkeypatch: pytest
 def test_stalled_watchers_keep_slices_only_within_their_share(
     reads_once: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(budget, "BYTES", 600_000)
+    scale_budget(monkeypatch, 600_000)
     monkeypatch.setattr(catch_up, "SLICE_BYTES", 20_000)
     world = Import(value_bytes=5000)
     place, _ = world.open(1), world.open(1, 2)
@@ -152,7 +153,7 @@ def test_stalled_watchers_keep_slices_only_within_their_share(
         world.tell(place, kind)
         world.run() if kind == Kind.STREAM_PAUSE else world.turn()
     held = world.watchd.budget.total.held
-    assert 0 < held < budget.BYTES // 4 if reads_once else not held
+    assert 0 < held < SIZES.unread // 4 if reads_once else not held
     world.tell(place, Kind.STREAM_RESUME)
     world.run()
     assert not any(world.missing(watch) for watch in watches)

@@ -9,7 +9,6 @@ import pytest
 
 from cluster.ipc.message_types import Changes
 from cluster.ipc.transport import ClientFrame
-from cluster.serving import budget
 from cluster.serving.budget import Budget
 from cluster.serving.intake import Intake
 from cluster.serving.outbox import Outbox
@@ -21,11 +20,12 @@ from cluster.watch.streams import Parcel, Task
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
+from storage.sizes.memory import SIZES
+from tests.support.sizes import scale_budget
 from tests.watch.crowd import GATEWAY, Crowd, Place
 
 LIMITS = {
     "cluster.apply.feed.READ_BYTES": (1, 100),
-    "cluster.serving.budget.BYTES": (6000, 60_000, 1 << 30),
     "cluster.serving.budget.SMALL_BYTES": (100, 1000),
     "cluster.serving.intake.SLICE_RECORDS": (1, 3, 256),
     "cluster.serving.outbox.BUFFERED_BYTES": (0, 16 << 10),
@@ -39,7 +39,7 @@ LIMITS = {
     "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
-    "cluster.watch.delivery.RING_BYTES": (0, 500, 1 << 20),
+    "storage.sizes.memory.SIZES.event_ring": (0, 500, 1 << 20),
     "cluster.watch.watchd.BUNDLES_PER_TURN": (1, 200),
     "storage.mvcc.range_tombstones.KEYS_MAX": (1, 5000),
 }
@@ -124,6 +124,7 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
 
 def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     rng = random.Random(seed)
+    scale_budget(monkeypatch, rng.choice((6000, 60_000, 1 << 30)))
     for name, values in LIMITS.items():
         monkeypatch.setattr(name, rng.choice(values))
     world = Crowd(rng.choice([20, 150, 1 << 20]))
@@ -141,7 +142,7 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
         world.tick()
         world.run()
     assert set(world.closed.values()) <= {errors.TooManyRequests.code}
-    assert not world.closed or budget.BYTES < 1 << 30
+    assert not world.closed or SIZES.unread < 1 << 30
     served = [place for place in places if place not in world.closed and place[0] not in world.gone]
     world.seen["served streams"], world.seen["streams"] = len(served), len(places)
     for watch in [one for place in served for one in world.watches[place].values()]:

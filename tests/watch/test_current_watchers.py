@@ -11,6 +11,7 @@ from cluster.apply.feed import HOLD_TICKS
 from cluster.watch.broadcast import GAP_TICKS
 from cluster.watch.clients import PATIENCE_TICKS
 from kvorum.core.watch import State, Watch
+from storage.sizes.memory import SIZES
 from tests.watch.broadcast_world import BroadcastWorld, Subscriber, expected, heal
 from tests.watch.harness import World
 
@@ -49,8 +50,8 @@ def test_current_watchers_get_every_event_across_compactions(monkeypatch):
     seen = Counter()
     for seed in range(24):
         dice = random.Random(seed)
-        monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", dice.choice([0, 1 << 20]))
-        monkeypatch.setattr("cluster.apply.feed.WINDOW_BYTES", dice.choice([300, 1 << 20]))
+        monkeypatch.setattr(SIZES, "event_ring", dice.choice([0, 1 << 20]))
+        monkeypatch.setattr(SIZES, "change_window", dice.choice([300, 1 << 20]))
         monkeypatch.setattr("cluster.watch.broadcast.PUBLICATION_BYTES_MAX", dice.choice([100, 1 << 20]))
         world = BroadcastWorld(dice)
         world.watchd._requests._share_from = 2

@@ -12,6 +12,8 @@ from cluster.watch.range_index import RangeIndex
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import SIZES
+from tests.support.sizes import scale_budget
 from tests.watch.crowd import GATEWAY, TURN_STEPS, Crowd, Watch
 from tests.watch.guarded import DENIED, Guarded
 
@@ -147,7 +149,7 @@ def test_changes_that_wait_for_a_busy_process_share_a_response(crowd: Crowd, mon
 def test_catching_up_costs_changes_plus_matches(
     from_ring: bool, client_count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 1 << 20 if from_ring else 500)
+    monkeypatch.setattr(SIZES, "event_ring", 1 << 20 if from_ring else 500)
     monkeypatch.setattr(catch_up, "SLICE_BYTES", 20 * ROW_BYTES)
     monkeypatch.setattr(feed, "READ_BYTES", 1000)
     crowd = Crowd()
@@ -238,7 +240,7 @@ def test_native_clients_that_do_not_read_stay_within_the_budget(
     monkeypatch.setattr(outbox, "FRAME_BYTES", 1000)
     monkeypatch.setattr(budget, "SMALL_BYTES", 500)
     monkeypatch.setattr(outbox, "BUFFERED_BYTES", 100)
-    monkeypatch.setattr(budget, "BYTES", bytes_max)
+    scale_budget(monkeypatch, bytes_max)
     deaf = [crowd.open(client, native=True) for client in range(40)]
     for place in deaf:
         crowd.create(place, key=b"hot")
@@ -268,7 +270,7 @@ def test_native_clients_that_do_not_read_stay_within_the_budget(
 
 
 def test_only_the_heaviest_client_gets_too_many_requests(crowd: Crowd, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget, "BYTES", 1_000_000)
+    scale_budget(monkeypatch, 1_000_000)
     monkeypatch.setattr(budget, "SMALL_BYTES", 1000)
     heavy, light = crowd.open(1), crowd.open(2)
     for place, count in ((heavy, 400), (light, 20)):

@@ -7,19 +7,20 @@ import random
 import pytest
 
 import storage.mvcc.range_tombstones
-from cluster.apply import feed
 from cluster.apply.feed import Feed
 from cluster.ipc.message_types import Progress, Rules, Tick, WatchAttach, WatchLost
 from cluster.ipc.subscribers import Subscription
 from cluster.serving import budget, connection, intake, outbox
-from cluster.watch import broadcast, catch_up, large_revisions
+from cluster.watch import broadcast, catch_up
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Watch
 from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
+from storage.sizes.memory import SIZES
 from storage.state import auth
 from tests.support.memory_engine import MemoryEngine
+from tests.support.sizes import scale_budget
 from tests.watch.broadcast_world import BroadcastWorld, Subscriber
 from tests.watch.harness import World
 
@@ -93,7 +94,7 @@ def test_prev_kv_watch_waits_for_the_session_that_has_previous_values(world: Wor
 
 def test_rules_for_a_stuck_watch_process_stay_within_the_window(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.watch(b"c", key=b"k")
-    monkeypatch.setattr(feed, "WINDOW_BYTES", 1000)
+    monkeypatch.setattr(SIZES, "change_window", 1000)
     monkeypatch.setattr(auth, "packed", lambda _: bytes(300))
     for _ in range(10):
         world.feed._guarded = True
@@ -103,7 +104,7 @@ def test_rules_for_a_stuck_watch_process_stay_within_the_window(world: World, mo
 
 def test_waiting_requests_are_bounded_in_bytes(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "SMALL_BYTES", 0)
-    monkeypatch.setattr(budget, "BYTES", 4 * 12_000)
+    scale_budget(monkeypatch, 4 * 12_000)
     world = World(caught_up=False)
     for stream in (1, 2, 3):
         world.ask(b"c", record(Kind.STREAM_OPEN, stream), create(stream, key=bytes(1000)))
@@ -137,7 +138,7 @@ def test_end_of_a_stream_precedes_the_responses_of_a_new_one_with_its_id(world: 
 
 def test_too_many_requests_without_reading_end_only_their_stream(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     """All etcd clients of a node share the gateway's connection."""
-    monkeypatch.setattr(budget, "BYTES", 1_000_000)
+    scale_budget(monkeypatch, 1_000_000)
     world.watch(b"gateway", key=b"k")
     world.stall(b"gateway")
     world.ask(b"gateway", record(Kind.STREAM_OPEN, 2))
@@ -178,12 +179,12 @@ def test_client_that_reads_its_errors_late_gets_them_all(world: World, monkeypat
 
 
 def test_client_that_never_reads_its_errors_is_disconnected(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(budget, "BYTES", 4000)
+    scale_budget(monkeypatch, 4000)
     world.addresses[b"deaf"] = "10.0.0.1"
     world.stalled.add(b"deaf")
     for stream in range(100):
         world.ask(b"deaf", create(stream, key=b"k"))
-        assert world.watchd.budget.total.held < budget.BYTES // 4 + 100
+        assert world.watchd.budget.total.held < SIZES.unread // 4 + 100
     assert (world.gone, world.watchd.metrics.clients_dropped.value) == ({b"deaf"}, 1)
 
 
@@ -246,7 +247,7 @@ def filled(world: World, monkeypatch: pytest.MonkeyPatch) -> World:
 def test_revision_beyond_the_limit_ends_only_the_watches_that_need_it_all(
     filled: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(large_revisions, "REVISION_BYTES_MAX", 3500)
+    monkeypatch.setattr(SIZES, "revision_events", 3500)
     filled.watch(b"all", key=b"a", range_end=b"c", prev_kv=True)
     filled.watch(b"keys", key=b"a", range_end=b"c")
     filled.watch(b"a", key=b"a", range_end=b"b", prev_kv=True)  # each of these two fits, both together do not

@@ -16,6 +16,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage.keyspace import Keyspace
 from storage.proposal_format import pack_proposal
+from storage.sizes.memory import SIZES
 from tests.support.memory_engine import MemoryEngine
 from tests.watch.harness import World
 
@@ -32,7 +33,7 @@ PROGRESS = wire.encode(
 def world(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> World:
     """Watchers that are behind are served from the ring of newest changes, or only by apply."""
     if request.param == "no ring":
-        monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 0)
+        monkeypatch.setattr(SIZES, "event_ring", 0)
     made = World()
     made.settle(2)
     return made
@@ -154,7 +155,7 @@ def test_a_watcher_overtaken_by_a_compaction_is_cancelled_and_gets_nothing_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """W3, W9, #17529: there is no gap without notice. (What the ring or the store still holds is sent.)"""
-    monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 0)
+    monkeypatch.setattr(SIZES, "event_ring", 0)
     world = World()
     world.settle(2)
     world.watch(b"c", key=b"k")

@@ -13,6 +13,7 @@ from cluster.watch.session import ACKNOWLEDGE_BYTES
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from tests.support.sizes import scale_budget
 from tests.watch.harness import World
 
 
@@ -181,7 +182,7 @@ def test_a_paused_stream_gets_nothing_and_continues_where_it_was(world: World) -
 def test_a_paused_stream_that_keeps_sending_requests_is_closed_alone(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("cluster.serving.budget.BYTES", 400_000)
+    scale_budget(monkeypatch, 400_000)
     world.watch(b"c", key=b"k")
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_OPEN, 0, 2, b""))
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_PAUSE, 0, 2, b""))
@@ -371,7 +372,7 @@ def test_a_client_that_is_gone_is_removed_completely(world: World) -> None:
 
 
 def test_a_client_that_sends_requests_and_never_reads_is_removed(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("cluster.serving.budget.BYTES", 400_000)
+    scale_budget(monkeypatch, 400_000)
     world.watch(b"c", key=b"k")
     world.stalled.add(b"c")
     cancel = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=0)).SerializeToString()

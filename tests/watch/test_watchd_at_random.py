@@ -11,6 +11,7 @@ import storage.mvcc.range_tombstones
 from cluster.ipc.message_types import Changes
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import SIZES
 from tests.watch.harness import World
 
 
@@ -74,7 +75,7 @@ def test_every_watcher_gets_every_change_once_whatever_happens(seed: int, monkey
     monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", (5000, 0, 1)[seed % 3])
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", 2)
     if seed % 2:  # few changes stay in the ring, and their history takes many slices
-        monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 100)
+        monkeypatch.setattr(SIZES, "event_ring", 100)
         monkeypatch.setattr("cluster.apply.feed.READ_BYTES", 50)
         monkeypatch.setattr("cluster.watch.catch_up.SLICE_BYTES", 30 * 512)
         monkeypatch.setattr("storage.mvcc.selected_history.FIRST_ROWS", 3)

@@ -7,6 +7,7 @@ import pytest
 import storage.mvcc.history
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.sizes.memory import SIZES
 from tests.support.stores import delete_op, put_op
 from tests.watch.harness import World
 
@@ -18,7 +19,7 @@ NOPUT, NODELETE = pb.WatchCreateRequest.NOPUT, pb.WatchCreateRequest.NODELETE
     [([], b"abcde"), ([NODELETE], b"abe"), ([NOPUT], b"cd")],
 )
 def test_watcher_gets_the_whole_revision_with_previous_values(monkeypatch, filters, expected):
-    monkeypatch.setattr("cluster.watch.delivery.RING_BYTES", 0)
+    monkeypatch.setattr(SIZES, "event_ring", 0)
     monkeypatch.setattr(storage.mvcc.history, "REVISION_BYTES_MAX", 0)
     world = World()
     world.settle(2)

@@ -31,10 +31,9 @@ from kvorum.wire import Kind, Method
 from storage import formats
 from storage.keyspace import Keyspace
 from storage.log.configuration import members
+from storage.sizes.memory import SIZES
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
-PENDING_BYTES_MAX = 64 << 20
-"""The size limit for all pending proposals."""
 BACKLOG_ENTRIES_MAX = 5000
 """The limit for entries that are committed and not applied yet, as in etcd."""
 
@@ -111,7 +110,7 @@ class RaftClient:
     def overloaded(self) -> bool:
         """Whether new writes must be refused, because a limit is exceeded."""
         backlog = self.status.commit - self._keyspace.applied[0]
-        return self.proposals.bytes > PENDING_BYTES_MAX or backlog > BACKLOG_ENTRIES_MAX
+        return self.proposals.bytes > SIZES.proposals or backlog > BACKLOG_ENTRIES_MAX
 
     def attach(self, snapshot: int) -> None:
         """Request a new session, with all entries that the store has not applied yet. `snapshot`: see Attach."""

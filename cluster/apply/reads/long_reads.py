@@ -26,14 +26,15 @@ from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.store_reads import StoreReads
+from cluster.ipc.origins import JSON_CALL
 from cluster.scheduler import Share
-from cluster.serving import budget
 from cluster.serving.budget import ITEM_BYTES, Holder
 from cluster.serving.connection import Connection
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage.keyspace import Result, Scan
+from storage.sizes.memory import SIZES
 
 PART_BYTES = 160 << 10
 """A part fits into the buffer of the socket, so it needs no copy for a queue."""
@@ -44,6 +45,12 @@ _WHOLE: Final = struct.Struct("<I")
 
 def size_of(result: Result) -> int:
     return len(result.body) if result.parts is None else sum([len(part) for part in result.parts])
+
+
+def _response_bytes_max(caller: Caller) -> int:
+    """A gateway holds the response to a JSON call together with its text (cluster/gateway/http/json_output.py)."""
+    is_json = caller.id >> 32 and caller.id & JSON_CALL == JSON_CALL
+    return SIZES.response * 2 // 5 if is_json else SIZES.response
 
 
 class _Group:
@@ -172,8 +179,9 @@ class LongReads:
         elif work is not None:
             read.size = max(read.size, work.kept_bytes)
             read.hold(SCAN_BYTES + work.kept_bytes, 0)
-        if read.building + read.unread > budget.bytes_max():
-            text = f"kvorum: the response exceeds {budget.bytes_max()} bytes: use a limit, or RangeStream"
+        size_max = _response_bytes_max(read.caller)
+        if read.payload is not None and read.building + read.unread > size_max:  # a write has limits of its own
+            text = f"kvorum: the response exceeds {size_max} bytes: use a limit, or RangeStream"
             self._replies.fail(read.caller, errors.TooManyRequests(text))
             read.work = None
         if read.work is None:

@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from cluster.apply.snapshots.sender import HAVE_MAX, NO_SIZE, SIZE_BYTES, ExportOptions
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.spawning import spawn
 from storage.engine.rocks import RocksEngine
@@ -128,6 +128,7 @@ def main(argv: Sequence[str]) -> int:
     Returns the exit code.
     """
     die_with_parent()
+    memory_limit.fit()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     os.nice(NICE)
     log.inherit(f"{os.environ.get('KVORUM_NAME', 'kvorum')}/exporter")

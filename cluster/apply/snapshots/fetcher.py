@@ -29,7 +29,7 @@ from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import FETCH, HEAD, VERSION
 from cluster.ipc.snapshot_sources import Source
 from cluster.ipc.tickets import make_ticket
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import describe
 from cluster.runtime.spawning import spawn
@@ -239,6 +239,7 @@ def main(argv: Sequence[str]) -> int:
     """`python -m cluster.apply.snapshots.fetcher NODE_JSON MEMBER URL INDEX FD`, started by the apply process. Returns
     the exit code."""
     die_with_parent()
+    memory_limit.fit()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     config, source, index, fd = NodeConfig.load(argv[0]), Source(int(argv[1]), argv[2]), int(argv[3]), int(argv[4])
     log.inherit(f"{config.name}/fetcher")

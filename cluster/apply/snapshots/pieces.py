@@ -16,9 +16,10 @@ from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
-from cluster.apply.snapshots.sender import BUSY, WINDOW_MAX
+from cluster.apply.snapshots.sender import BUSY, PIECE_BYTES, WINDOW_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from storage.sizes.memory import SIZES
 
 QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
 """Pieces may wait in queues for one more round trip, within these limits."""
@@ -81,7 +82,7 @@ class Pieces:
         self._round_trip = min(self._round_trip, seconds)
         allowed = self._round_trip + min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
         fitting = math.ceil(window * allowed / seconds) if seconds else WINDOW_MAX
-        self._window = min(fitting, self._window + 1, WINDOW_MAX)
+        self._window = min(fitting, self._window + 1, WINDOW_MAX, SIZES.transfer_window // PIECE_BYTES)
 
     def _exchange(self, request: pb.SnapshotRequest) -> wire.Record:
         self._send(request)

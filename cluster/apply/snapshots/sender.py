@@ -35,11 +35,10 @@ from cluster.apply.space.flushes import Flushes
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
+from storage.sizes.memory import SIZES
 from storage.snapshot.export import CHECKSUM_BYTES
 
 PIECE_BYTES = 256 << 10
-SNAPSHOTS_MAX = 16
-"""The limit for concurrent snapshots of clients. Each has a process, and takes one of the poller's 64 slots."""
 MEMBER_SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
 WINDOW_MAX = 128
@@ -171,7 +170,7 @@ class Snapshots:
             raise NO_SPACE
         self._end_abandoned()
         alike = [one for one in self._snapshots.values() if bool(one.order.member) == bool(request.member)]
-        if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SNAPSHOTS_MAX):
+        if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SIZES.exports):
             raise TOO_MANY
         mark = self._flushes.flush()
         if mark < request.applied:

@@ -92,13 +92,12 @@ class StoreRepair:
         return self._open_stand_in()
 
     def _open_store(self) -> tuple[RocksEngine, Keyspace]:
-        config = self._config
         damage.verify(self._store)
-        options = store_options(config.cache_bytes)
+        options = store_options()
         options.set_disable_auto_compactions(not self.may_compact)
-        engine = RocksEngine(self._store, options, value_cache_bytes=config.value_cache_bytes)
+        engine = RocksEngine(self._store, options)
         try:
-            keyspace = Keyspace(WriteBuffer(engine), first_members(config))
+            keyspace = Keyspace(WriteBuffer(engine), first_members(self._config))
         except StoreDamaged:
             with suppress(OSError):  # nothing was written
                 engine.close()

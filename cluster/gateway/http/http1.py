@@ -7,7 +7,7 @@ h11 does the parsing, in slices, as a job for each connection (cluster/gateway/j
 are served one at a time, in order. The next request starts only while the client is reading responses, and
 PIPELINED_BYTES_MAX limits the read-ahead. A request head is limited to HEAD_BYTES_MAX, as in etcd, and must arrive
 within HEAD_SECONDS. The RequestHandler limits the size of the body, which must arrive within BODY_SECONDS. When all
-pending requests together exceed HELD_BYTES_MAX, the largest incomplete one is rejected. An invalid request gets an
+pending requests together exceed SIZES.arriving, the largest incomplete one is rejected. An invalid request gets an
 error status and its connection is closed; other connections are unaffected.
 
 A client that has closed its socket looks like one that has only finished sending. If its response takes longer than
@@ -30,9 +30,9 @@ from cluster.gateway.jobs import Jobs
 from cluster.runtime import log
 from cluster.serving.pages import JSON, TEXT
 from native import edge
+from storage.sizes.memory import SIZES
 
 HEAD_BYTES_MAX = 1 << 20
-HELD_BYTES_MAX = 256 << 20
 PIPELINED_BYTES_MAX = 64 << 10
 """A connection with more bytes that wait for the parser is not read."""
 SLICE_BYTES, BODY_SLICE_BYTES = 512, 16 << 10
@@ -165,7 +165,7 @@ class _Connection:
         return data
 
     def _limit(self) -> None:
-        if self.connections.held > HELD_BYTES_MAX and self.held:
+        if self.connections.held > SIZES.arriving and self.held:
             if self.upgraded:
                 self.connections.report_limit()
                 self.close()
@@ -434,7 +434,7 @@ class Connections:
     def report_limit(self) -> None:
         self._on_refusal()
         self._limit_warnings.warn(
-            f"client port: pending HTTP/1.1 requests exceed the limit of {HELD_BYTES_MAX} bytes; rejected one"
+            f"client port: pending HTTP/1.1 requests exceed the limit of {SIZES.arriving} bytes; rejected one"
         )
 
     def drain(self) -> None:

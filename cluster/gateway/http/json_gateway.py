@@ -26,6 +26,7 @@ from kvorum.errors import Code
 from kvorum.json_codec import quoted
 from kvorum.wire import Method
 from native import edge
+from storage.sizes.memory import SIZES
 
 _SERVICES = {
     "etcdserverpb.KV": {
@@ -179,7 +180,7 @@ class JsonGateway:
         method, _, target = line.partition(" ")
         headers = dict(zip(more[::2], more[1::2], strict=True))
         response = _Http2Response(self.dispatcher.responses, id, self._access.cors(headers), lambda: self._forget(id))
-        if len(body) > http1.BODY_SLICE_BYTES and self._http2_held > http1.HELD_BYTES_MAX:
+        if len(body) > http1.BODY_SLICE_BYTES and self._http2_held > SIZES.arriving:
             self.dispatcher.metrics.refused.add()
             busy = error_text(errors.TooManyRequests.code, errors.TooManyRequests.text)
             handler: RequestHandler = AfterBody(lambda: response.respond(429, busy))

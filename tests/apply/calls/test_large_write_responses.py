@@ -8,6 +8,7 @@ from cluster.ipc.transport import ClientFrame
 from cluster.serving import budget
 from kvorum.wire import Method
 from tests.apply.harness import ApplydHarness, put
+from tests.support.sizes import scale_budget
 
 VALUE = bytes(10_000)
 KEYS = 30
@@ -31,7 +32,7 @@ def overwrite_all(monkeypatch: pytest.MonkeyPatch, address: str, values_max: int
     harness.turn(ClientFrame(b"c", b"".join(put(id, b"%02d" % id, VALUE) for id in range(1, KEYS + 1))))
     harness.commit_all()
     harness.inbox.clear()
-    monkeypatch.setattr(budget, "BYTES", values_max * len(VALUE) // 2)
+    scale_budget(monkeypatch, values_max * len(VALUE) // 2)
     monkeypatch.setattr(budget, "SMALL_BYTES", len(VALUE) // 2)
     harness.blocked = True
     harness.turn(ClientFrame(b"c", b"".join(put(id, b"%02d" % id, b"") for id in range(1, KEYS + 2))))

@@ -19,6 +19,7 @@ from storage.mvcc import reads
 from storage.protobuf import field, varint
 from tests.apply.harness import ApplydHarness
 from tests.support.memory_engine import MemoryEngine
+from tests.support.sizes import scale_budget
 from tests.support.stores import Store
 
 ALL = {"key": b"\0", "range_end": b"\0"}
@@ -368,7 +369,7 @@ def test_records_that_have_no_place_here_are_refused(host: Host) -> None:
 
 @pytest.mark.parametrize(("key", "streams"), [(b"k", 5), (bytes(1000), 3)])
 def test_open_streams_are_bounded_by_their_connections_share(monkeypatch, key: bytes, streams: int) -> None:
-    monkeypatch.setattr(budget, "BYTES", 0)
+    scale_budget(monkeypatch, 0)
     monkeypatch.setattr(budget, "SMALL_BYTES", 5000)
     member = Member()
     for id in range(1, 9):

@@ -19,7 +19,6 @@ from cluster.apply.snapshots.sender import (
     NO_SPACE,
     PIECE_BYTES,
     SILENCE_ELECTIONS,
-    SNAPSHOTS_MAX,
     TOO_MANY,
     UNKNOWN,
     WAIT_ELECTIONS,
@@ -29,6 +28,7 @@ from cluster.gateway.snapshot_streams import BLOB_BYTES, HOLD_TICKS, SnapshotStr
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
+from storage.sizes.memory import SIZES
 from tests.apply.exports import DATABASE, WHOLE
 from tests.apply.snapshots.sender_harness import ELECTION, SenderHarness
 
@@ -114,8 +114,8 @@ def test_a_client_cancels_its_own_and_no_other() -> None:
 
 def test_too_many_at_once_are_refused() -> None:
     harness = SenderHarness()
-    ids = {harness.begin() for _ in range(SNAPSHOTS_MAX)}
-    assert len(ids) == SNAPSHOTS_MAX
+    ids = {harness.begin() for _ in range(SIZES.exports)}
+    assert len(ids) == SIZES.exports
     with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
         harness.begin()
     harness.ask(1, ids.pop(), cancel=True)
@@ -127,22 +127,22 @@ def test_too_many_at_once_are_refused() -> None:
 def test_clients_and_members_have_separate_limits(members: tuple[int, int]) -> None:
     harness = SenderHarness()
     for member in members:
-        for _ in range(MEMBER_SNAPSHOTS_MAX if member else SNAPSHOTS_MAX):
+        for _ in range(MEMBER_SNAPSHOTS_MAX if member else SIZES.exports):
             harness.begin(member=member)
         with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
             harness.begin(member=member)
-    assert len(harness.exports) == SNAPSHOTS_MAX + MEMBER_SNAPSHOTS_MAX
+    assert len(harness.exports) == SIZES.exports + MEMBER_SNAPSHOTS_MAX
 
 
 @pytest.mark.parametrize("member", [0, 5])
 def test_a_disconnected_client_frees_its_slot_at_once(member: int) -> None:
     harness = SenderHarness()
-    for number in range(2 * SNAPSHOTS_MAX):
+    for number in range(2 * SIZES.exports):
         harness.begin(b"%d" % number, member=member)
         harness.gone.add(b"%d" % number)
     harness.begin(b"connected")
-    assert [export.closed for export in harness.exports] == [True] * 2 * SNAPSHOTS_MAX + [False]
-    assert harness.transfers == ([member, (member, False)] * 2 * SNAPSHOTS_MAX if member else [])
+    assert [export.closed for export in harness.exports] == [True] * 2 * SIZES.exports + [False]
+    assert harness.transfers == ([member, (member, False)] * 2 * SIZES.exports if member else [])
     harness.gone.add(b"connected")
     harness.tick(1)
     assert harness.exports[-1].closed

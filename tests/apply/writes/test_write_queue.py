@@ -9,12 +9,12 @@ from cluster.apply.calls.clients import IDLE_TICKS
 from cluster.apply.writes import entries
 from cluster.ipc.origins import PURGE_TICKS
 from cluster.ipc.transport import ClientFrame
-from cluster.serving import budget
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage.mvcc import limits, reads
 from tests.apply.harness import TIMEOUT, ApplydHarness, proposals
+from tests.support.sizes import scale_budget
 from tests.support.stores import METHOD_OF, put_op, range_op
 
 HEAVY_SECONDS = 0.1
@@ -201,7 +201,7 @@ def test_response_above_the_limit_gets_an_error(monkeypatch):
     member = Member()
     member.call(b"c", pb.TxnRequest(success=[put_op(b"k%02d" % n, bytes(10_000)) for n in range(40)]))
     member.commit_each()
-    monkeypatch.setattr(budget, "BYTES", 150_000)
+    scale_budget(monkeypatch, 150_000)
     monkeypatch.setattr(reads, "SLICE_BYTES", 30_000)
     member.call(b"lister", *[pb.RangeRequest(key=b"k", range_end=end, serializable=True) for end in (b"l", b"k10")])
     answers = member.answers(b"lister")

@@ -16,6 +16,7 @@ from cluster.ipc.message_types import Tick
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind
 from native import edge
+from storage.sizes.memory import SIZES
 from tests.gateway.harness import World
 from tests.gateway.http.jsonclient import CONNECTION, OTHER, Client, said
 
@@ -227,7 +228,7 @@ def test_an_incomplete_request_times_out(world: World, client: Client) -> None:
 
 
 def test_the_bytes_of_all_requests_together_are_bounded(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(http1, "HELD_BYTES_MAX", 100_000)
+    monkeypatch.setattr(SIZES, "arriving", 100_000)
     clients = [Client(world, number << 32) for number in range(1, 6)]
     for client in clients:
         client.send(b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000\r\n\r\n")

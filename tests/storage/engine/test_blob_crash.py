@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from storage.engine import rocks_options
 from storage.keyspace import Keyspace
+from storage.sizes.memory import SIZES
 from storage.snapshot import damage
 from tests.storage.blob_support import scale_down, upgraded, values_in
 from tests.support.children import Child
@@ -32,7 +32,7 @@ def puts(index: int) -> dict[bytes, bytes]:
 def child(path: Path) -> None:
     """Write for ever. Each line on stdout is an applied index that is durable."""
     scale_down(pytest.MonkeyPatch())
-    rocks_options.MEMTABLE_BYTES = 512 << 10
+    SIZES.memtable = 512 << 10
     engine = upgraded(path)
     keyspace, told = Keyspace(engine), 0
     while True:

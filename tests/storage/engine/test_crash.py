@@ -25,10 +25,10 @@ from rocksdict import Rdict
 
 from kvorum import etcd_pb2 as pb
 from storage import row_keys, store_state
-from storage.engine import rocks_options
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
+from storage.sizes.memory import SIZES
 from tests.seeds import fixed_or_new
 from tests.support.memory_engine import MemoryEngine
 from tests.support.stores import contents, entry
@@ -188,6 +188,6 @@ def test_the_checker_notices(tmp_path: Path, damage: str) -> None:
 
 
 if __name__ == "__main__":
-    rocks_options.MEMTABLE_BYTES = 64 << 10
+    SIZES.memtable = 64 << 10
     sys.stdout = os.fdopen(sys.stdout.fileno(), "w", buffering=1)
     child(sys.argv[1])

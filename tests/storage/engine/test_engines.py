@@ -16,7 +16,7 @@ from storage import formats
 from storage.engine.base import Batch, Engine
 from storage.engine.rocks import NotOurStore, RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
-from storage.engine.rocks_options import MEMTABLE_BYTES
+from storage.sizes.memory import SIZES
 from tests.support.memory_engine import LossyEngine
 
 
@@ -257,7 +257,7 @@ def test_a_store_takes_on_the_options_of_the_version_that_opens_it(tmp_path: Pat
         engine.flush()
     with closing(RocksEngine(tmp_path / "store")) as engine:
         newest = max((tmp_path / "store").glob("OPTIONS-*"), key=lambda file: int(file.name[8:]))
-        assert f"write_buffer_size={MEMTABLE_BYTES}\n" in newest.read_text()
+        assert f"write_buffer_size={SIZES.memtable}\n" in newest.read_text()
         assert "memtable_factory=SkipListFactory" in newest.read_text()
         assert engine.get(b"a") == b"1"
 

@@ -19,13 +19,13 @@ import os, sys
 from pathlib import Path
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
-from storage.engine.rocks_options import MEMTABLE_BYTES
+from storage.sizes.memory import SIZES
 
 engine = RocksEngine(Path(sys.argv[1]))
 Path(sys.argv[2]).write_text("block .sst")
 for number in range(3):  # the third write needs the memtable of the first
     batch = Batch()
-    batch.put(b"%d" % number, bytes(MEMTABLE_BYTES + (1 << 20)))
+    batch.put(b"%d" % number, bytes(SIZES.memtable + (1 << 20)))
     print(number, flush=True)
     try:
         engine.write(batch)

@@ -16,6 +16,7 @@ from storage import protobuf
 from storage.keyspace import Keyspace
 from storage.mvcc import limits, range_tombstones
 from storage.proposal_format import RESULT_COSTS, pack_proposal, time_record
+from storage.sizes.memory import SIZES
 from storage.state import methods
 from tests.native.batches import request as random_record
 from tests.storage.fast_paths import Counted, NoFastPath
@@ -195,7 +196,7 @@ def test_scan_of_the_past_counts_versions_but_not_compacted_ones(filled):
     "request_", [pb.LeaseRevokeRequest(ID=7), txn(*[put_op(key) for key in KEYS[:20]])], ids=["lease", "puts"]
 )
 def test_large_previous_values_reach_watchers_in_slices(filled, monkeypatch, request_):
-    monkeypatch.setattr(storage.state.changes, "PREV_BYTES_MAX", 50_000)
+    monkeypatch.setattr(SIZES, "previous_values", 50_000)
     monkeypatch.setattr(storage.mvcc.history, "REVISION_BYTES_MAX", 50_000)
     monkeypatch.setattr(storage.mvcc.history, "STEP_BYTES", 20_000)
     keyspace = filled.keyspace
@@ -250,7 +251,7 @@ def test_members_agree_on_every_cost_and_the_rest_matches_a_store_without_limits
                 with monkeypatch.context() as patch:
                     for name, size in scaled.items():
                         patch.setattr(limits, name, size)
-                    patch.setattr(storage.mvcc.overlay, "CACHE_BYTES", dice.choice([0, 50, 1 << 20]))
+                    patch.setattr(SIZES, "transaction_cache", dice.choice([0, 50, 1 << 20]))
                     outcome, other = apply(fast, records, mark=mark), apply(general, records, mark=mark, prev=True)
                     results = [complete(fast, result) for result in outcome.results]
                     assert [complete(general, result) for result in other.results] == results

@@ -11,8 +11,9 @@ from kvorum import etcd_pb2 as pb
 from storage.engine import base as engines
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
-from storage.mvcc import key_counts, limits, overlay, range_tombstones
+from storage.mvcc import key_counts, limits, range_tombstones
 from storage.mvcc.key_counts import KeyCounts
+from storage.sizes.memory import SIZES
 from tests.storage.mvcc.entry_costs import apply
 from tests.support.stores import batch
 
@@ -25,7 +26,7 @@ def keyspace(tmp_path, monkeypatch):
     monkeypatch.setattr(engines, "STEP_BYTES", 2 * SIZE)
     monkeypatch.setattr(key_counts, "REPLAY_STEPS", 2)
     monkeypatch.setattr(limits, "DELETION_BYTES", 2 * SIZE)
-    monkeypatch.setattr(overlay, "CACHE_BYTES", 2 * SIZE)
+    monkeypatch.setattr(SIZES, "transaction_cache", 2 * SIZE)
     with closing(RocksEngine(tmp_path / "store")) as engine:
         keyspace = Keyspace(engine)
         write(keyspace, pb.LeaseGrantRequest(ID=7, TTL=60))

@@ -21,6 +21,7 @@ from storage.mvcc.history import HistoricalState
 from storage.mvcc.obsolete import obsolete
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones
 from storage.mvcc.reads import run_steps
+from storage.sizes.memory import SIZES
 from storage.snapshot import export
 from tests.support.memory_engine import LossyEngine, MemoryEngine
 from tests.support.stores import Store, finished, put_op
@@ -229,7 +230,7 @@ def test_a_scan_is_complete_without_the_survivors(monkeypatch, obstacle):
         raise StoreDamaged("a value")
 
     if obstacle == "memory":
-        monkeypatch.setattr(survivors, "BYTES_MAX", 500)
+        monkeypatch.setattr(SIZES, "transaction_cache", 500)
     elif obstacle == "damage":
         monkeypatch.setattr(engine, "scan", damaged)
     elif obstacle == "sweep":
@@ -264,7 +265,7 @@ def test_guided_scans_agree_with_the_model(engine, monkeypatch):
         for _ in range(dice.choice([0, 3])):
             store.keyspace.sweep()
         monkeypatch.setattr(survivors, "ROWS_PER_MISS", dice.choice([2, 10, 100]))
-        monkeypatch.setattr(survivors, "BYTES_MAX", dice.choice([300, 1 << 20]))
+        monkeypatch.setattr(SIZES, "transaction_cache", dice.choice([300, 1 << 20]))
         for _ in range(3):
             revision = dice.randint(max(store.keyspace.compacted, 1), store.keyspace.revision)
             start, end = sorted(dice.sample(keys, 2))

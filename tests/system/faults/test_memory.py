@@ -16,10 +16,10 @@ import zmq
 
 import kvorum
 from cluster.cli import local
-from cluster.serving import budget
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import SIZES
 from tests.support import zmtp
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import RSS_BYTES_MAX, rss_bytes, undisturbed
@@ -88,7 +88,7 @@ def test_a_client_that_writes_and_never_reads_costs_its_share(cluster: Cluster) 
         for _ in range(600):
             client.sendall(zmtp.frame(batch))
             time.sleep(0.002)
-        eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") > budget.BYTES // 8, 20.0, "a full share")
+        eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") > SIZES.unread // 8, 20.0, "a full share")
         time.sleep(1.0)
     eventually(lambda: cluster.metric(0, "kvorum_apply_held_bytes") < 1 << 20, 20.0, "memory released")
 

@@ -24,10 +24,11 @@ import grpc
 import pytest
 
 import kvorum
-from cluster.apply.snapshots.sender import NO_SPACE, SILENCE_ELECTIONS, SNAPSHOTS_MAX, TOO_MANY
+from cluster.apply.snapshots.sender import NO_SPACE, SILENCE_ELECTIONS, TOO_MANY
 from cluster.gateway.snapshot_streams import BLOB_BYTES
 from kvorum import aio, errors, txn
 from kvorum import etcd_pb2 as pb
+from storage.sizes.memory import SIZES
 from tests.conftest import environment
 from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster, alive, eventually
@@ -371,8 +372,8 @@ def test_a_snapshot_beyond_the_limit_is_refused(tmp_path: Path) -> None:
         Cluster(tmp_path / "cluster", nodes=1, environment=stuck) as cluster,
         grpc.insecure_channel(cluster.gateway(0).removeprefix("http://")) as channel,
     ):
-        streams = [channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(b"") for _ in range(SNAPSHOTS_MAX)]
-        eventually(lambda: len(exports(cluster)) == SNAPSHOTS_MAX, what="all exports")
+        streams = [channel.unary_stream("/etcdserverpb.Maintenance/Snapshot")(b"") for _ in range(SIZES.exports)]
+        eventually(lambda: len(exports(cluster)) == SIZES.exports, what="all exports")
         refused = save(cluster, tmp_path / "refused.db")
         assert (refused.returncode, TOO_MANY.text in refused.stderr) == (INTERRUPTED, True), refused.stderr
         assert not (tmp_path / "refused.db").exists()

@@ -1,0 +1,1 @@
+"""The sizes that a member derives from its machine, with their reasons and relations."""

@@ -1,0 +1,205 @@
+"""The sizes of a member's caches, queues and budgets, derived from the memory that it may use.
+
+    the limit
+    ├── FIXED_BYTES   the processes themselves, and a health check beside them
+    └── spare
+        ├── caches    about a third. They fill up and stay full
+        └── room      for peaks: requests, responses, events and snapshots
+
+Each size is a fraction of the spare memory or of the room, between a floor at which the member still works and a
+ceiling beyond which it gains nothing. From LARGE_BYTES on, all are at their ceilings.
+
+The caches and any one kind of peak fit together. All kinds at their limits at once do not: they would have to be so
+small that ordinary clients were refused. Watchers, leases, sessions and connections are not budgeted.
+
+A size decides how fast a member is, and which of its own clients wait or are refused. It never decides the result of a
+log entry, because members differ in memory. The limits that do are constants (storage/mvcc/limits.py).
+
+SIZES has the values of this process. Its main() calls cluster.runtime.memory_limit.fit before anything is built, so
+read an attribute when it is needed, and not at import. Pure.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+KIB, MIB, GIB = 1 << 10, 1 << 20, 1 << 30
+
+FIXED_BYTES = 144 * MIB
+"""Six interpreters, their code, which the kernel would otherwise read again and again, and one `etcdctl`."""
+GATEWAY_BYTES = 12 * MIB
+"""Each further gateway process."""
+EXPORT_BYTES = 40 * MIB
+"""The process that exports a snapshot."""
+MINIMUM_BYTES = 192 * MIB
+"""With less, a backup or a burst of writes gets a process killed, although all sizes are at their floors."""
+LARGE_BYTES = 5 * GIB
+WRITE_RESPONSE_BYTES = 64 * MIB
+"""The stored data that a write may return on any member (storage.mvcc.limits.RETURNED_BYTES_MAX)."""
+
+
+@dataclass
+class Sizes:
+    """All sizes are in bytes, except for the number of `exports`."""
+
+    limit: int
+
+    # ---- caches
+
+    value_cache: int
+    """Values of 1 KB or more. The kernel caches their files too, so it is the first to shrink."""
+    block_cache: int
+    """RocksDB's indexes, filters and small values."""
+    memtable: int
+    """Each of RocksDB's two. Smaller ones make more files, and so more compactions."""
+    key_cache: int
+    """The metadata of recently written keys. Its entries take up to twice as much."""
+    log_tail: int
+    """Raft's newest entries. Older ones are read from the WAL."""
+    event_ring: int
+    """The newest events. A watcher that is further behind reads the history."""
+    heap_kept: int
+    """Freed memory that a process keeps for a few seconds (cluster/runtime/heap.py)."""
+
+    # ---- clients (cluster/serving/budget.py)
+
+    unread: int
+    """Finished responses. Beyond it, large ones wait."""
+    building: int
+    """Unfinished responses. Beyond it, they are completed one at a time."""
+    response: int
+    """The largest response to a read. It is in apply and in a gateway at once, so it takes twice as much."""
+    unread_max: int
+    """Beyond it, clients are disconnected. One more response fits when `unread` is nearly full."""
+    requests: int
+    """Requests that wait to be served. Beyond it, they are refused, so it has a high floor."""
+    passed: int
+    """Large requests that the gateways have passed on. Beyond it, gRPC clients wait, before any is refused."""
+    unsent: int
+    """Requests that wait in a gateway for apply or watch."""
+    arriving: int
+    """Incomplete requests in a gateway, for each protocol. From half of it on, gRPC clients wait."""
+    arriving_max: int
+    """How far `arriving` grows for many streams or large requests (cluster/gateway/limits.py)."""
+    connection_window: int
+    """HTTP/2's flow control: what a connection may send before it can be slowed down."""
+    streamed: int
+    """Messages of streams that wait in a gateway. Beyond it, watchers pause, and later read the history."""
+    revision_events: int
+    """The events of one revision. They are copied twice on their way."""
+
+    # ---- writes
+
+    proposals: int
+    """Writes that are proposed and not yet applied or committed."""
+    entry_window: int
+    """Entries in flight to one follower, or to apply."""
+    change_window: int
+    """Changes in flight to the watch process. Beyond it, that process reads the history."""
+    transaction_cache: int
+    """Each of the caches that live for one transaction or scan: its lookups, and the survivors of a deletion."""
+    previous_values: int
+    """What a transaction keeps for watchers. Beyond it, they read the history."""
+
+    # ---- snapshots
+
+    exports: int
+    """Concurrent snapshots for clients. Each has a process, and takes one of the 64 slots of apply's poller."""
+    transfer_window: int
+    """Pieces of a snapshot that are in flight from another member."""
+    import_memtable: int
+    """Each of the two memtables of an import or a restore, during which the node does not run."""
+
+    def check(self) -> None:
+        assert self.unread_max >= 2 * self.unread, "short responses have as much room again as large ones"
+        assert self.unread_max >= self.response >= self.unread >= self.building
+        assert self.unread_max > WRITE_RESPONSE_BYTES, "a write has been applied, so its response must be delivered"
+        assert self.requests >= 16 * self.passed, "a connection's share of the requests is a sixth, or less"
+        assert min(self.unsent, self.proposals) > self.passed, "gRPC clients wait before a queue is full"
+        assert self.change_window > self.entry_window, "the changes of a window of entries fit"
+        assert self.unread >= self.streamed, "the watch process pauses a stream before it is charged too much"
+        assert self.unread_max > self.revision_events, "the events of one revision do not disconnect their watcher"
+
+    def describe(self) -> str:
+        """For the log."""
+        caches = _cache_bytes(
+            self.value_cache, self.block_cache, self.memtable, self.key_cache, self.log_tail, self.event_ring
+        )
+        return (
+            f"caches {caches // MIB} MiB, unread responses {self.unread // MIB} MiB, "
+            f"largest response {self.response // MIB} MiB, concurrent snapshots {self.exports}"
+        )
+
+
+def _cache_bytes(values: int, blocks: int, memtable: int, keys: int, log_tail: int, events: int) -> int:
+    return values + blocks + 2 * memtable + 2 * keys + log_tail + events
+
+
+def _between(floor: int, size: int, ceiling: int) -> int:
+    return max(floor, min(size // (256 * KIB) * (256 * KIB), ceiling))
+
+
+def derive(
+    limit: int,
+    *,
+    block_cache: int | None = None,
+    value_cache: int | None = None,
+    request_bytes: int = 0,
+    gateways: int = 1,
+) -> Sizes:
+    """The sizes for a member with `limit` bytes. The other arguments are its settings, which win: a cache of a given
+    size changes the room, and a value as large as a request can always be read and watched."""
+    spare = max(limit - FIXED_BYTES - GATEWAY_BYTES * max(gateways - 1, 0), 0)
+    if value_cache is None:
+        value_cache = _between(2 * MIB, spare // 8, 128 * MIB)
+    if block_cache is None:
+        block_cache = _between(2 * MIB, spare // 24, 16 * MIB)
+    memtable = _between(2 * MIB, spare // 24, 16 * MIB)
+    key_cache = _between(1 * MIB, spare // 48, 8 * MIB)
+    log_tail = _between(2 * MIB, spare // 32, 16 * MIB)
+    event_ring = _between(1 * MIB, spare // 48, 8 * MIB)
+    room = max(spare - _cache_bytes(value_cache, block_cache, memtable, key_cache, log_tail, event_ring), 0)
+    one_value = 3 * request_bytes  # as JSON, or as an event with its previous value
+    unread = _between(8 * MIB, room // 4, 1 * GIB)
+    response = _between(max(16 * MIB, one_value), room // 2, 2 * GIB)
+    requests = _between(16 * MIB, room // 2, 256 * MIB)
+    sizes = Sizes(
+        limit=limit,
+        value_cache=value_cache,
+        block_cache=block_cache,
+        memtable=memtable,
+        key_cache=key_cache,
+        log_tail=log_tail,
+        event_ring=event_ring,
+        heap_kept=_between(1 * MIB, spare // 32, 64 * MIB),
+        unread=unread,
+        building=unread // 4,
+        response=response,
+        unread_max=min(unread + max(response, WRITE_RESPONSE_BYTES + request_bytes), 2 * GIB),
+        requests=requests,
+        passed=requests // 16,
+        unsent=requests // 8,
+        arriving=_between(16 * MIB, room // 3, 256 * MIB),
+        arriving_max=_between(16 * MIB, room // 3, 1 * GIB),
+        connection_window=_between(256 * KIB, room // 128, 4 * MIB),
+        streamed=_between(2 * MIB, room // 16, 32 * MIB),
+        revision_events=min(max(one_value, _between(8 * MIB, room // 3, 128 * MIB)), 128 * MIB),
+        proposals=_between(16 * MIB, room // 4, 64 * MIB),
+        entry_window=_between(2 * MIB, room // 32, 16 * MIB),
+        change_window=_between(4 * MIB, room // 16, 32 * MIB),
+        transaction_cache=_between(2 * MIB, room // 16, 16 * MIB),
+        previous_values=_between(4 * MIB, room // 8, 32 * MIB),
+        exports=max(1, min(room // EXPORT_BYTES, 16)),
+        transfer_window=_between(2 * MIB, room // 16, 32 * MIB),
+        import_memtable=_between(4 * MIB, spare // 8, 64 * MIB),
+    )
+    sizes.check()
+    return sizes
+
+
+SIZES = derive(LARGE_BYTES)
+
+
+def adopt(sizes: Sizes) -> None:
+    """Make these the SIZES of this process."""
+    vars(SIZES).update(vars(sizes))
