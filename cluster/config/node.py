@@ -100,8 +100,8 @@ class NodeConfig(NamedTuple):
     heartbeat_ms: int
     election_ms: int
     quota_backend_bytes: int  # 0: none
-    cache_bytes: int
-    value_cache_bytes: int
+    cache_bytes: int | None  # None: derived from the memory limit
+    value_cache_bytes: int | None
     auto_compaction_mode: str  # periodic | revision
     auto_compaction_retention: int  # seconds or revisions; 0: no auto-compaction
     auto_reclaim: bool
@@ -274,8 +274,8 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         heartbeat_ms=heartbeat_ms,
         election_ms=election_ms,
         quota_backend_bytes=_quota(number("quota-backend-bytes", get)),
-        cache_bytes=between("cache-bytes", get, 1 << 20, 1 << 40),
-        value_cache_bytes=between("value-cache-bytes", get, 0, 1 << 40),
+        cache_bytes=between("cache-bytes", get, 1 << 20, 1 << 40) if "cache-bytes" in values else None,
+        value_cache_bytes=between("value-cache-bytes", get, 0, 1 << 40) if "value-cache-bytes" in values else None,
         auto_compaction_mode=auto_compaction_mode,
         auto_compaction_retention=_retention(get, auto_compaction_mode, warn),
         auto_reclaim=boolean("auto-reclaim", get),
