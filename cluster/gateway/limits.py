@@ -11,8 +11,6 @@ from storage.sizes.memory import SIZES
 
 OWN_DESCRIPTORS = 150
 """File descriptors reserved for other uses than clients, as in etcd. At most a quarter of the limit is reserved."""
-STREAMS_BUDGETED = 100_000
-"""Memory is budgeted for at most this many streams per connection, regardless of --max-concurrent-streams."""
 LOG_SECONDS = 60.0
 
 
@@ -22,7 +20,7 @@ def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
     The limits for incomplete requests exceed what flow control admits (native/src/edge/edge_flow.c).
     """
     message_max = config.max_request_bytes + (512 << 10)
-    narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, STREAMS_BUDGETED)
+    narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, SIZES.streams)
     inbound = max(SIZES.arriving // 4, 4 * message_max, 2 * (narrow_windows + 2 * SIZES.connection_window))
     inbound_max = max(SIZES.arriving, min(3 * inbound, SIZES.arriving_max), inbound * 3 // 2)
     return Limits(

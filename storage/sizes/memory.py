@@ -40,7 +40,7 @@ WRITE_RESPONSE_BYTES = 64 * MIB
 
 @dataclass
 class Sizes:
-    """All sizes are in bytes, except for the number of `exports`."""
+    """All sizes are in bytes, except for the numbers of `streams` and `exports`."""
 
     limit: int
 
@@ -81,6 +81,8 @@ class Sizes:
     """Incomplete requests in a gateway, for each protocol. From half of it on, gRPC clients wait."""
     arriving_max: int
     """How far `arriving` grows for many streams or large requests (cluster/gateway/limits.py)."""
+    streams: int
+    """The calls of one connection whose incomplete requests are budgeted, regardless of --max-concurrent-streams."""
     connection_window: int
     """HTTP/2's flow control: what a connection may send before it can be slowed down."""
     streamed: int
@@ -162,7 +164,7 @@ def derive(
     one_value = 3 * request_bytes  # as JSON, or as an event with its previous value
     unread = _between(8 * MIB, room // 4, 1 * GIB)
     response = _between(max(16 * MIB, one_value), room // 2, 2 * GIB)
-    requests = _between(16 * MIB, room // 2, 256 * MIB)
+    requests = _between(16 * MIB, room * 3 // 4, 256 * MIB)
     sizes = Sizes(
         limit=limit,
         value_cache=value_cache,
@@ -181,6 +183,7 @@ def derive(
         unsent=requests // 8,
         arriving=_between(16 * MIB, room // 3, 256 * MIB),
         arriving_max=_between(16 * MIB, room // 3, 1 * GIB),
+        streams=max(5000, min(room // (16 * KIB), 100_000)),
         connection_window=_between(256 * KIB, room // 128, 4 * MIB),
         streamed=_between(2 * MIB, room // 16, 32 * MIB),
         revision_events=min(max(one_value, _between(8 * MIB, room // 3, 128 * MIB)), 128 * MIB),
