@@ -18,6 +18,9 @@ not show the size of its response, so calls wait only for the *ungranted* bytes,
     a response grows to `short_bytes`  while they are within a quarter of it: it *passes*, one at a time
     a response grows further           while all of the connection's responses are within their shares
 
+Every connection may have a response that passes. So that thousands do not at once, there are slots for them. A slot is
+free again at the next tick, so a response that waits for its client keeps none.
+
 Transports report only how much is unread, not of which response. What a client reads is taken from its ungranted bytes
 first. That may let further calls start, but the sum stays within both shares.
 
@@ -141,6 +144,7 @@ class Budget:
         self._waiting: dict[Holder, None] = {}  # in the order in which they become first
         self._granted: dict[Holder, None] = {}
         self._first: Share | None = None
+        self._passers: set[Holder] = set()  # those whose passing response has grown since the last tick
         self._stuck_ticks = self._stuck_bytes = 0
         self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
         self.on_refuse: list[Callable[[Holder], object]] = []
@@ -186,8 +190,22 @@ class Budget:
         free = min(SIZES.unread // weight - self.total.ungranted, SIZES.unread_max - self.total.unread)
         return _fits(holder.ungranted, holder.address.ungranted, free)
 
+    def _may_grow(self, holder: Holder) -> bool:
+        """A step adds far more than the SMALL_BYTES for which every connection has room."""
+        return self.total.building <= SIZES.building and self.has_room(holder)
+
     def _may_pass(self, holder: Holder) -> bool:
         return self._fits_ungranted(holder, 4)
+
+    def _has_slot(self) -> bool:
+        return 2 * short_bytes() * len(self._passers) <= SIZES.unread
+
+    def _set_passing(self, holder: Holder, job: Share | None) -> None:
+        holder.passing = job
+        if job is None:
+            self._passers.discard(holder)
+        else:
+            self._passers.add(holder)
 
     def may_respond(self, holder: Holder, job: Share) -> bool:
         """Like `keeps_up`. Otherwise the job is woken when it may."""
@@ -199,13 +217,14 @@ class Budget:
     def may_build(self, holder: Holder, job: Share, size: int) -> bool:
         """Whether the job may add to its response, which has reached this size. Otherwise it is woken when it may. Call
         `finish` or `end_building` at last."""
-        if job is holder.passing:
-            holder.passing = None
-        if job is self._first or self.has_room(holder):
+        was_passing = job is holder.passing
+        if was_passing:
+            self._set_passing(holder, None)
+        if job is self._first or self._may_grow(holder):
             return True
         if size <= short_bytes():
-            if holder.passing is None and self._may_pass(holder):
-                holder.passing = job
+            if holder.passing is None and (was_passing or self._has_slot()) and self._may_pass(holder):
+                self._set_passing(holder, job)
                 return True
             holder.parked_short[job] = None
         holder.parked[job] = self._waiting[holder] = None
@@ -223,7 +242,7 @@ class Budget:
         holder.parked.pop(job, None)
         holder.parked_short.pop(job, None)
         if job is holder.passing:
-            holder.passing = None
+            self._set_passing(holder, None)
         if job is self._first:
             self._first = None
 
@@ -238,10 +257,10 @@ class Budget:
                 for job in holder.responding:
                     self._scheduler.wake(job)
                 holder.responding.clear()
-            if holder.parked and self.has_room(holder):
+            if holder.parked and self._may_grow(holder):
                 self._unpark(holder, holder.parked)
-            elif holder.parked_short and holder.passing is None and self._may_pass(holder):
-                holder.passing = self._unpark(holder, holder.parked_short)
+            elif holder.parked_short and holder.passing is None and self._has_slot() and self._may_pass(holder):
+                self._set_passing(holder, self._unpark(holder, holder.parked_short))
             if not (holder.responding or holder.parked):
                 del self._waiting[holder]
         if self._first is None and self.total.unread < SIZES.unread:
@@ -269,6 +288,7 @@ class Budget:
     # ---- time
 
     def tick(self) -> None:
+        self._passers.clear()
         for holder in list(self._granted):
             holder.grant(0)
             if not holder.has_grant:

@@ -360,3 +360,19 @@ def test_every_client_that_reads_gets_its_responses(paces, withholding):
     assert seen["passed"]
     assert bool(seen["refused"]) == bool(withholding)
     assert bool(seen["disconnected"]) == (0 in paces)
+
+
+@pytest.mark.parametrize("size", [3 * STEP, 20 * STEP])
+def test_unfinished_responses_do_not_grow_with_the_number_of_connections(monkeypatch, size):
+    """Each connection has room for a little, and may have a response that passes. The smaller size can pass."""
+    process, peaks, add = Process(), [], budget.Holder.add_building
+
+    def add_and_measure(holder, size):
+        add(holder, size)
+        peaks.append(process.budget.total.building)
+
+    monkeypatch.setattr(budget.Holder, "add_building", add_and_measure)
+    clients = [Client(process, "a", pace=size).ask(size) for _ in range(300)]
+    process.tick(300)
+    assert [client.finished for client in clients] == [1] * 300
+    assert max(peaks) <= SIZES.building + SIZES.unread + size < 300 * STEP
