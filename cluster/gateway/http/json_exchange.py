@@ -238,8 +238,7 @@ class Unary(_Exchange):
             self._fail(status, body.decode("utf-8", "replace"))
         elif self._output is not None:
             self._end()
-            self._hold(memory_of(len(body)))
-            self._output.add_body(body, self._kind)
+            self._output.add_body(body, self._kind, self._hold)
             self._output.end(self._release)
 
     def _fail(self, code: int, text: str) -> None:

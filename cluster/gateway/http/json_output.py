@@ -116,11 +116,18 @@ class Output:
         self._poll = self._written = 0  # Jobs.polls at the last step, and the bytes written since that poll
         self._blocked = self._paused = False
         self._then: Callable[[], None] | None = None
+        self._hold: Callable[[int], None] | None = None
         self.streaming = False
         """A streaming response has started."""
 
-    def add_body(self, message: bytes, kind: type[Message]) -> None:
-        """The only message of a unary response. The caller holds its memory."""
+    def add_body(self, message: bytes, kind: type[Message], hold: Callable[[int], None]) -> None:
+        """The only message of a unary response. `hold` is called with the memory to charge for it.
+
+        The charge falls with each step. Otherwise the budget would take a client whose large response is being
+        converted or written for one that does not read (cluster/serving/budget.py).
+        """
+        self._hold = hold
+        hold(memory_of(len(message)))
         self._add(Text(message, kind, None))
 
     def add_line(self, message: bytes, kind: type[Message]) -> None:
@@ -160,7 +167,7 @@ class Output:
             self._on_pause(paused)
 
     def drop(self) -> None:
-        self._then = None
+        self._then = self._hold = None
         while self._queue:
             self._lines.release(self._queue.popleft(), self._connection)
 
@@ -177,6 +184,8 @@ class Output:
                 return True
             if text.rest is not None:
                 text.convert()
+                if self._hold is not None and text.rest is not None:
+                    self._hold(max(text.memory - text.size // 4, text.size))
             if text.rest is not None:
                 return True
             self._write(text)
@@ -185,6 +194,9 @@ class Output:
 
     def _write(self, text: Text) -> None:
         piece = text.pieces[self._at]
+        if self._hold is not None and self._at:
+            text.pieces[self._at] = b""
+            self._hold(text.size - self._at * PIECE_BYTES)
         if self._at:
             self._response.write(piece)
         elif self.streaming:
