@@ -28,6 +28,7 @@ from storage.engine.base import Batch
 from storage.mvcc import limits, reads, sorted_runs
 from tests.apply.harness import ApplydHarness, proposals
 from tests.support.memory_engine import MemoryEngine
+from tests.support.sizes import scale_budget
 from tests.support.stores import METHOD_OF, Store, put_op, range_op
 
 KEYS, BUDGET = 60, 60_000
@@ -46,8 +47,9 @@ RARE = (
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
+    scale_budget(monkeypatch, BUDGET)
     for module, values in (
-        (budget, {"BYTES": BUDGET, "SMALL_BYTES": 1000, "PATIENCE_TICKS": 0, "WITHHELD_TICKS": 0}),
+        (budget, {"SMALL_BYTES": 1000, "PATIENCE_TICKS": 0, "WITHHELD_TICKS": 0}),
         (budget, {"short_bytes": lambda: 3000}),
         (outbox, {"PACED_BYTES": 1500, "FRAME_BYTES": 3000, "BUFFERED_BYTES": 500, "RETRIES": 2}),
         (intake, {"SLICE_RECORDS": 4}),

@@ -14,6 +14,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
 from storage.mvcc import reads
 from tests.apply.harness import ApplydHarness
+from tests.support.sizes import scale_budget
 from tests.support.stores import METHOD_OF, put_op, range_op
 
 BYTES, CLIENT = 1_000_000, 5 << 32
@@ -33,8 +34,9 @@ SMALL = {
 
 @pytest.fixture(autouse=True)
 def small_limits(monkeypatch):
+    scale_budget(monkeypatch, BYTES)
     for module, values in (
-        (budget, {"BYTES": BYTES, "SMALL_BYTES": 1000}),
+        (budget, {"SMALL_BYTES": 1000}),
         (backlogs, {"STEP_BYTES": 1000}),
         (outbox, {"FRAME_BYTES": 3000, "BUFFERED_BYTES": 500, "PACED_BYTES": 10_000}),
         (long_reads, {"PART_BYTES": 3000, "SCAN_BYTES": 2000}),
