@@ -32,7 +32,7 @@ GATEWAY_BYTES = 12 * MIB
 EXPORT_BYTES = 40 * MIB
 """The process that exports a snapshot."""
 MINIMUM_BYTES = 192 * MIB
-"""With less, a backup or a burst of writes gets a process killed, although all sizes are at their floors."""
+"""With the sizes at their floors, a backup beside a health check takes about 150 MiB. The rest is for the code."""
 LARGE_BYTES = 5 * GIB
 WRITE_RESPONSE_BYTES = 64 * MIB
 """The stored data that a write may return on any member (storage.mvcc.limits.RETURNED_BYTES_MAX)."""

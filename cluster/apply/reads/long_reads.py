@@ -49,7 +49,7 @@ def size_of(result: Result) -> int:
 
 def _response_bytes_max(caller: Caller) -> int:
     """A gateway holds the response to a JSON call together with its text (cluster/gateway/http/json_output.py)."""
-    is_json = caller.id >> 32 and caller.id & JSON_CALL == JSON_CALL
+    is_json = caller.id >> 32 != 0 and caller.id & JSON_CALL == JSON_CALL
     return SIZES.response * 2 // 5 if is_json else SIZES.response
 
 
