@@ -21,3 +21,9 @@ def free_bytes(path: str | os.PathLike[str]) -> int:
     """The space that an unprivileged process can still use on the file system of `path`."""
     disk = os.statvfs(path)
     return disk.f_bavail * disk.f_frsize
+
+
+def total_bytes(path: str | os.PathLike[str]) -> int:
+    """The size of the file system of `path`; 0 if it reports none."""
+    disk = os.statvfs(path)
+    return disk.f_blocks * disk.f_frsize

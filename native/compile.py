@@ -106,7 +106,7 @@ MODULES = {
         "storage.mvcc.ended_rows",
         "storage.engine.base",
         "storage.log.entry",
-        "storage.disk_space",
+        "storage.sizes.disk",
         "storage.failpoint",
         "storage.state.hashes",
         "storage.mvcc.history",

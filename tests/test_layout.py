@@ -45,7 +45,6 @@ LAYERS = (
     *(
         "storage.formats",
         "storage.sizes",
-        "storage.disk_space",
         "storage.tags",
         "storage.failpoint",
         "storage.protobuf",

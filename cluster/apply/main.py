@@ -42,11 +42,12 @@ from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
-from kvorum._files import free_bytes
+from kvorum._files import free_bytes, total_bytes
 from native import compile
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
+from storage.sizes.disk import DiskSizes
 from storage.snapshot import damage, replacement
 from storage.state.requests import Limits
 from storage.store_state import UnknownFormat
@@ -87,7 +88,8 @@ def main(argv: Sequence[str]) -> int:
     metrics = ApplyMetrics()
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
     metrics.compiled.set(not compile.why_interpreted)
-    repair, reserve = StoreRepair(config, metrics), ReserveFile(config.data_dir)
+    repair = StoreRepair(config, metrics)
+    reserve = ReserveFile(config.data_dir, DiskSizes(total_bytes(config.data_dir)))
     keyspace: Keyspace | None = None
     try:
         engine, keyspace = repair.open()
@@ -156,6 +158,7 @@ def _options(
             disk_free_bytes=partial(free_bytes, config.store_dir),
             rewriting_bytes=engine.rewriting_bytes,
             reserve=reserve,
+            disk=engine.disk,
         ),
         SnapshotOptions(exporter.start, FetcherProcess(config, transfers), transfers, health),
         MemberOptions(

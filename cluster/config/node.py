@@ -47,7 +47,7 @@ QUOTA_BYTES_MAX = 8 << 30
 REQUEST_BYTES_LIMIT = 46 << 20
 """Hard limit on the request size, regardless of max-request-bytes. An entry must fit into a WAL segment (64 MiB),
 together with the rest of its batch (storage.state.requests.GATHERED_BYTES) and the space that a leader reserves
-(storage/disk_space.py)."""
+(storage/sizes/disk.py)."""
 REQUEST_BYTES_SUGGESTED = 10 << 20
 """A larger limit is allowed with a warning, as in etcd: a large request delays all others."""
 RATE_BYTES_MIN = 1 << 20

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from cluster.raft.core import Raft, Role
 from cluster.replica.peers import Peers
-from storage.disk_space import HANDOVER_BYTES
+from storage.sizes.disk import HANDOVER_BYTES
 
 READY_ENTRIES = 1000
 """A member that is at most this many entries behind can take over at once."""

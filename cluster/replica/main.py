@@ -30,10 +30,10 @@ from cluster.runtime.process import Process, exit_for
 from cluster.startup.data_dir import UnusableDataDir, is_vacant
 from cluster.startup.join import BootstrapCheck
 from cluster.startup.own_log import OwnLog
-from storage.disk_space import WAL_RESERVE_BYTES
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
+from storage.sizes.disk import WAL_RESERVE_BYTES
 from storage.sizes.memory import SIZES
 from storage.snapshot.damage import aside, reported
 

@@ -101,11 +101,11 @@ from cluster.replica.second_cluster import SecondCluster
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
-from storage.disk_space import HANDOVER_BYTES, VOTES_BYTES
 from storage.failpoint import hit
 from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
 from storage.log.wal import WalStats
+from storage.sizes.disk import HANDOVER_BYTES, RELEASE_BYTES, VOTES_BYTES
 
 RELAYS = 2
 """The members that get a RelayRequest. One of them may be the leader that this member has just lost."""
@@ -249,7 +249,7 @@ class Raftd:
             if self.wal.newest != self._newest_segment:  # recycle the oldest one before a spare is allocated
                 self._newest_segment = self.wal.newest
                 self._release()
-            elif self.core.writes.free_bytes < HANDOVER_BYTES:  # the rest may be used up before the next tick
+            elif self.core.writes.free_bytes < RELEASE_BYTES:  # the rest may be used up before the next tick
                 self._release()
             hit("raftAfterSave")
         for member, index in ready.snapshots:
@@ -513,9 +513,9 @@ class Raftd:
 
     def _release(self) -> None:
         """Release the entries that this member's store has applied durably, but none above the commit index, which can
-        lag after a restart. On a nearly full disk, free space matters more than keeping entries for other members."""
+        lag after a restart. Without a spare segment, free space matters more than keeping entries for other members."""
         active = self.active_peers()
-        bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= HANDOVER_BYTES else 0
+        bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= RELEASE_BYTES else 0
         up_to = self._retention.up_to(active=active, excess=self.wal.excess(bytes_max), keep=self._snapshots.damaged)
         up_to = min(up_to, self.core.applicable, self._snapshots.installing)
         if up_to > self._released:

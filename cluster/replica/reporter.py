@@ -13,8 +13,8 @@ from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
 from cluster.runtime.cells import Histogram
 from cluster.runtime.metrics import RaftMetrics
-from storage.disk_space import VOTES_BYTES
 from storage.log.wal import WalStats
+from storage.sizes.disk import VOTES_BYTES
 
 SLOW_TICKS = 10
 

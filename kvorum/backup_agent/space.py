@@ -4,7 +4,7 @@
     ------------------  ---------------------------------------------------------------------------------
     Need.wanted         the oldest backups are removed, so that they cause no warning of a full disk
     Need.least          no backup is written: the member's store can still double, or reach its quota
-    the member's own    it refuses writes (storage/disk_space.py)
+    the member's own    it refuses writes (storage/sizes/disk.py)
 
 A directory shares a member's disk if both have the same free space at the same moment. Unlike paths and device numbers,
 that also holds across containers, and for subvolumes of one pool, and every release reports it. Another disk that

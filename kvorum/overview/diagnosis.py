@@ -265,7 +265,7 @@ def _disks(survey: Survey) -> Iterator[Problem]:
             free = disk_free(one, directory)
             if free is not None and min(free - snapshot, writable) < thresholds.DISK_SPARE_BYTES:
                 remedy = (
-                    f"Free space on the disk of its --{directory}-dir. A member keeps 64 MiB to about 2 GiB to rewrite "
+                    f"Free space on the disk of its --{directory}-dir. A member keeps up to about 2 GiB to rewrite "
                     "its store, and stops serving on a full disk. One that was down for long receives a snapshot of "
                     "the whole store, which also needs space."
                 )

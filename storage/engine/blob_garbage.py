@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from storage.disk_space import GARBAGE_SHARE
+from storage.sizes.disk import GARBAGE_SHARE
 
 GARBAGE_BYTES = 256 << 20
 """The garbage that a small store may keep. Under ordinary overwrites, most files die before there is this much."""

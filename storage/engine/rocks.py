@@ -54,9 +54,8 @@ from typing import TypeVar, cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
-from kvorum._files import free_bytes
+from kvorum._files import free_bytes, total_bytes
 from storage import formats, row_keys
-from storage.disk_space import FLUSHES_BYTES
 from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Rows
 from storage.engine.blob_garbage import BlobBytes
@@ -69,6 +68,7 @@ from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_handles import CursorHandle, Handles
 from storage.engine.rocks_options import import_options, store_options
 from storage.engine.value_cache import ValueCache
+from storage.sizes.disk import DiskSizes
 from storage.sizes.memory import SIZES
 
 T = TypeVar("T")
@@ -153,7 +153,8 @@ class RocksEngine:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
         elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
-        self._path, self._options = path, options or store_options()
+        self.disk = DiskSizes(total_bytes(path if path.exists() else path.parent))
+        self._path, self._options = path, options or store_options(self.disk)
         self._changed_options: dict[str, str] = {}
         self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None
         self._manifest_checked = ""
@@ -167,7 +168,7 @@ class RocksEngine:
         self.on_flush: Callable[[float], None] = lambda seconds: None
         """Called with the duration of each flush, in the flush thread."""
         self._flusher = _Flusher(self._db, lambda seconds: self.on_flush(seconds))
-        self._compactions = Compactions(self._db, self._set_options, self._raise_if_stopped)
+        self._compactions = Compactions(self._db, self.disk, self._set_options, self._raise_if_stopped)
         self._handles.on_waste = self._compactions.waste.add
         self._pinned: PinnedCopy | None = None
         self._closed = False
@@ -205,7 +206,7 @@ class RocksEngine:
             return
         listed = self._compactions.list_bytes()
         if 2 * listed > self._manifest_limit:
-            if free_bytes(self._path) < FLUSHES_BYTES + 2 * listed:
+            if free_bytes(self._path) < self.disk.reserve_bytes + 2 * listed:
                 return
             self._manifest_limit = 4 * listed
             self._options.set_max_manifest_file_size(self._manifest_limit)

@@ -28,13 +28,13 @@ from pathlib import Path
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
 from kvorum import _files
-from storage.disk_space import COMPACTION_BYTES, FLUSHES_BYTES
 from storage.engine import blob_files, blob_garbage, manifest
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import data_files
 from storage.engine.marker_waste import MarkerWaste
 from storage.engine.rocks_errors import translated
 from storage.failpoint import hit
+from storage.sizes.disk import COMPACTION_BYTES, DiskSizes
 
 DEFRAGMENTED_SHARE = 32
 """A defragmentation leaves garbage of at most one part in this many, rather than rewrite all older files for it."""
@@ -53,9 +53,14 @@ class Compactions:
     """
 
     def __init__(
-        self, db: Rdict, set_options: Callable[[dict[str, str]], None], raise_if_stopped: Callable[[], None]
+        self,
+        db: Rdict,
+        disk: DiskSizes,
+        set_options: Callable[[dict[str, str]], None],
+        raise_if_stopped: Callable[[], None],
     ) -> None:
         self._db, self._set_options, self._raise_if_stopped = db, set_options, raise_if_stopped
+        self._reserve_bytes = disk.reserve_bytes
         self._thread = ThreadPoolExecutor(1, "rocks-compact")
         self._defragment: Future[None] | None = None
         self._collection: Future[None] | None = None
@@ -104,8 +109,8 @@ class Compactions:
 
     def fit(self, free_bytes: int) -> None:
         """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
-        short = free_bytes < COMPACTION_BYTES + FLUSHES_BYTES and (
-            free_bytes + self.rewriting_bytes() < min(self.table_bytes(), COMPACTION_BYTES) + FLUSHES_BYTES
+        short = free_bytes < COMPACTION_BYTES + self._reserve_bytes and (
+            free_bytes + self.rewriting_bytes() < min(self.table_bytes(), COMPACTION_BYTES) + self._reserve_bytes
         )
         if short != self._suspended:
             self._suspended = short
@@ -175,7 +180,7 @@ class Compactions:
                 for table in tables
                 if table["level"] in upper or (table["start_key"] <= one.end and one.start <= table["end_key"])
             )
-            if size <= min(one.bytes_max, _files.free_bytes(self._db.path()) - FLUSHES_BYTES):
+            if size <= min(one.bytes_max, _files.free_bytes(self._db.path()) - self._reserve_bytes):
                 self.waste.forget(one.start, one.end)
                 self._collection = self._thread.submit(self._compact, one.start, one.end, _to_last_level())
                 return
@@ -203,7 +208,9 @@ class Compactions:
         try:
             while files and files[0].number <= last and not (self._interrupted or self._closing):
                 if step < files[0].number:
-                    step = blob_garbage.last_of_step(files, last, _files.free_bytes(self._db.path()) - FLUSHES_BYTES)
+                    step = blob_garbage.last_of_step(
+                        files, last, _files.free_bytes(self._db.path()) - self._reserve_bytes
+                    )
                 # RocksDB takes a share of the current number of files, and rounds down.
                 cutoff = min(1.0, (sum(file.number <= step for file in files) + 0.5) / len(files))
                 self._set_options(

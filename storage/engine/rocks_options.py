@@ -8,6 +8,7 @@ from pathlib import Path
 from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, MemtableFactory, Options
 
 from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
+from storage.sizes.disk import DiskSizes
 from storage.sizes.memory import SIZES
 
 FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
@@ -20,7 +21,7 @@ MANIFEST_BYTES = 1 << 20
 engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
 
 
-def store_options() -> Options:
+def store_options(disk: DiskSizes | None = None) -> Options:
     table = BlockBasedOptions()
     table.set_block_cache(Cache(SIZES.block_cache))
     # Range scans are faster with blocks of 8 KB than of 4 KB. A get that misses the cache then reads more, so a short
@@ -38,7 +39,7 @@ def store_options() -> Options:
     options, _ = Options.load_latest(str(FIRST_OPTIONS))
     options.create_if_missing(True)
     options.set_block_based_table_factory(table)
-    options.set_write_buffer_size(SIZES.memtable)
+    options.set_write_buffer_size(min(SIZES.memtable, (disk or DiskSizes()).memtable_bytes_max))
     options.set_max_write_buffer_number(MEMTABLES_MAX)
     # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
     options.set_memtable_prefix_bloom_ratio(0.01)

@@ -36,7 +36,6 @@ from google.protobuf.message import DecodeError
 from kvorum._files import sync_dir
 from native import segments
 from storage import formats, row_keys, store_state
-from storage.disk_space import SEGMENT_BYTES
 from storage.engine.copies import DATA_SUFFIXES
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -45,6 +44,7 @@ from storage.log.entry import Entry
 from storage.log.wal import WriteAheadLog
 from storage.migrations import detection, steps
 from storage.migrations.old_log import OldLog
+from storage.sizes.disk import SEGMENT_BYTES
 from storage.snapshot.store_dir import sync
 
 APPEND_BYTES, APPEND_ENTRIES = 4 << 20, 10_000

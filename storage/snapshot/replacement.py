@@ -32,10 +32,10 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from kvorum._files import free_bytes, sync_dir
-from storage.disk_space import TRANSFER_FREE_BYTES
+from kvorum._files import free_bytes, sync_dir, total_bytes
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
+from storage.sizes.disk import DiskSizes
 from storage.snapshot import store_dir
 from storage.snapshot.checkpoint import CHECKSUM_BYTES, LENGTH, READ_BYTES, File, inspect, remove_copies
 from storage.snapshot.store_dir import auxiliary, sync
@@ -104,9 +104,10 @@ class Incoming:
     def _make_room(self, plan: list[File]) -> None:
         """Files that are not in the plan are kept while there is space, in case their source is asked again."""
         wanted = sum(file.size for file in plan if file.follows)
-        if free_bytes(self._next) < wanted + TRANSFER_FREE_BYTES:
+        needed = wanted + DiskSizes(total_bytes(self._next)).transfer_free_bytes
+        if free_bytes(self._next) < needed:
             self._remove_all_but({file.label for file in plan})
-        if free_bytes(self._next) < wanted + TRANSFER_FREE_BYTES:
+        if free_bytes(self._next) < needed:
             raise OSError(errno.ENOSPC, f"the snapshot needs {wanted} more bytes, but the disk has too little space")
 
     def _remove_all_but(self, names: set[str]) -> None:

@@ -22,6 +22,7 @@ from cluster.apply.space.builder import SpaceOptions
 from cluster.ipc.snapshot_sources import Source
 from cluster.runtime.metrics import ApplyMetrics
 from storage.keyspace import Keyspace
+from storage.sizes.disk import DiskSizes
 from storage.state.membership import Contents
 from storage.state.requests import Limits
 
@@ -91,6 +92,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "disk_free_bytes": lambda: 1 << 62,
         "rewriting_bytes": lambda: 0,
         "reserve": None,
+        "disk": DiskSizes(),
         "export": _no_export,
         "fetcher": NoFetcher(),
         "transfers": Transfers(metrics, clock, keyspace),

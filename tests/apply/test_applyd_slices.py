@@ -10,7 +10,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from storage.disk_space import FLUSH_FREE_BYTES
+from storage.sizes.disk import DiskSizes
 from tests.apply.harness import ELECTION, ApplydHarness, attached, get, proposals, put
 from tests.support.memory_engine import LossyEngine
 
@@ -148,12 +148,12 @@ def test_a_snapshot_needs_no_flush_if_everything_is_on_disk(harness: ApplydHarne
 
 def test_a_full_disk_refuses_snapshots_and_gives_up_those_under_way(harness: ApplydHarness) -> None:
     flush_an_entry(harness)
-    free = [FLUSH_FREE_BYTES]
+    free = [DiskSizes().flush_free_bytes]
     harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.turn(ClientFrame(b"c", snapshot(1)))
     begun = pb.SnapshotResponse.FromString(harness.answers()[1][1]).snapshot
     harness.turn(ClientFrame(b"c", snapshot(2, snapshot=begun)))
-    free[0] = FLUSH_FREE_BYTES - 1
+    free[0] = DiskSizes().flush_free_bytes - 1
     harness.tick(1)
     assert harness.answers() == {2: (Code.RESOURCE_EXHAUSTED, b"kvorum: no space left on the disk to take a snapshot")}
     harness.turn(ClientFrame(b"c", snapshot(3)), ClientFrame(b"c", put(4, b"a")))

@@ -4,10 +4,10 @@ import pytest
 
 from cluster.apply.readiness import CATCHING_UP, GRACE_TICKS, UNPUBLISHED
 from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
-from cluster.apply.space.flushes import OVERDUE_BYTES
 from cluster.ipc.message_types import DISK_FULL, NO_TROUBLE, Propose, ReadIndex, ReadReady, Status, Tick
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
+from storage.sizes.disk import DiskSizes
 from tests.apply.harness import ELECTION, ApplydHarness, attached, get
 
 IN_TOUCH = {"out_of_touch": 0, "leaderless": 0}
@@ -78,7 +78,7 @@ def test_clients_leave_before_a_flush_would_fail_and_return_with_the_space():
     member = ApplydHarness(disk_free_bytes=lambda: free)
     member.attach()
     member.catch_up()
-    member.apply.space.flushes.applied(OVERDUE_BYTES)
+    member.apply.space.flushes.applied(DiskSizes().overdue_bytes)
     assert run(member, 1, **IN_TOUCH).availability.has_left
     free = 50 << 20
     assert not run(member, 1, **IN_TOUCH).availability.redirects

@@ -21,7 +21,7 @@ from kvorum.backup_agent.space import MemberSpace, Need, need_of
 from kvorum.overview.diagnosis import problems
 from kvorum.overview.roster import Entry, Roster
 from kvorum.overview.survey import Survey
-from storage import disk_space
+from storage.sizes.disk import DiskSizes, rewrite_bytes
 from tests.backup.archived import Archived
 from tests.client.snapshot_files import SAMPLE
 from tests.support.surveys import DISK, seen
@@ -103,7 +103,7 @@ def test_only_snapshots_and_abandoned_partial_files_are_removed(tmp_path):
 
 
 def member(store, free, quota=2 * GIB):
-    reserved = disk_space.DISK_RESERVE_BYTES + disk_space.rewrite_bytes(store, 0)
+    reserved = DiskSizes().reserve_bytes + rewrite_bytes(store, 0)
     metrics = {DISK: free, "kvorum_disk_headroom_bytes": free - reserved}
     return seen(1, metrics=metrics, dbSize=store, dbSizeInUse=store, dbSizeQuota=quota)
 

@@ -11,8 +11,8 @@ from cluster.config.node import REQUEST_BYTES_LIMIT, NodeConfig, resolve
 from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
 from cluster.ipc.sockets import PEER_BYTES_MAX
-from storage.disk_space import SEGMENT_BYTES, VOTES_BYTES, WAL_RESERVE_BYTES
 from storage.log.wal import ENTRY_OVERHEAD_BYTES
+from storage.sizes.disk import SEGMENT_BYTES, VOTES_BYTES, WAL_RESERVE_BYTES
 from storage.state.requests import Limits
 
 

@@ -32,10 +32,10 @@ from cluster.raft.core import Role
 from cluster.raft.message import DropReason, MessageType
 from cluster.raft.writes import WRITTEN_BYTES
 from cluster.replica.raftd import DURABLE_INDEX_TICKS, REACH_TICKS
-from storage.disk_space import HANDOVER_BYTES, VOTES_BYTES
 from storage.log.entry import Entry, HardState
 from storage.log.wal import ENTRY_OVERHEAD_BYTES, WalFailed
 from storage.proposal_format import pack_proposal
+from storage.sizes.disk import HANDOVER_BYTES, VOTES_BYTES
 from tests.replica.raftd_harness import CATCH_UP, ELECTION, RESERVE, RaftdHarness, acknowledged, append, attach, vote
 
 # ---- the order within a turn

@@ -14,6 +14,7 @@ from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
 from cluster.apply.space.reclaimer import Reclaimer
 from cluster.apply.space.sweeper import Sweeper
+from storage.sizes.disk import DiskSizes
 
 
 class SpaceOptions(NamedTuple):
@@ -28,6 +29,7 @@ class SpaceOptions(NamedTuple):
     rewriting_bytes: Callable[[], int]
     """Returns the disk space of RocksDB's unfinished and obsolete tables."""
     reserve: Reserve | None
+    disk: DiskSizes
 
 
 class Space(NamedTuple):
@@ -47,7 +49,7 @@ def build_space(
     on_sweep_step: Callable[[float, float], None],
 ) -> Space:
     keyspace, raft, clock, replies = session.keyspace, session.raft, session.clock, calls.replies
-    quota = Quota(session, replies, options.quota_bytes, options.disk_free_bytes, options.rewriting_bytes)
+    quota = Quota(session, replies, options.quota_bytes, options.disk, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
     sweeper = Sweeper(keyspace, replies, health, clock, on_sweep_step)
     return Space(

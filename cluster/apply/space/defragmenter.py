@@ -28,9 +28,9 @@ from cluster.apply.space.quota import Quota
 from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from storage.disk_space import DISK_RESERVE_BYTES, REWRITE_BYTES_MAX
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
+from storage.sizes.disk import REWRITE_BYTES_MAX
 
 CALLERS_MAX = 1000
 """The limit for callers that wait for a defragmentation."""
@@ -101,10 +101,10 @@ class Defragmenter:
         wanted, sweeping = bool(self._waiting) or self._is_due(), self._keyspace.sweeping
         reserve = self._reserve
         if reserve is not None and reserve.held:
-            if (wanted or sweeping) and self._quota.disk_free_bytes < DISK_RESERVE_BYTES:
+            if (wanted or sweeping) and self._quota.disk_free_bytes < self._quota.disk.reserve_bytes:
                 reserve.release()
                 return  # the next tick measures the new free space
-        elif reserve is not None and self._quota.disk_headroom >= 2 * reserve.file_bytes:
+        elif reserve is not None and self._quota.disk_headroom >= self._quota.disk.reserve_file_headroom:
             reserve.hold()
         if wanted and not sweeping:
             self._begin()
@@ -114,7 +114,7 @@ class Defragmenter:
         if not self._quota.disk_full:
             return False
         size, free = self._keyspace.size_bytes, self._quota.disk_free_bytes
-        if self._reserve is not None and self._reserve.held and free < DISK_RESERVE_BYTES:
+        if self._reserve is not None and self._reserve.held and free < self._quota.disk.reserve_bytes:
             free += self._reserve.file_bytes
         worthwhile = self._peak_bytes - size >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
         return worthwhile and self._rewrite_bytes(size) <= free
@@ -124,7 +124,7 @@ class Defragmenter:
         time, and only if they are partly live."""
         needed, engine = min(2 * size, REWRITE_BYTES_MAX), self._keyspace.engine
         if blobs := engine.blob_bytes().total:
-            return min(needed, engine.size_bytes() - blobs + DISK_RESERVE_BYTES)
+            return min(needed, engine.size_bytes() - blobs + self._quota.disk.reserve_bytes)
         return needed
 
     def _begin(self) -> None:

@@ -1,6 +1,6 @@
 """Decides when the store is flushed, and tracks how much of it is on disk.
 
-    applied ──▶ --snapshot-count entries, FLUSH_BYTES or FLUSH_TICKS, or a snapshot ──▶ engine.begin_flush ──▶ durable
+    applied ──▶ --snapshot-count entries, flush_bytes or FLUSH_TICKS, or a snapshot ──▶ engine.begin_flush ──▶ durable
 
 After a crash the store is in the state of its last flush, and the log is replayed from there. So flushes bound the
 length of the replay, and the logs can release entries that no store needs any more (cluster/replica/raftd.py). A failed
@@ -10,19 +10,14 @@ flush ends the process. So no flush begins while the disk has little free space.
 from __future__ import annotations
 
 from cluster.apply.space.quota import Quota
-from storage.disk_space import FLUSH_FREE_BYTES
 from storage.keyspace import Keyspace
 
 FLUSH_ENTRIES = 20_000
-FLUSH_BYTES = 32 << 20
-"""Flush after this many bytes of entries. They fill both memtables anyway, so this hardly creates more files."""
 FLUSH_TICKS = 300
-OVERDUE_BYTES = 4 << 20
-"""Small writes take up to four times their size in a memtable, which has 16 MiB."""
 
 
 class Flushes:
-    """`quota` supplies the free space on the store's disk. `entries_max`: --snapshot-count, or 0 for FLUSH_ENTRIES."""
+    """`quota` knows the store's disk. `entries_max`: --snapshot-count, or 0 for FLUSH_ENTRIES."""
 
     def __init__(self, keyspace: Keyspace, quota: Quota, entries_max: int) -> None:
         self._keyspace, self._quota, self._entries_max = keyspace, quota, entries_max
@@ -39,12 +34,12 @@ class Flushes:
     @property
     def possible(self) -> bool:
         """Whether the disk has enough free space for a flush."""
-        return self._quota.disk_free_bytes >= FLUSH_FREE_BYTES
+        return self._quota.disk_free_bytes >= self._quota.disk.flush_free_bytes
 
     @property
     def is_overdue(self) -> bool:
         """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that."""
-        return self._bytes >= OVERDUE_BYTES and not self.possible
+        return self._bytes >= self._quota.disk.overdue_bytes and not self.possible
 
     def applied(self, size: int) -> None:
         """Entries with `size` bytes of data were applied."""
@@ -53,7 +48,7 @@ class Flushes:
     def tick(self, tick: int) -> None:
         self._now = tick
         entries = self._keyspace.applied[0] - self._flushed
-        due = entries >= (self._entries_max or FLUSH_ENTRIES) or self._bytes >= FLUSH_BYTES
+        due = entries >= (self._entries_max or FLUSH_ENTRIES) or self._bytes >= self._quota.disk.flush_bytes
         if (due or (entries and tick - self._flushed_at >= FLUSH_TICKS)) and self.possible:
             self._begin()
 

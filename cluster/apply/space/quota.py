@@ -14,7 +14,7 @@ refuses because the disk of the leader's log is full. The alarm is not in the lo
 that works without it. A member whose own log is full could not even respond: the others commit a write without it, and
 it can't apply what its log doesn't have.
 
-Writes must leave space to rewrite the store (storage/disk_space.py). What a running rewrite uses counts towards it.
+Writes must leave space to rewrite the store (storage/sizes/disk.py). What a running rewrite uses counts towards it.
 
 Disk space and quota are checked before a request is proposed, so a refused request had no effect. The disk concerns
 only this member, and it accepts writes again as soon as there is space. The quota works as in etcd: the member that
@@ -48,7 +48,7 @@ from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from storage.disk_space import DISK_MARGIN_BYTES, DISK_RESERVE_BYTES, REWRITE_BYTES_MAX, rewrite_bytes
+from storage.sizes.disk import REWRITE_BYTES_MAX, DiskSizes, rewrite_bytes
 from storage.state.alarms import NOSPACE
 from storage.state.commit import Commit
 from storage.state.costs import newest_size
@@ -79,12 +79,14 @@ class Quota:
         session: Session,
         replies: Replies,
         quota_bytes: int,
+        disk: DiskSizes,
         free_bytes: Callable[[], int],
         rewriting_bytes: Callable[[], int],
     ) -> None:
         self._keyspace, self._node, self._raft, self._replies = session.keyspace, session.node, session.raft, replies
         self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, session.timeout_ticks
         self._rewriting_bytes, self._headroom_gauge = rewriting_bytes, session.metrics.disk_headroom_bytes
+        self.disk = disk
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk at the last tick."""
         self._disk_headroom = self.disk_free_bytes - self._reserved_bytes()
@@ -95,12 +97,13 @@ class Quota:
         self._waiting: list[tuple[Caller, int]] = []
 
     def _reserved_bytes(self) -> int:
+        reserve = self.disk.reserve_bytes
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
-            return DISK_RESERVE_BYTES + REWRITE_BYTES_MAX
+            return reserve + REWRITE_BYTES_MAX
         rewrite = rewrite_bytes(self._keyspace.engine.size_bytes(), self._keyspace.engine.blob_bytes().total)
-        if self.disk_free_bytes < 2 * DISK_RESERVE_BYTES + rewrite:  # only near the limit: it lists a directory
+        if self.disk_free_bytes < 2 * reserve + rewrite:  # only near the limit: it lists a directory
             rewrite = max(0, rewrite - self._rewriting_bytes())
-        return DISK_RESERVE_BYTES + rewrite
+        return reserve + rewrite
 
     @property
     def disk_headroom(self) -> int:
@@ -166,7 +169,7 @@ class Quota:
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:
             self._leader_full = None
-        self._update_disk_alarms(disk_full=self._disk_headroom < (DISK_MARGIN_BYTES if self._disk_full else 0))
+        self._update_disk_alarms(disk_full=self._disk_headroom < (self.disk.margin_bytes if self._disk_full else 0))
         if self._raised_at is not None and self._raised_at <= limit:
             self._raised_at = None
         self._refuse(limit)

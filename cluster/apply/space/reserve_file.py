@@ -11,18 +11,20 @@ import os
 from pathlib import Path
 
 from cluster.runtime import log
-from storage.disk_space import RESERVE_FILE_BYTES, SEGMENT_BYTES
 from storage.log.wal import node_segment_bytes
+from storage.sizes.disk import SEGMENT_BYTES, DiskSizes
 
 
 class ReserveFile:
     """Implements cluster.apply.space.defragmenter.Reserve with a file in `data_dir`."""
 
-    def __init__(self, data_dir: str) -> None:
+    def __init__(self, data_dir: str, disk: DiskSizes) -> None:
         self._path = Path(data_dir, "reserve")
         self._failures = log.RateLimited()
-        self.file_bytes = RESERVE_FILE_BYTES * node_segment_bytes() // SEGMENT_BYTES
+        self.file_bytes = disk.reserve_bytes * node_segment_bytes() // SEGMENT_BYTES
         self.held = self._path.exists() and self._path.stat().st_size == self.file_bytes
+        if not self.held:  # it is incomplete, or was made for another size of the disk
+            self._path.unlink(missing_ok=True)
 
     def hold(self) -> None:
         try:

@@ -154,6 +154,8 @@ static struct wal *new_wal(int dir, const struct wal_start *start, int *error) {
     w->member_id = start->member_id;
     w->log_id = start->log_id;
     w->capacity = start->capacity;
+    w->reserve = start->reserve;
+    w->postpone_until = start->postpone_until;
     w->last_index = start->last_index;
     w->last_term = start->last_term;
     w->hard = start->hard;

@@ -149,6 +149,9 @@ struct wal;
 struct wal_start {
     uint64_t cluster_id, member_id, log_id;
     uint32_t capacity;                /* size of new segments */
+    uint32_t reserve;                 /* new segments leave this much of the disk free */
+    uint32_t postpone_until;          /* not 0: while an older segment could become the spare, prepare none until only
+                                         so many bytes are free in the current one */
     uint64_t sequence;                /* the last segment; 0: there is none, begin a log */
     uint32_t last_capacity, end, dirty, base, chain;
     uint64_t oldest, last_index, last_term;

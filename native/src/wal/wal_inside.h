@@ -50,7 +50,7 @@ struct wal {
     /* constant */
     int dir, event;
     uint64_t cluster_id, member_id, log_id;
-    uint32_t capacity;
+    uint32_t capacity, reserve, postpone_until;
     pthread_t thread;
 
     atomic_uint_fast64_t durable;

@@ -14,8 +14,7 @@ enum {
     BUFFER_KEEP_BYTES = 16 << 20,    /* a batch's buffer that has grown beyond this is freed */
     SPARES_KEEP = 1,                 /* with so many spares, released segments are removed instead of recycled */
     PIECE_BYTES = 32 << 10,          /* zeros in one write. Linux caches them as a unit, and each sync visits all of it */
-    RETRY_SECONDS = 1,               /* how often allocation is tried again on a full disk */
-    DISK_RESERVE_BYTES = 64 << 20    /* new segments leave this much of the disk free */
+    RETRY_SECONDS = 1                /* how often allocation is tried again on a full disk */
 };
 
 uint8_t wal_zeros[WAL_ZERO_BYTES];
@@ -187,7 +186,7 @@ static void add_spare(struct wal *w, uint64_t number) {
 static int has_room(const struct wal *w) {
     struct statvfs disk;
     if (fstatvfs(w->dir, &disk) != 0) return 1;
-    return (uint64_t)disk.f_bavail * disk.f_frsize >= (uint64_t)w->capacity + DISK_RESERVE_BYTES;
+    return (uint64_t)disk.f_bavail * disk.f_frsize >= (uint64_t)w->capacity + w->reserve;
 }
 
 /* Do one step of preparing the next spare. Zeros are really written: syncing into space that is only allocated makes
@@ -260,10 +259,12 @@ static int recycle(struct wal *w, uint64_t until) {
 
 /* Whether fewer spares are ready than an append waits for, or than the next segment needs. There is always to be one: when
  * the disk is full, the log goes on in it, and then in the segments that it releases. But at the beginning of a third
- * segment the oldest one is about to be released and to become the spare. */
+ * segment the oldest one is about to be released and to become the spare. On a small disk, the log
+ * waits longer for that. */
 static int lacks_spare(const struct wal *w) {
     int release_near = w->fill_sequence - w->first >= 2 && w->fill <= w->fill_capacity / 32;
-    uint32_t wanted = release_near ? 0 : 1;
+    int is_postponed = w->postpone_until && w->fill_sequence > w->first && w->fill_capacity - w->fill > w->postpone_until;
+    uint32_t wanted = release_near || is_postponed ? 0 : 1;
     return wal_unclaimed(w) < (w->want > wanted ? w->want : wanted);
 }
 

@@ -13,8 +13,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from storage.disk_space import DISK_MARGIN_BYTES, DISK_RESERVE_BYTES, FLUSH_FREE_BYTES
 from storage.proposal_format import pack_proposal
+from storage.sizes.disk import DiskSizes
 from tests.apply.harness import TIMEOUT, ApplydHarness, attached, proposals, put
 
 NO_SPACE = (Code.RESOURCE_EXHAUSTED, b"etcdserver: mvcc: database space exceeded")
@@ -151,7 +151,7 @@ def test_a_defragmentation_that_fails_says_why(harness: ApplydHarness, monkeypat
     harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(2)
     assert harness.answers() == {1: (Code.INTERNAL, b"kvorum: cannot defragment: broken")}
-    harness.apply.space.quota.free_bytes = lambda: FLUSH_FREE_BYTES - 1
+    harness.apply.space.quota.free_bytes = lambda: DiskSizes().flush_free_bytes - 1
     harness.tick(1)
     harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(1)
@@ -170,7 +170,7 @@ def test_asking_for_alarms_is_a_read(full: ApplydHarness) -> None:
 def test_with_little_room_on_the_disk_puts_are_refused_until_there_is_more(harness: ApplydHarness) -> None:
     """They are refused before they enter the log, where a refusal has no effect. Requests that free space are
     accepted."""
-    free = [DISK_RESERVE_BYTES + 10_000]
+    free = [DiskSizes().reserve_bytes + 10_000]
     harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.tick(1)
     delete = pb.DeleteRangeRequest(key=b"a").SerializeToString()
@@ -190,7 +190,7 @@ def test_a_flush_that_may_not_fit_on_the_disk_is_put_off(
 ) -> None:
     flushed: list[int] = []
     monkeypatch.setattr(harness.keyspace.engine, "begin_flush", flushed.append)
-    free = [FLUSH_FREE_BYTES - 1]
+    free = [DiskSizes().flush_free_bytes - 1]
     harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     harness.commit(*proposals(harness))
@@ -204,7 +204,7 @@ def test_a_flush_that_may_not_fit_on_the_disk_is_put_off(
 def test_a_full_disk_shows_as_an_alarm_of_this_member_alone(harness: ApplydHarness) -> None:
     """In Status and in the list of alarms, so /health and `endpoint health` say it. It refuses nothing that others
     propose, cannot be disarmed, and ends when there is room."""
-    free = [DISK_RESERVE_BYTES + 100]
+    free = [DiskSizes().reserve_bytes + 100]
     harness.apply.space.quota.free_bytes = lambda: free[0]
     harness.tick(1)
     harness.turn(ClientFrame(b"c", alarm(1, pb.AlarmRequest.GET)))
@@ -222,8 +222,8 @@ def test_a_full_disk_shows_as_an_alarm_of_this_member_alone(harness: ApplydHarne
     harness.commit(*proposals(harness))
     harness.commit(Propose(harness.session, 1, pack_proposal(2, 1, 1, put(1, b"a"))))
     assert harness.keyspace.revision == 2
-    for more, shown in ((DISK_MARGIN_BYTES - 1, [1]), (DISK_MARGIN_BYTES, [])):
-        free[0] = DISK_RESERVE_BYTES + harness.keyspace.engine.size_bytes() // 2 + more
+    for more, shown in ((DiskSizes().margin_bytes - 1, [1]), (DiskSizes().margin_bytes, [])):
+        free[0] = DiskSizes().reserve_bytes + harness.keyspace.engine.size_bytes() // 2 + more
         harness.tick(1)
         harness.answers()
         harness.turn(ClientFrame(b"c", alarm(1, pb.AlarmRequest.GET)))

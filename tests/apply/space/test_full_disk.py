@@ -12,20 +12,21 @@ from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from storage.disk_space import DISK_RESERVE_BYTES, RESERVE_FILE_BYTES, REWRITE_BYTES_MAX
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.rocks_errors import StoreDamaged
+from storage.sizes.disk import REWRITE_BYTES_MAX, SEGMENT_BYTES, DiskSizes
 from tests.apply.harness import ApplydHarness, proposals, put
 from tests.support.memory_engine import MemoryEngine
 
 MIB = 1 << 20
+RESERVE = DiskSizes().reserve_bytes
 DEFRAGMENT = wire.encode(Method.DEFRAGMENT, Kind.CALL, 0, 1, b"")
 
 
 class Disk(MemoryEngine):
     """An engine with files of a given size, on a disk with a reserve."""
 
-    file_bytes = RESERVE_FILE_BYTES
+    file_bytes = RESERVE
 
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
@@ -48,10 +49,10 @@ class Disk(MemoryEngine):
         return True
 
     def hold(self) -> None:
-        self.held, self.free = True, self.free - RESERVE_FILE_BYTES
+        self.held, self.free = True, self.free - RESERVE
 
     def release(self) -> None:
-        self.held, self.free = False, self.free + RESERVE_FILE_BYTES
+        self.held, self.free = False, self.free + RESERVE
 
 
 def member(disk: Disk, data: int) -> ApplydHarness:
@@ -72,7 +73,7 @@ def resize(harness: ApplydHarness, data: int) -> None:
 @pytest.mark.parametrize(("files", "rewrite"), [(300 * MIB, 150 * MIB), (9 * REWRITE_BYTES_MAX, REWRITE_BYTES_MAX)])
 @pytest.mark.parametrize("spare", [0, MIB])
 def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int, spare: int) -> None:
-    harness = member(Disk(files, DISK_RESERVE_BYTES + rewrite + spare), files // 2)
+    harness = member(Disk(files, RESERVE + rewrite + spare), files // 2)
     assert harness.apply.metrics.disk_headroom_bytes.value == spare
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     assert len(proposals(harness)) == bool(spare)
@@ -82,14 +83,14 @@ def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int
 @pytest.mark.parametrize(("blobs", "rewrite"), [(30, 150), (90, 225), (100, 250), (120, 225), (290, 150)])
 @pytest.mark.parametrize("spare", [0, MIB])
 def test_writes_leave_more_room_if_the_store_can_consist_of_long_keys(blobs: int, rewrite: int, spare: int) -> None:
-    disk = Disk(300 * MIB, DISK_RESERVE_BYTES + rewrite * MIB + spare)
+    disk = Disk(300 * MIB, RESERVE + rewrite * MIB + spare)
     disk.blobs = blobs * MIB
     harness = member(disk, (300 + blobs) * MIB // 2)
     harness.turn(ClientFrame(b"c", put(1, b"a")))
     assert len(proposals(harness)) == bool(spare)
 
 
-@pytest.mark.parametrize(("free", "accepted"), [(DISK_RESERVE_BYTES + MIB, 1), (DISK_RESERVE_BYTES, 0)])
+@pytest.mark.parametrize(("free", "accepted"), [(RESERVE + MIB, 1), (RESERVE, 0)])
 def test_a_running_rewrite_may_use_its_room_but_not_that_for_flushes(free: int, accepted: int) -> None:
     disk = Disk(300 * MIB, free)
     disk.rewriting = 200 * MIB
@@ -162,13 +163,33 @@ def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:
         harness.tick(2)
 
 
-@pytest.mark.parametrize(("segment", "size"), [("", RESERVE_FILE_BYTES), (str(MIB), MIB)])
+@pytest.mark.parametrize(("segment", "size"), [("", RESERVE), (str(MIB), MIB)])
 def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path, monkeypatch, segment, size) -> None:
     monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", segment)
-    ReserveFile(str(tmp_path)).hold()
+    ReserveFile(str(tmp_path), DiskSizes()).hold()
     assert size <= (tmp_path / "reserve").stat().st_blocks * 512 < 2 * size
-    reserve = ReserveFile(str(tmp_path))
+    reserve = ReserveFile(str(tmp_path), DiskSizes())
     assert reserve.held
     reserve.release()
     assert not reserve.held
     assert not list(tmp_path.iterdir())
+
+
+def test_a_reserve_file_for_another_size_of_the_disk_is_replaced(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", str(MIB))
+    ReserveFile(str(tmp_path), DiskSizes()).hold()
+    reserve = ReserveFile(str(tmp_path), DiskSizes(256 * MIB))
+    assert (reserve.held, list(tmp_path.iterdir())) == (False, [])
+    reserve.hold()
+    assert (tmp_path / "reserve").stat().st_size == MIB // 4
+
+
+@pytest.mark.parametrize("free", range(200, 400, 28))
+def test_the_reserve_file_leaves_space_for_writes_also_if_a_segment_follows_it(free) -> None:
+    disk = Disk(0, free * MIB)
+    disk.held = False
+    harness = member(disk, 0)
+    assert disk.held == (free >= 256)
+    disk.free -= SEGMENT_BYTES
+    harness.tick(1)
+    assert not harness.apply.space.quota.disk_full

@@ -16,6 +16,7 @@ from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.engine.rocks_options import store_options
+from storage.sizes.disk import DiskSizes
 from storage.snapshot import checkpoint, damage, replacement
 from storage.snapshot.checkpoint import Checkpoint
 from storage.snapshot.replacement import Incoming
@@ -153,11 +154,11 @@ def test_a_crash_in_the_last_step_loses_no_blob_file(owner: BlobStore, receiver:
 
 @pytest.mark.integration
 def test_the_files_of_another_source_make_room(owner: BlobStore, tmp_path: Path) -> None:
-    with small_disk(tmp_path / "disk", 2 + (replacement.TRANSFER_FREE_BYTES >> 20)) as disk:
+    with small_disk(tmp_path / "disk", 256) as disk:
         receiver = receiver_in(disk)
         Incoming(receiver)
         (disk / "store.next" / "000009.blob.0123456789abcdef").write_bytes(bytes(1 << 20))
-        fill(disk, but=replacement.TRANSFER_FREE_BYTES)
+        fill(disk, but=DiskSizes(256 << 20).transfer_free_bytes)
         assert transfer(owner.path, receiver) == 3
 
 

@@ -4,9 +4,9 @@ from contextlib import closing
 
 import pytest
 
-from storage.disk_space import SEGMENT_BYTES
 from storage.log.entry import Entry
 from storage.log.wal import TEST_VARIABLE, WriteAheadLog
+from storage.sizes.disk import SEGMENT_BYTES
 
 SMALL = 64 << 10
 

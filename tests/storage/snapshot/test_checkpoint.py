@@ -179,7 +179,7 @@ def test_a_wrong_plan_is_rejected(store: Path, plan: bytes) -> None:
 
 
 def test_a_full_disk_is_noticed_before_the_transfer(owner: Owner, store: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replacement, "TRANSFER_FREE_BYTES", 1 << 60)
+    monkeypatch.setattr(replacement, "free_bytes", lambda path: 1 << 20)
     incoming = Incoming(store)
     with pytest.raises(OSError, match="too little space"):
         receive(incoming, stream(owner, incoming))

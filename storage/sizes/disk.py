@@ -1,0 +1,108 @@
+"""The thresholds at which a node considers disk space short, and their order.
+
+As a disk fills, a node gives up first what it can best do without. Flushes come last, because the WAL can release
+segments only after one, and deleted data is freed only after one.
+
+    free on the disk                      below it
+    ------------------------------------  -----------------------------------------------------------
+    four times the blob garbage           the garbage is collected early
+    the tables + reserve_bytes            automatic compactions pause
+    the snapshot + transfer_free_bytes    a snapshot is refused
+    SEGMENT_BYTES + reserve_bytes         the WAL only reuses its segments
+    rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless the others serve
+    reserve_bytes                         a sweep or a defragmentation gets the reserve file
+    flush_free_bytes                      no flush begins; clients leave before one is needed
+
+    free in the WAL's segments
+    ------------------------------------
+    RELEASE_BYTES                         no entries are kept for other members
+    POSTPONED_SPARE_BYTES                 on a small disk, the WAL stops waiting for a segment to reuse
+    HANDOVER_BYTES                        a leader hands over, and clients leave
+    WAL_RESERVE_BYTES + VOTES_BYTES       a leader refuses proposals
+    VOTES_BYTES                           a follower refuses entries
+
+The names in lower case belong to DiskSizes, and shrink with a small disk. The WAL's sizes never do, because a segment
+must hold the largest entry of any member. None of these sizes affects the result of an entry.
+
+`kvorumctl check health` and the alerts warn earlier, from the metric kvorum_disk_headroom_bytes. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+LARGE_DISK_BYTES: Final = 1 << 30
+"""A disk of at least this size gets the full reserves. A smaller one gets them in proportion."""
+DISK_BYTES_MIN: Final = 160 << 20
+"""Two segments, the reserves and a few MiB of data. The reserves shrink no further."""
+
+GARBAGE_SHARE: Final = 4
+"""Blob garbage may take one part in this many of the free space."""
+COMPACTION_BYTES: Final = 512 << 20
+"""The output of a compaction of level 0, with a margin."""
+REWRITE_BYTES_MAX: Final = 2 << 30
+"""RocksDB rewrites a large store in parts: a compaction reads up to 25 tables of 64 MiB, or level 0 and the next."""
+
+SEGMENT_BYTES: Final = 64 << 20
+RELEASE_BYTES: Final = 27 << 20
+POSTPONED_SPARE_BYTES: Final = 24 << 20
+HANDOVER_BYTES: Final = 20 << 20
+WAL_RESERVE_BYTES: Final = 12 << 20
+"""More than the largest entry, with the default --max-request-bytes."""
+VOTES_BYTES: Final = 256 << 10
+"""A few thousand terms and votes. Without it the member could not vote or campaign."""
+
+assert REWRITE_BYTES_MAX > COMPACTION_BYTES
+# On a large disk that is not full, a spare is ready while 7/16 of the current segment are still free.
+assert SEGMENT_BYTES * 7 // 16 > RELEASE_BYTES > POSTPONED_SPARE_BYTES > HANDOVER_BYTES
+assert HANDOVER_BYTES > WAL_RESERVE_BYTES + VOTES_BYTES
+
+
+class DiskSizes:
+    """The reserves for a file system of `total_bytes`. One that reports a size of 0 has no limit."""
+
+    def __init__(self, total_bytes: int = LARGE_DISK_BYTES) -> None:
+        self.total_bytes = total_bytes
+        self.is_small = 0 < total_bytes < LARGE_DISK_BYTES
+        """The WAL makes do with two segments whenever it can, so that the rest of the disk is left to the store."""
+        counted = max(total_bytes, DISK_BYTES_MIN) if self.is_small else LARGE_DISK_BYTES
+
+        self.reserve_bytes = reserve = counted // 16 >> 20 << 20
+        """What writes, compactions and new segments leave free for flushes: all memtables, twice. It is also the size
+        of the reserve file."""
+        self.memtable_bytes_max = reserve // 4
+        self.flush_free_bytes = reserve * 5 // 8
+        """Both memtables fit into it."""
+        self.flush_bytes = 2 * self.memtable_bytes_max
+        """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly adds files."""
+        self.overdue_bytes = self.memtable_bytes_max // 4
+        """Entries of this size can fill a memtable, because small writes take up to four times their size there."""
+        self.margin_bytes = reserve // 4
+        """Hysteresis: a member accepts writes again only when this much more is free."""
+
+        next_segment = 0 if self.is_small else SEGMENT_BYTES
+        self.reserve_file_headroom = 2 * reserve + next_segment
+        """The reserve file is created only with this much space for writes, so that it does not make the disk full."""
+        self.transfer_free_bytes = 2 * (reserve + next_segment)
+        """What a received snapshot leaves free, so that the member accepts writes afterwards."""
+
+        assert reserve > self.flush_free_bytes > 2 * self.memtable_bytes_max
+        assert self.transfer_free_bytes > next_segment + reserve + self.margin_bytes
+        # The previous segment is flushed before the WAL wants to reuse it.
+        assert self.flush_bytes < SEGMENT_BYTES - RELEASE_BYTES
+        # Whether the reserve file or the second segment is created first, both fit, and leave space for writes.
+        assert counted > 2 * SEGMENT_BYTES + 2 * reserve + self.margin_bytes
+
+
+def rewrite_bytes(file_bytes: int, blob_bytes: int) -> int:
+    """The space to keep for rewriting a store with `file_bytes` of files, of which `blob_bytes` are blob files.
+
+    Deleted data leaves the disk only when RocksDB has rewritten its files, and it writes the new ones before it deletes
+    the old ones. Half of their size is enough to rewrite the rest after half of the data is deleted.
+
+    Long keys need more. Each is twice in the tables and once in a blob file, and deleting it writes it twice more: in
+    the sweep and in the rewrite. That takes the size of the tables, up to twice that of the blob files. A quarter is
+    added, because each flush and each new file also repeats keys: in RocksDB's MANIFEST, and in the sweep's position.
+    """
+    long_keys = min(file_bytes - blob_bytes, 2 * blob_bytes) * 5 // 4
+    return min(max(file_bytes // 2, long_keys), REWRITE_BYTES_MAX)
