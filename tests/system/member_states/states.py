@@ -26,7 +26,7 @@ def prepared(make_cluster, state, role):
     with contextlib.ExitStack() as stack:
         cluster = make_cluster(settings=catch_up.SETTINGS if state in (catching_up_by_snapshot, repairing) else {})
         if getattr(state, "needs_small_disk", False):
-            stack.enter_context(small_disk(cluster.data_dir(0), 400))
+            stack.enter_context(small_disk(cluster.data_dir(0), 1024))
         stack.enter_context(cluster)
         leader = 0 if role == "leader" else 1
         target = cluster.request(leader, Method.STATUS, pb.StatusRequest()).header.member_id

@@ -430,7 +430,7 @@ def test_a_full_disk_refuses_snapshots_and_disturbs_no_other_client(tmp_path: Pa
         kvorum.client(cluster.endpoints, timeout=30) as client,
     ):
         some_keys(client, 100)
-        ballast = fill(disk, but=20 << 20)
+        ballast = fill(disk, but=8 << 20)  # too little for a flush
         eventually(lambda: "no space" in save(cluster, tmp_path / "full.db").stderr, what="a refusal")
         refused = save(cluster, tmp_path / "full.db")
         assert (refused.returncode, NO_SPACE.text in refused.stderr) == (INTERRUPTED, True), refused.stderr
