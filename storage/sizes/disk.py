@@ -93,6 +93,20 @@ class DiskSizes:
         # Whether the reserve file or the second segment is created first, both fit, and leave space for writes.
         assert counted > 2 * SEGMENT_BYTES + 2 * reserve + self.margin_bytes
 
+    def describe(self) -> str:
+        """For the log."""
+        size = f"{self.total_bytes >> 20} MiB" if self.total_bytes else "of unknown size"
+        return f"disk {size}: reserves 2 x {self.reserve_bytes >> 20} MiB"
+
+    def shortage(self) -> str:
+        """A warning if a member cannot work for long on this disk, or else ""."""
+        if not 0 < self.total_bytes < DISK_BYTES_MIN:
+            return ""
+        return (
+            f"the disk has {self.total_bytes >> 20} MiB, which is below the minimum of {DISK_BYTES_MIN >> 20} MiB: "
+            f"the WAL needs {2 * SEGMENT_BYTES >> 20} MiB, and writes will soon be refused; use a larger volume"
+        )
+
 
 def rewrite_bytes(file_bytes: int, blob_bytes: int) -> int:
     """The space to keep for rewriting a store with `file_bytes` of files, of which `blob_bytes` are blob files.

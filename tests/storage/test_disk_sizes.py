@@ -29,6 +29,11 @@ def test_memtables_and_batches_fit_into_their_reserves_on_every_disk():
     assert Limits().batch_bytes_max < WAL_RESERVE_BYTES
 
 
+def test_only_a_disk_below_the_minimum_gets_a_warning():
+    assert "128 MiB, which is below the minimum of 160 MiB" in DiskSizes(128 * MIB).shortage()
+    assert DiskSizes(DISK_BYTES_MIN).shortage() == DiskSizes(0).shortage() == ""
+
+
 def test_backups_leave_the_reserve_and_a_segment():
     assert space.RESERVE_BYTES == DiskSizes().reserve_bytes == SEGMENT_BYTES
 

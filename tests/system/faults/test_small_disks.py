@@ -32,6 +32,7 @@ def test_a_new_member_takes_writes_after_it_has_made_all_its_reserves(tmp_path, 
         for number in range(20):
             client.put(f"key{number}", bytes(100_000))
         assert not list(client.list_alarms())
+        assert f"disk {mebibytes} MiB: reserves 2 x {mebibytes // 16} MiB" in cluster.log(0)
 
 
 @pytest.mark.soak
