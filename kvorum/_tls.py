@@ -11,14 +11,21 @@ three ways, and the first two changed in Python 3.13:
 from __future__ import annotations
 
 import ssl
+import threading
+from pathlib import Path
 
 _CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
 """For TLS 1.2. All have forward secrecy, like those that Go offers."""
+_piped: dict[str, str] = {}
+_reading_pipe = threading.Lock()
 
 
 def client_context(ca_file: str | None = None) -> ssl.SSLContext:
     """A context that trusts the certificates in `ca_file`, or else the system's. Raises OSError for a bad file."""
-    context = ssl.create_default_context(cafile=ca_file)
+    if ca_file and Path(ca_file).is_fifo():
+        context = ssl.create_default_context(cadata=_read_pipe(ca_file))
+    else:
+        context = ssl.create_default_context(cafile=ca_file)
     context.verify_flags = ssl.VERIFY_X509_TRUSTED_FIRST | ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_ciphers(_CIPHERS)
     return context
@@ -28,7 +35,8 @@ def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verif
     """The context for etcdctl's --cacert, --cert and --key. Raises ValueError, which names the unusable file."""
     try:
         for path in filter(None, (ca_file, cert_file, key_file)):
-            open(path, "rb").close()  # the errors of the ssl module do not name the file
+            if not Path(path).is_fifo():  # closing a named pipe would discard its content
+                open(path, "rb").close()  # the errors of the ssl module do not name the file
     except OSError as error:
         raise ValueError(f"--cacert, --cert and --key: {error}") from None
     context = _trusting(ca_file, "--cacert")
@@ -40,6 +48,16 @@ def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verif
     if not verify:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     return context
+
+
+def _read_pipe(path: str) -> str:
+    """A pipe, as in `--cacert <(command)`, can be read only once, so its content is kept for later connections."""
+    with _reading_pipe:
+        if path not in _piped:
+            _piped[path] = Path(path).read_text("ascii", errors="ignore")  # text between PEM blocks has no meaning
+    if not _piped[path]:  # with empty data, the ssl module would trust the system's CAs
+        raise OSError("the pipe is empty")
+    return _piped[path]
 
 
 def _trusting(path: str, flag: str) -> ssl.SSLContext:

@@ -12,6 +12,7 @@ import os
 import re
 import ssl
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from kvorum import _tls
@@ -35,6 +36,9 @@ class Misconfigured(Exception):
 
 def tls_context(tls: Tls) -> ssl.SSLContext:
     """Raises ValueError, which names the unusable file."""
+    for flag, path in (("--cert", tls.cert_file), ("--key", tls.key_file)):
+        if os.path.exists(path) and Path(path).is_fifo():
+            raise ValueError(f"{flag}: {path} is a pipe, but it is read again for each connection: name a file")
     key = tls.key_file or tls.cert_file
     with suppress(OSError), open(key, "rb") as file:  # from_files() reports an unreadable file
         if _ENCRYPTED.search(file.read(KEY_BYTES_MAX)):  # OpenSSL would prompt for each connection

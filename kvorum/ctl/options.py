@@ -149,7 +149,11 @@ class Settings:
             except (errors.Unavailable, errors.AuthFailed) as error:
                 # Without a login, etcdctl connects only for its request, and so reports a failed request.
                 by_grpc = all(isinstance(self.protocols.endpoint(one), ClientUrl) for one in self.endpoints)
-                raise Failure(Exit.ERROR if by_grpc and not self._login else Exit.BAD_CONNECTION, error.text) from None
+                text = error.text
+                if text == errors.Unreachable.text:  # the first attempt is still waiting, as behind a firewall
+                    endpoints = ",".join(map(self.protocols.shown, self.endpoints))
+                    text += f": {endpoints}: no answer within {self.dial_timeout:g} s (--dial-timeout)"
+                raise Failure(Exit.ERROR if by_grpc and not self._login else Exit.BAD_CONNECTION, text) from None
             except errors.DeadlineExceeded as error:  # not ambiguous: the command has sent nothing yet
                 raise Failure(Exit.ERROR, error.text) from None
             if self.debug:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import socket
 import ssl
 import threading
@@ -132,6 +133,43 @@ def test_an_encrypted_key_is_refused_without_a_prompt(files, tmp_path, form):
     path.write_bytes(key.private_bytes(pem.Encoding.PEM, form, pem.BestAvailableEncryption(b"secret")))
     code, _, err = ctl(f"--endpoints=unixs:{tmp_path}/none", "--cert", files.certificate, f"--key={path}", "get", "a")
     assert (code, b"is encrypted" in err) == (128, True)
+
+
+@contextmanager
+def piped(path, content):
+    os.mkfifo(path)
+    writer = threading.Thread(target=path.write_bytes, args=[content], daemon=True)
+    writer.start()
+    yield path
+    writer.join(HANG_SECONDS)
+
+
+def test_the_ca_can_come_from_a_pipe(etcd, files, tmp_path):
+    with piped(tmp_path / "ca", "# Zürich\n".encode() + Path(files.ca_file).read_bytes()) as ca:
+        code, out, err = ctl(*PATIENT, f"--endpoints=https://127.0.0.1:{etcd.port}", f"--cacert={ca}", "member", "list")
+    assert (code, etcd.plain in out.decode(), err) == (0, True, b"")
+
+
+def test_an_empty_pipe_does_not_stand_for_the_systems_cas(tmp_path):
+    with piped(tmp_path / "ca", b"") as ca:
+        code, _, err = ctl(f"--endpoints=unixs:{tmp_path}/none", f"--cacert={ca}", "get", "a")
+    assert (code, b"the pipe is empty" in err) == (128, True)
+
+
+@pytest.mark.parametrize("flag", ["--cert", "--key"])
+def test_a_pipe_is_refused_as_a_certificate_or_key(files, tmp_path, flag):
+    os.mkfifo(tmp_path / "pipe")
+    given = {"--cert": files.certificate, "--key": files.key, flag: tmp_path / "pipe"}
+    code, _, err = ctl(f"--endpoints=unixs:{tmp_path}/none", *(f"{n}={path}" for n, path in given.items()), "get", "a")
+    assert (code, f"{flag}: {tmp_path}/pipe is a pipe" in err.decode()) == (128, True)
+
+
+@pytest.mark.parametrize("scheme", ["https", "tcp"])
+def test_an_endpoint_that_stays_silent_is_named(scheme):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        endpoint = f"{scheme}://127.0.0.1:{silent.getsockname()[1]}"
+        code, _, err = ctl(f"--endpoints={endpoint}", "--dial-timeout=100ms", "get", "a")
+    assert (code > 0, f"cannot connect to the cluster: {endpoint}: no answer" in err.decode()) == (True, True)
 
 
 def test_a_missing_certificate_is_named_at_once_with_tls_1_2(files):
