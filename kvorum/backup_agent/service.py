@@ -33,7 +33,9 @@ FOLLOW_RETRY_SECONDS_MAX = 0.5
 RETRY_SECONDS_MAX = 15.0
 STOP_SECONDS = 3.0
 
-_FINAL = (errors.PermissionDenied, errors.AuthFailed, errors.UserEmpty, errors.VersionMismatch)
+NOT_PERMITTED = (errors.PermissionDenied, errors.UserEmpty, errors.UserNotFound)
+"""The last one is for a client certificate whose common name is not a user."""
+_FINAL = (*NOT_PERMITTED, errors.AuthFailed, errors.VersionMismatch)
 
 
 def await_archive(

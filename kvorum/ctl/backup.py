@@ -13,14 +13,13 @@ from pathlib import Path
 
 import click
 
-from kvorum import errors
 from kvorum.backup import encryption
 from kvorum.backup.retention import Retention
 from kvorum.backup.store import is_bucket
 from kvorum.backup.writer import Writer
 from kvorum.backup_agent import agent, metrics
 from kvorum.backup_agent.failures import log
-from kvorum.backup_agent.service import Service, await_archive
+from kvorum.backup_agent.service import NOT_PERMITTED, Service, await_archive
 from kvorum.backup_agent.source import POLL_TIMEOUT, ClusterSource
 from kvorum.backup_agent.space import MemberSpace
 from kvorum.ctl.backup_keygen import keygen
@@ -91,7 +90,7 @@ def run(
         service = Service(worker, archive, source, Retention(archive, retention, adopt=adopt), counters, space)
         try:
             service.run(lambda: bool(signals))
-        except (errors.PermissionDenied, errors.UserEmpty) as error:
+        except NOT_PERMITTED as error:
             raise Failure(Exit.ERROR, f"{error.text} (a backup needs --user with the role root)") from None
 
 

@@ -26,6 +26,7 @@ from tests.backup.model import MemoryStore
     [
         (errors.Refused("unknown method 46", errors.Code.UNIMPLEMENTED), "newer release on every member"),
         (errors.PermissionDenied(), "permission denied"),
+        (errors.UserNotFound(), "user name not found"),
         (StoreError("no such bucket"), "no such bucket"),
     ],
 )
