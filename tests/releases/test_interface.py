@@ -100,7 +100,9 @@ def test_variables_and_keys_of_the_file_set_their_settings(folder, tmp_path) -> 
     file.write_text("".join(f"{words[1]} = {words[3]}\n" for words in lines if words[0] == "key"))
     values = gather({"config-file": str(file)}, {}, pytest.fail)
     assert set(values) == set(variables.values())
-    assert resolve(values) == resolve({})._replace(movable_ports=()), "a port that the file names does not move"
+    caches = {"cache_bytes": 16 << 20, "value_cache_bytes": 128 << 20} if "cache-bytes" in values else {}
+    fixed = resolve({})._replace(movable_ports=(), **caches)
+    assert resolve(values) == fixed, "a port that the file names does not move, and its caches do not shrink"
 
 
 @pytest.mark.parametrize(
