@@ -1,10 +1,8 @@
-"""The command `etcd` of the image, which is `kvorum node` in the working directory of etcd's image."""
+"""The command `etcd` of the image, which is `kvorum node`."""
 
-import os
 import sys
 
-from kvorum_server import main
+from kvorum_server import main, working_directory
 
-if os.getcwd() == "/var/lib/kvorum":  # cluster/startup/places.py still finds and keeps the data there
-    os.chdir("/")
+working_directory.enter()
 sys.exit(main("cluster.cli.image", "etcd"))

@@ -4,10 +4,10 @@
     etcdutl snapshot status, and all other commands of etcdctl        ──▶  kvorumctl
 
 Flags, defaults, stdout and exit codes are etcdutl's. Like etcdutl, a restore reads no settings from the environment,
-which in a member's container describes the running member. Relative paths start at /, as in etcd's image; for the
-directories of a restore, see cluster/startup/places.py.
+which in a member's container describes the running member. For relative paths, see
+ops/kvorum_server/working_directory.py.
 
-The server has its own copy of the package `kvorum`, so nothing is imported before the command is known.
+The server has its own copy of the package `kvorum`, so neither is imported before the command is known.
 """
 
 from __future__ import annotations
@@ -18,8 +18,10 @@ from collections.abc import Collection
 from contextlib import redirect_stdout
 from pathlib import Path
 
+import kvorum_server
+from kvorum_server import working_directory
+
 ERROR, BAD_ARGS, INTERRUPTED = 1, 128, 130
-_IMAGE_HOME = "/var/lib/kvorum"
 
 _RESTORE_DEFAULTS = {
     "--bump-revision": "0",
@@ -112,8 +114,6 @@ def _checked(flags: dict[str, str | None], known: Collection[str]) -> dict[str, 
 
 
 def _restore(files: list[str], flags: dict[str, str]) -> int:
-    import kvorum_server
-
     flags = {flag: flags.get(flag, default) for flag, default in _RESTORE_DEFAULTS.items()}
     if len(files) != 1:
         raise Failure("snapshot restore requires exactly one argument", BAD_ARGS)
@@ -135,7 +135,7 @@ def _restore(files: list[str], flags: dict[str, str]) -> int:
 def _data_dir(given: str, name: str) -> str:
     """A node without --data-dir refuses data in both NAME.kvorum and NAME.etcd. A script for etcd removes only one."""
     path = Path(given or f"{name}.etcd")
-    other = Path(_IMAGE_HOME if os.getcwd() == "/" else "", path.parent, f"{path.stem}.kvorum")
+    other = Path(working_directory.OWN if os.getcwd() == "/" else "", path.parent, f"{path.stem}.kvorum")
     if path.suffix == ".etcd" and os.path.exists(other / "member.json"):
         text = f"a node without --data-dir would find data in both {other} and {path}: move {other} away"
         if not given:
@@ -180,8 +180,7 @@ def _etcdutl(arguments: list[str], flags: dict[str, str | None], global_flags: s
 
 def main() -> int:
     """Returns the exit code."""
-    if os.getcwd() == _IMAGE_HOME:
-        os.chdir("/")
+    working_directory.enter()
     arguments, flags = split(sys.argv[1:])
     is_etcdctl = Path(sys.argv[0]).name == "etcdctl"
     if is_etcdctl and arguments[:2] != ["snapshot", "restore"]:

@@ -97,3 +97,9 @@ def test_a_restore_with_relative_paths_reaches_the_node(podman, tmp_path, place)
     podman("run", "--rm", "--network=none", *options, IMAGE, "etcdutl", "snapshot", "restore", "backup/s.db")
     with node(podman, options, "etcd") as etcdctl:
         assert etcdctl("get", "a").split() == ["a", "1"]
+
+
+def test_a_snapshot_with_a_bare_name_is_saved_on_the_volume(podman, tmp_path):
+    with node(podman, [f"--volume={tmp_path}:{OWN}"], "etcd") as etcdctl:
+        etcdctl("snapshot", "save", "s.db")
+    assert (tmp_path / "s.db").exists()
