@@ -34,8 +34,9 @@ def podman(tmp_path_factory):
 
 
 def job(podman, options, *command):
-    """Run a command in a container of its own, which reaches the members only through the network."""
-    return podman("run", "--rm", f"--network=ns:{podman.namespace(3)}", "--http-proxy=false", *options, IMAGE, *command)
+    """Run a command in a container of its own, which reaches the members only through the network.
+    Its host is Podman's namespace."""
+    return podman("run", "--rm", "--network=host", "--http-proxy=false", *options, IMAGE, *command)
 
 
 def etcdctl(endpoint, *words):
