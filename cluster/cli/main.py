@@ -33,7 +33,7 @@ from cluster.config.flags import for_argparse
 from cluster.config.settings import SETTINGS, ConfigError
 from cluster.config.sources import gather
 from cluster.config.values import Warn, boolean
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit, exit_for_setting
 
@@ -53,6 +53,7 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather) -> int:
     try:
         arguments = vars(_parser().parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
         run = arguments.pop("run")
+        memory_limit.fit()
         return int(run(arguments | {"gather": gather}))
     except ConfigError as error:
         print(f"kvorum: {error}", file=sys.stderr)

@@ -239,13 +239,14 @@ SETTINGS: tuple[Setting, ...] = (
         str(16 << 20),
         "BYTES",
         "memory for the store's cache of small values, indexes and filters, in bytes; 1048576 (1 MiB) to "
-        "1099511627776 (1 TiB)",
+        "1099511627776 (1 TiB). If unset, it is smaller on a member with little memory",
     ),
     Setting(
         "value-cache-bytes",
         str(128 << 20),
         "BYTES",
-        "memory for the recently read values of 1 KB or more, in bytes; 0 to 1099511627776 (1 TiB)",
+        "memory for the recently read values of 1 KB or more, in bytes; 0 to 1099511627776 (1 TiB). If unset, it is "
+        "smaller on a member with little memory",
     ),
     Setting(
         "auto-compaction-mode",

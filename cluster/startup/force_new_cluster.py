@@ -29,7 +29,7 @@ from pathlib import Path
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
-from cluster.runtime import last_quorum, log
+from cluster.runtime import last_quorum, log, memory_limit
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from cluster.startup import revision_bump
@@ -157,6 +157,7 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
     config = NodeConfig.load(argv[0])
+    memory_limit.fit(config)
     try:
         wal, found = WriteAheadLog.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
         with closing(wal):

@@ -75,8 +75,6 @@ class DiskSizes:
         """Both memtables fit into it."""
         self.flush_bytes = 2 * self.memtable_bytes_max
         """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly adds files."""
-        self.overdue_bytes = self.memtable_bytes_max // 4
-        """Entries of this size can fill a memtable, because small writes take up to four times their size there."""
         self.margin_bytes = reserve // 4
         """Hysteresis: a member accepts writes again only when this much more is free."""
 

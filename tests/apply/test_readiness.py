@@ -78,7 +78,7 @@ def test_clients_leave_before_a_flush_would_fail_and_return_with_the_space():
     member = ApplydHarness(disk_free_bytes=lambda: free)
     member.attach()
     member.catch_up()
-    member.apply.space.flushes.applied(DiskSizes().overdue_bytes)
+    member.apply.space.flushes.applied(DiskSizes().memtable_bytes_max // 4)
     assert run(member, 1, **IN_TOUCH).availability.has_left
     free = 50 << 20
     assert not run(member, 1, **IN_TOUCH).availability.redirects

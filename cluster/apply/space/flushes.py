@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from cluster.apply.space.quota import Quota
 from storage.keyspace import Keyspace
+from storage.sizes.memory import SIZES
 
 FLUSH_ENTRIES = 20_000
 FLUSH_TICKS = 300
@@ -38,8 +39,9 @@ class Flushes:
 
     @property
     def is_overdue(self) -> bool:
-        """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that."""
-        return self._bytes >= self._quota.disk.overdue_bytes and not self.possible
+        """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that. Small writes
+        take up to four times their size in a memtable."""
+        return 4 * self._bytes >= min(SIZES.memtable, self._quota.disk.memtable_bytes_max) and not self.possible
 
     def applied(self, size: int) -> None:
         """Entries with `size` bytes of data were applied."""

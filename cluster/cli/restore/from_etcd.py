@@ -15,7 +15,7 @@ from pathlib import Path
 
 from cluster.cli.restore import from_snapshot, target_dirs
 from cluster.config.node import NodeConfig
-from cluster.runtime import log
+from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
@@ -47,6 +47,7 @@ def import_etcd(config: NodeConfig) -> None:
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
     die_with_parent()
+    memory_limit.fit()
     config = NodeConfig.load(argv[0])
     log.inherit(f"{config.name}/import")
     try:
