@@ -3,6 +3,7 @@ them."""
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import fcntl
 import json
@@ -127,6 +128,22 @@ def test_compaction_after_a_migration_frees_all_old_changes(member: driver.Membe
         assert keyspace.state.size == sum(len(kv) + row_keys.CHANGE_BYTES for kv in newest)
 
 
+def copy_at_one_moment(source: Path, target: Path) -> None:
+    """RocksDB's threads go on working. A copy is what a crash leaves only if they have changed nothing meanwhile."""
+    spares = shutil.ignore_patterns("spare.tmp", "*.spare")
+
+    def sizes() -> dict[Path, int]:
+        return {path: path.stat().st_size for path in source.rglob("*") if not spares("", [path.name])}
+
+    while True:
+        with contextlib.suppress(FileNotFoundError, shutil.Error):
+            before = sizes()
+            shutil.copytree(source, target, ignore=spares)
+            if sizes() == before:
+                return
+        shutil.rmtree(target, ignore_errors=True)
+
+
 def test_after_a_crash_at_any_step_the_old_files_are_intact_or_the_next_start_finishes(
     member: driver.Member, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,7 +151,7 @@ def test_after_a_crash_at_any_step_the_old_files_are_intact_or_the_next_start_fi
 
     def copy_directory(failpoint: str) -> None:
         crashes.append((failpoint, tmp_path / f"crash{len(crashes)}"))
-        shutil.copytree(member.data_dir, crashes[-1][1], ignore=shutil.ignore_patterns("spare.tmp", "*.spare"))
+        copy_at_one_moment(member.data_dir, crashes[-1][1])
 
     with monkeypatch.context() as patch:
         patch.setattr(driver, "hit", copy_directory)
