@@ -155,6 +155,7 @@ class Applyd:
         self.keyspace, self.link, self.node, self.metrics = keyspace, link, node, metrics
         member, clock = options.member, options.session.clock
         self._timeout_ticks, self._clock, self._audit = options.session.timeout_ticks, clock, options.calls.audit
+        self._cost_clock = options.session.cost_clock
         self._unreported = 0  # bytes applied since the last report to raft
         self._backlog: list[Committed] = []  # entries that did not fit into the last turn
         self._apply_until, self._apply_through = 0.0, 0  # the time and the index that end this turn's applying
@@ -412,7 +413,7 @@ class Applyd:
                 continue
             origin, epoch, number = origin_of(entry.data)
             is_own = proposals.is_own(origin, epoch)
-            before = self._clock()
+            before = self._cost_clock() if is_own else 0.0
             try:
                 outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
             except StoreDamaged as found:  # the transaction has a part of this entry, so it is discarded
@@ -420,7 +421,7 @@ class Applyd:
                 self.health.stalled = True
                 return self._apply_batch(entries[: entry.index - entries[0].index], messages)
             if is_own and not outcome.skipped:
-                own.append((number, outcome, self._clock() - before, txn.costs))
+                own.append((number, outcome, self._cost_clock() - before, txn.costs))
             if txn.checks or txn.full:
                 break
         hit("applyBeforeCommit")
@@ -452,8 +453,8 @@ class Applyd:
         self.feed.on_commit(commit, mark.term)
 
     def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
-        """Respond to the callers of this process's batch `number`, which was applied in whole or in part in `seconds`.
-        `costs`: see WriteTxn."""
+        """Respond to the callers of this process's batch `number`, which was applied in whole or in part. That cost
+        `seconds`. `costs`: see WriteTxn."""
         results, queue, load = outcome.results, self._admission.queue, self.raft.proposals.load_of(number)
         rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))

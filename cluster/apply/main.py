@@ -36,6 +36,7 @@ from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.ipc.shared_clock import SharedClock
 from cluster.runtime import log, memory_limit
+from cluster.runtime.cost_clock import CostClock
 from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.member_list import MemberListFile
@@ -136,6 +137,7 @@ def _options(
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
             clock=time.monotonic,
+            cost_clock=CostClock().seconds,
             wall_clock=SharedClock(config.run_dir).now,
             rng=random.SystemRandom(),
         ),

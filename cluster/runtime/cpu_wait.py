@@ -8,12 +8,12 @@ from cluster.runtime import log
 
 
 class CpuWait:
-    """Covers the threads that exist when it is created. They must live as long as the process."""
+    """Covers the threads that exist when it is created, or `only` that ID. They must live as long as the process."""
 
-    def __init__(self, threads: str = "/proc/self/task") -> None:
+    def __init__(self, threads: str = "/proc/self/task", only: int = 0) -> None:
         self._files: list[int] = []
         try:
-            for thread in os.listdir(threads):
+            for thread in [str(only)] if only else os.listdir(threads):
                 self._files.append(os.open(f"{threads}/{thread}/schedstat", os.O_RDONLY))
         except OSError as error:
             log.info(f"the time spent waiting for a CPU is not available: {error}")

@@ -73,6 +73,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
     values: dict[str, Any] = {
         "high_water": HighWater(),
         "clock": clock,
+        "cost_clock": clock,
         "wall_clock": lambda: 1.7e9 + clock(),
         "rng": random.Random(),
         "audit": None,

@@ -23,6 +23,8 @@ class SessionOptions(NamedTuple):
     high_water: HighWater
     clock: Callable[[], float]
     """Monotonic seconds."""
+    cost_clock: Callable[[], float]
+    """Seconds of work so far, without those of waiting for a CPU (cluster/runtime/cost_clock.py)."""
     wall_clock: Callable[[], float]
     """Unix seconds, by the cluster's clock. It can go back."""
     rng: random.Random

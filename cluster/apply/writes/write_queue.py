@@ -6,7 +6,8 @@
 Every member applies an entry at once and in the log's order, so a write waits for all that were proposed before it.
 Fairness is therefore only possible before the proposal: a *window* bounds the cost of this member's writes in flight,
 and the others wait here. A write costs its operations and bytes, or what the client's last such writes took to apply if
-that was more. Costs only order the proposals, so they need not be the same on every member.
+that was more. That time includes reads from the disk, but not waiting for a CPU: on a busy machine the entries would
+shrink, and so need even more CPU time. Costs only order the proposals, so they need not be the same on every member.
 
 There are three *lanes* with a window each, so a write does not wait here for those of a more expensive kind: short
 writes, long transactions, and *ranged* writes, which compare, read or delete a range, or end a lease. The request of a

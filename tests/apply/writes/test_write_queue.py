@@ -21,12 +21,13 @@ HEAVY_SECONDS = 0.1
 
 
 class Member(ApplydHarness):
-    """Applying a write of the key "heavy" takes HEAVY_SECONDS, and each look at the clock takes `pace`."""
+    """Applying a write of the key "heavy" takes HEAVY_SECONDS, and each look at the clock takes `pace`. Each entry
+    also waits `cpu_wait` for a CPU."""
 
     def __init__(self):
-        self.now = self.pace = 0.0
+        self.now = self.pace = self.cpu_wait = self.worked = 0.0
         self.log = []  # proposed and not committed
-        super().__init__(clock=self.clock, address=bytes.decode)
+        super().__init__(clock=self.clock, cost_clock=lambda: self.worked, address=bytes.decode)
         self.attach()
         self.catch_up()
         self.apply.raft.propose(Method.MEMBER_PUBLISH, pb.MemberPublish(member=pb.Member(ID=1), feature_level=1))
@@ -42,7 +43,9 @@ class Member(ApplydHarness):
         self.keyspace.begin = timed_begin
 
     def applied(self, data, outcome):
-        self.now += HEAVY_SECONDS * min(data.count(b"heavy"), len(outcome.results))
+        seconds = HEAVY_SECONDS * min(data.count(b"heavy"), len(outcome.results))
+        self.worked += seconds
+        self.now += seconds + self.cpu_wait
         return outcome
 
     def clock(self):
@@ -78,8 +81,10 @@ def statuses(member, identity):
     return [status for status, _ in member.answers(identity).values()]
 
 
-def test_cheap_ranged_transactions_are_batched():
+@pytest.mark.parametrize("cpu_wait", [0, HEAVY_SECONDS])
+def test_cheap_ranged_transactions_are_batched(cpu_wait):
     member = Member()
+    member.cpu_wait = cpu_wait
     for counts in ([1, 1, 198], [200]):  # before and after their first measurement
         member.call(b"c", *[ranged(b"cheap")] * 200)
         assert [data.count(b"cheap") for data in member.commit_each()] == counts
