@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from google.protobuf.message import Message
 
 from cluster.ipc.message_types import AuditLines
@@ -20,11 +21,13 @@ DENIED = errors.PermissionDenied.text
 class Notes:
     def __init__(self) -> None:
         self.taken: list[tuple[Origin, str, Method, str]] = []
+        self.requests: list[bytes] = []
         self.lines = ""
 
     def add(self, origin: Origin, user: str, method: int, request: bytes, error: str) -> None:
         assert isinstance(METHODS[Method(method)].request.FromString(request), Message)
         self.taken.append((origin, user, Method(method), error))
+        self.requests.append(request)
 
     def write(self, lines: str) -> None:
         self.lines += lines
@@ -105,3 +108,22 @@ def test_write_is_noted_although_its_long_response_is_cancelled(monkeypatch) -> 
     member.commit(*proposals(member))
     assert 99 not in member.answers(b"c")
     assert [(user, method) for _, user, method, _ in notes.take()] == [("root", Method.DELETE_RANGE)]
+
+
+@pytest.mark.parametrize("is_plain", [True, False])
+def test_each_put_of_a_frame_is_noted_with_its_own_request_and_origin(monkeypatch, is_plain) -> None:
+    member, notes = audited()
+    for connection in (5, 6):
+        member.send(wire.encode(0, Kind.CLIENT, 0, connection << 32, b"10.0.0.%d" % connection), client=b"gateway")
+    member.login("ada", client=b"gateway")
+    if is_plain:
+        monkeypatch.setattr(member.apply._admission, "_admit_records", None)  # they must not be checked one by one
+    else:
+        monkeypatch.setattr(member.apply._admission, "_admit_plain_puts", lambda client: False)
+    calls = [(5, b"a", ""), (6, b"x", DENIED), (6, b"a", "")]
+    puts = [pb.PutRequest(key=key, value=bytes(100 * at)).SerializeToString() for at, (_, key, _) in enumerate(calls)]
+    records = [wire.encode(Method.PUT, Kind.CALL, 1, calls[at][0] << 32 | at + 1, put) for at, put in enumerate(puts)]
+    member.send(*records, client=b"gateway")
+    member.finish()
+    assert notes.take() == [(Origin(f"10.0.0.{host}", "grpc"), "ada", Method.PUT, error) for host, _, error in calls]
+    assert notes.requests == puts

@@ -107,7 +107,7 @@ class Admission:
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._audited or self._root.is_closed or not self._admit_plain_puts(client):
+        elif self._root.is_closed or not self._admit_plain_puts(client):
             self._admit_records(client)
 
     def turn(self, applied: int) -> None:
@@ -175,6 +175,11 @@ class Admission:
             context += act_for(principal)
             for caller in callers:
                 caller.principal = principal
+        if self._audited:
+            for number, caller in enumerate(callers):
+                at = number * offsets.RECORD_NUMBERS
+                caller.origin = self._origins.of(identity, caller.id)
+                caller.payload = frame[numbers[at + offsets.RECORD_PAYLOAD] : numbers[at + offsets.RECORD_PAYLOAD_END]]
         self.queue.add_batch(context + frame if context else frame, callers)
         return True
 
