@@ -2,7 +2,10 @@
 
 Each hand-over of a lock sorts its waiters six times on three members, and RocksDB takes longer to supply a row than the
 sort needs for it. A range of `k` rows is loaded at its second scan for briefs or keys, and every write then updates it.
-So it always equals the store, and dropping it only costs time. Pure.
+So it always equals the store, and dropping it only costs time.
+
+A program with many locks scans each of them too rarely for that. But they usually share a *parent*, the prefix up to
+the preceding slash, which has few rows at any time. That is then loaded, and serves every range within it. Pure.
 """
 
 from __future__ import annotations
@@ -17,12 +20,18 @@ from storage.engine.references import Lookup, briefly
 RANGES_MAX = 8
 RANGE_BYTES = 1 << 20
 """The memory of one range: at most about 5,000 rows."""
+PARENT_SCANS, PARENT_BYTES = 16, 128 << 10
+"""A parent is loaded after this many scans, if it has at most this size. So a futile attempt is cheap."""
+RETRY_SCANS = 10_000
+"""A range that did not fit is tried again after this many scans."""
 IDLE_ROWS = 20_000
 """A range is dropped after this many written rows without a scan, because each write must be compared with it."""
 _ROW_BYTES: Final = 160
 _BOUND_BYTES_MAX: Final = 4096
 
 Bounds = tuple[bytes, bytes]
+Scan = Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
+"""Supplies the stored rows of a range."""
 
 
 class CachedRange:
@@ -43,35 +52,54 @@ class CachedRange:
             self.values.insert(at, value)
             self.size += _ROW_BYTES + len(key) + len(value)
 
+    def part(self, start: bytes, end: bytes) -> CachedRange:
+        """The rows of a range within this one, only for reading."""
+        if start == self.start and end == self.end:
+            return self
+        part, first, last = CachedRange(start, end), bisect_left(self.keys, start), bisect_left(self.keys, end)
+        part.keys, part.values = self.keys[first:last], self.values[first:last]
+        return part
+
 
 class RangeCache:
     def __init__(self) -> None:
         self._ranges: dict[Bounds, CachedRange] = {}  # least recently used first
-        self._seen: dict[Bounds, bool] = {}  # the last ranges that were not cached, and whether each might fit
+        self._misses: dict[Bounds, int] = {}  # of the last ranges and parents; negative after one did not fit
 
-    def get(
-        self, start: bytes, end: bytes, scan: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
-    ) -> CachedRange | None:
-        """The range, if it is cached or should be now. It changes with the next write. `scan` supplies stored rows."""
-        bounds = (start, end)
-        found = self._ranges.pop(bounds, None)
+    def get(self, start: bytes, end: bytes, scan: Scan) -> CachedRange | None:
+        """The range, if it is cached or should be now. It may change with the next write."""
+        found = self._containing(start, end)
+        if found is None and len(start) + len(end) <= _BOUND_BYTES_MAX:
+            found = self._missed((start, end), 2, RANGE_BYTES, scan)
+            if found is None and (parent := _parent(start, end)) is not None:
+                found = self._missed(parent, PARENT_SCANS, PARENT_BYTES, scan)
         if found is None:
-            fits = self._seen.pop(bounds, None)
-            found = _loaded(start, end, scan(start, end)) if fits else None
-            if found is None:
-                self._remember(bounds, fits is None)
-                return None
+            return None
         found.idle = 0
-        self._ranges[bounds] = found
+        self._ranges[found.start, found.end] = found
         if len(self._ranges) > RANGES_MAX:
             del self._ranges[next(iter(self._ranges))]
-        return found
+        return found.part(start, end)
 
-    def _remember(self, bounds: Bounds, might_fit: bool) -> None:
-        if len(bounds[0]) + len(bounds[1]) <= _BOUND_BYTES_MAX:
-            self._seen[bounds] = might_fit
-            if len(self._seen) > RANGES_MAX:
-                del self._seen[next(iter(self._seen))]
+    def _containing(self, start: bytes, end: bytes) -> CachedRange | None:
+        """Removes it, so that it can be added as the most recent one."""
+        for cached in self._ranges.values():
+            if cached.start <= start and end <= cached.end:
+                return self._ranges.pop((cached.start, cached.end))
+        return None
+
+    def _missed(self, bounds: Bounds, scans: int, bytes_max: int, scan: Scan) -> CachedRange | None:
+        """Count a scan that the range would have served, and load it after this many."""
+        misses = self._misses.pop(bounds, 0) + 1
+        if misses >= scans:
+            found = _loaded(bounds[0], bounds[1], scan(bounds[0], bounds[1]), bytes_max)
+            if found is not None:
+                return found
+            misses = -RETRY_SCANS
+        self._misses[bounds] = misses
+        if len(self._misses) > 2 * RANGES_MAX:
+            del self._misses[next(iter(self._misses))]
+        return None
 
     def written(self, batch: Batch) -> None:
         """Account for a batch that was written."""
@@ -89,13 +117,21 @@ class RangeCache:
                 del self._ranges[bounds]
 
 
-def _loaded(start: bytes, end: bytes, rows: Iterator[tuple[bytes, bytes]]) -> CachedRange | None:
+def _parent(start: bytes, end: bytes) -> Bounds | None:
+    """The rows of locks/ for those of locks/a/. None if there is no such prefix that has the whole range."""
+    at = start.rfind(b"/", 0, len(start) - 1)
+    if at < 0 or end > start[:at] + b"0":
+        return None
+    return start[: at + 1], start[:at] + b"0"
+
+
+def _loaded(start: bytes, end: bytes, rows: Iterator[tuple[bytes, bytes]], bytes_max: int) -> CachedRange | None:
     found = CachedRange(start, end)
     for key, value in rows:
         found.keys.append(key)
         found.values.append(value)
         found.size += _ROW_BYTES + len(key) + len(value)
-        if found.size > RANGE_BYTES:
+        if found.size > bytes_max:
             return None
     return found
 

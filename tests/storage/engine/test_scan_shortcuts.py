@@ -6,7 +6,7 @@ import random
 import threading
 from collections import Counter
 from contextlib import closing
-from itertools import chain
+from itertools import chain, count
 from weakref import WeakSet
 
 from storage.engine import gaps, range_cache, rocks_handles
@@ -75,7 +75,7 @@ def test_every_scan_returns_the_rows_as_of_its_start(tmp_path, monkeypatch):
 
 
 def test_a_cached_range_equals_the_store(tmp_path, monkeypatch):
-    for name, limit in {"RANGES_MAX": 3, "RANGE_BYTES": 3000, "IDLE_ROWS": 60}.items():
+    for name, limit in {"RANGES_MAX": 3, "RANGE_BYTES": 3000, "IDLE_ROWS": 60, "RETRY_SCANS": 2}.items():
         monkeypatch.setattr(range_cache, name, limit)
     dice, model, seen = random.Random(2), MemoryEngine(), Counter()
     ranges = [(b"k000", b"k030"), (b"k020", b"k070"), (b"k100", b"k101"), (b"k150", b"l")]
@@ -84,7 +84,7 @@ def test_a_cached_range_equals_the_store(tmp_path, monkeypatch):
         for _ in range(1000):
             bounds, batch = dice.choice(ranges), random_batch(dice)
             seen["a hit"] += bounds in cached
-            seen["too large"] += engine._ranges._seen.get(bounds) is False
+            seen["too large"] += engine._ranges._misses.get(bounds, 0) < 0
             scans = [(each.rows(*bounds, brief=True), each.scan_keys(*bounds)) for each in (engine, model)]
             before = list(cached.values())
             engine.write(batch)
@@ -94,6 +94,52 @@ def test_a_cached_range_equals_the_store(tmp_path, monkeypatch):
             assert list(map(list, scans[0])) == list(map(list, scans[1]))
             assert len(cached) <= 3
     assert min(seen.values()) >= 5, seen
+
+
+def test_ranges_that_are_served_by_their_parent_equal_the_store(tmp_path, monkeypatch):
+    limits = {"RANGES_MAX": 2, "RANGE_BYTES": 2500, "PARENT_SCANS": 3, "PARENT_BYTES": 1500, "RETRY_SCANS": 5}
+    for name, limit in limits.items():
+        monkeypatch.setattr(range_cache, name, limit)
+    dice, model, seen = random.Random(3), MemoryEngine(), Counter()
+    names = [b"klock/%d" % number for number in range(12)] + [b"klock", b"klock/", b"klock/1/x", b"klock0", b"kloc/k"]
+    parent = (b"klock/", b"klock0")
+    with closing(RocksEngine(tmp_path)) as engine:
+        cached = engine._ranges._ranges
+        for turn in range(1200):
+            name, batch = dice.choice(names), Batch()
+            bounds = (name + b"/", dice.choice([name + b"0"] * 8 + [b"klock0", b"klock1"]))
+            for _ in range(3):
+                key = dice.choice(names) + dice.choice([b"/a", b"/", b"0"])
+                if dice.random() < (0.6 if turn % 200 > 150 else 0.1):
+                    batch.put(key, field(b"\x0a", key[1:]) + dice.randbytes(2))
+                else:
+                    batch.delete(key)
+            if turn % 50 == 49:
+                batch.delete_range(name, name + b"1")
+            before, is_inside = cached.get(parent), parent[0] <= bounds[0] and bounds[1] <= parent[1]
+            seen["served by the parent"] += before is not None and is_inside and bounds not in cached
+            seen["beyond the parent"] += before is not None and not is_inside
+            seen["the parent is too large"] += engine._ranges._misses.get(parent, 0) < 0
+            scans = [(each.rows(*bounds, brief=True), each.scan_keys(*bounds)) for each in (engine, model)]
+            seen["the parent is loaded"] += before is None and parent in cached
+            engine.write(batch)
+            model.write(batch)
+            assert list(map(list, scans[0])) == list(map(list, scans[1]))
+            assert len(cached) <= 2
+    assert min(seen.values()) >= 5, seen
+
+
+def test_a_large_parent_is_rarely_read(monkeypatch):
+    monkeypatch.setattr(range_cache, "PARENT_BYTES", 1000)
+    cache, scanned = range_cache.RangeCache(), []
+
+    def scan(start, end):
+        scanned.append(start)
+        return ((b"klock/%d/a" % number, b"") for number in count())
+
+    for number in range(1000):
+        assert cache.get(b"klock/%d/" % number, b"klock/%d0" % number, scan) is None
+    assert scanned == [b"klock/"]
 
 
 def test_a_scan_that_begins_while_a_compaction_ends_keeps_its_state(tmp_path, monkeypatch):
