@@ -9,18 +9,18 @@ A page is 4096 bytes, or a multiple of that. A leaf grows until little of it is 
 values of 4 KB would take 8 KB.
 
 Entries come in key order, so a tree is built bottom up. Each full page is yielded at once, so memory holds one page for
-each level. The metas come first in the file and point to the root, so there are two passes: `plan` finds the root and
-the size and keeps nothing else, `pages` yields the pages in the order of the file. Both must find the same entries. So
-a database can be sent while it is generated, and its size is known from the beginning.
+each level. The metas come first in the file and point to the root, so there are two passes: `plan` only counts the
+pages, and `pages` builds them in the order of the file. Both must find the same entries. So a database can be sent
+while it is generated, and its size is known from the beginning.
 
 kvorum/_bbolt.py defines the layout of a page and reads such files. Pure.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import Final
 
 from kvorum._bbolt import (
     BRANCH,
@@ -40,11 +40,14 @@ from kvorum._bbolt import (
     fnv1a,
 )
 
-PAGE_BYTES = 4096
+PAGE_BYTES: Final = 4096
 
-_FIRST = 3
+_FIRST: Final = 3
 """The first page after the meta pages and the free list."""
-_PADDING_BYTES, _PADDING_DIVISOR = 512, 16
+_HEADER_BYTES: Final[int] = PAGE.size
+_ELEMENT_BYTES: Final[int] = LEAF_ELEMENT.size
+_PADDING_BYTES: Final = 512
+_PADDING_DIVISOR: Final = 16
 """A leaf can end with so many bytes of padding, or with this part of its size. So any leaf of 64 KiB can end."""
 
 
@@ -54,7 +57,8 @@ Buckets = Mapping[bytes, Source]
 """The source of each bucket, by name."""
 
 
-class Plan(NamedTuple):
+@dataclass(frozen=True)
+class Plan:
     """The page of a database's root, and how many pages the database has."""
 
     root: int
@@ -68,9 +72,10 @@ class Plan(NamedTuple):
 
 def plan(buckets: Buckets) -> Plan:
     """Walk over all entries once. Raises ValueError if keys are empty, repeat, or are out of order."""
-    found: list[Plan] = []
-    deque(_planned(buckets, found), maxlen=0)
-    return found[0]
+    file = _File(builds=False)
+    for _ in file.pages(buckets):
+        pass
+    return Plan(file.root, file.next_page)
 
 
 def pages(buckets: Buckets, plan: Plan) -> Iterator[bytes]:
@@ -81,21 +86,11 @@ def pages(buckets: Buckets, plan: Plan) -> Iterator[bytes]:
     for txid in (0, 1):
         yield _meta(txid, plan)
     yield _page(2, FREELIST, 0, b"")
-    found: list[Plan] = []
-    yield from _planned(buckets, found)
-    if found != [plan]:
-        raise ValueError(f"the entries have changed: {plan} was planned, {found[0]} were found")
-
-
-def _planned(buckets: Buckets, found: list[Plan]) -> Iterator[bytes]:
-    tree = _Tree(_FIRST)
-    roots: list[tuple[int, bytes, bytes]] = []
-    for name in sorted(buckets):
-        page = yield from tree.bucket(buckets[name]())
-        roots.append((BUCKET, name, BUCKET_VALUE.pack(page, 0)))
-    root = tree.next_page
-    yield tree.leaf(roots)
-    found.append(Plan(root, tree.next_page))
+    file = _File(builds=True)
+    yield from file.pages(buckets)
+    found = Plan(file.root, file.next_page)
+    if found != plan:
+        raise ValueError(f"the entries have changed: {plan} was planned, {found} were found")
 
 
 class _Branch:
@@ -103,78 +98,98 @@ class _Branch:
 
     def __init__(self) -> None:
         self.children: list[tuple[bytes, int]] = []
-        self.free = PAGE_BYTES - PAGE.size
+        self.used = _HEADER_BYTES
 
 
-class _Tree:
-    """Pages in the order of the file, from `first` on."""
+class _File:
+    """Lays out the pages after the free list. Unless it `builds` them, it only counts them."""
 
-    def __init__(self, first: int) -> None:
-        self.next_page = first
+    def __init__(self, *, builds: bool) -> None:
+        self.root = 0
+        self.next_page = _FIRST
+        self._builds = builds
+        self._built: list[bytes] = []
 
-    def bucket(self, entries: Iterable[Entry]) -> Generator[bytes, None, int]:
-        """Yield the pages of one bucket's tree, and return the id of its root page."""
-        levels: list[_Branch] = []
-        leaf: list[tuple[int, bytes, bytes]] = []
-        used, last = PAGE.size, b""
-        for key, value in entries:
-            if key <= last:
-                raise ValueError(f"{key!r} cannot follow {last!r}")
-            last = key
-            size, free = LEAF_ELEMENT.size + len(key) + len(value), -used % PAGE_BYTES
-            if leaf and size > free and free <= max(_PADDING_BYTES, used // _PADDING_DIVISOR):
-                page = self.next_page
-                yield self.leaf(leaf)
-                yield from self._link(levels, 0, leaf[0][1], page)
-                leaf, used = [], PAGE.size
-            leaf.append((0, key, value))
-            used += size
-        page, first = self.next_page, leaf[0][1] if leaf else b""
-        yield self.leaf(leaf)
+    def pages(self, buckets: Buckets) -> Iterator[bytes]:
+        roots: list[Entry] = []
+        for name in sorted(buckets):
+            levels: list[_Branch] = []
+            keys: list[bytes] = []
+            values: list[bytes] = []
+            used, last = _HEADER_BYTES, b""
+            for key, value in buckets[name]():
+                if key <= last:
+                    raise ValueError(f"{key!r} cannot follow {last!r}")
+                last = key
+                size, free = _ELEMENT_BYTES + len(key) + len(value), -used % PAGE_BYTES
+                if size > free and keys and free <= max(_PADDING_BYTES, used // _PADDING_DIVISOR):
+                    self._link(levels, 0, keys[0], self._leaf(0, keys, values, used))
+                    keys, values, used = [], [], _HEADER_BYTES
+                    yield from self._take()
+                keys.append(key)
+                values.append(value)
+                used += size
+            top = self._end_tree(levels, keys[0] if keys else b"", self._leaf(0, keys, values, used))
+            roots.append((name, BUCKET_VALUE.pack(top, 0)))
+        used = _HEADER_BYTES + sum(_ELEMENT_BYTES + len(name) + len(root) for name, root in roots)
+        self.root = self._leaf(BUCKET, [name for name, _ in roots], [root for _, root in roots], used)
+        yield from self._take()
+
+    def _take(self) -> list[bytes]:
+        built, self._built = self._built, []
+        return built
+
+    def _end_tree(self, levels: list[_Branch], first: bytes, page: int) -> int:
+        """End the unfinished branches above the last leaf, whose first key is `first`. Returns the root's page."""
         depth = 0
         while depth < len(levels):  # linking can add a level
-            yield from self._link(levels, depth, first, page)
-            page, first = self.next_page, levels[depth].children[0][0]
-            yield self._branch(levels[depth].children)
+            self._link(levels, depth, first, page)
+            first, page = levels[depth].children[0][0], self._branch(levels[depth])
             depth += 1
         return page
 
-    def _link(self, levels: list[_Branch], depth: int, key: bytes, page: int) -> Iterator[bytes]:
-        """Add a child to the unfinished branch at `depth` above the leaves. Yields the branches that are full."""
+    def _link(self, levels: list[_Branch], depth: int, key: bytes, page: int) -> None:
+        """Add a child to the unfinished branch at `depth` above the leaves, and end the branches that are full."""
         if depth == len(levels):
             levels.append(_Branch())
         branch, size = levels[depth], BRANCH_ELEMENT.size + len(key)
-        if len(branch.children) > 1 and size > branch.free:  # at least two, or the levels would never end
-            full = self.next_page
-            yield self._branch(branch.children)
-            yield from self._link(levels, depth + 1, branch.children[0][0], full)
+        if len(branch.children) > 1 and branch.used + size > PAGE_BYTES:  # at least two, or the levels would never end
+            self._link(levels, depth + 1, branch.children[0][0], self._branch(branch))
             branch = levels[depth] = _Branch()
         branch.children.append((key, page))
-        branch.free -= size
+        branch.used += size
 
-    def leaf(self, elements: list[tuple[int, bytes, bytes]]) -> bytes:
-        heads: list[bytes] = []
-        data: list[bytes] = []
-        at = LEAF_ELEMENT.size * len(elements)
-        for i, (flags, key, value) in enumerate(elements):
-            heads.append(LEAF_ELEMENT.pack(flags, at - i * LEAF_ELEMENT.size, len(key), len(value)))
-            data += (key, value)
-            at += len(key) + len(value)
-        return self._append(LEAF, len(elements), b"".join(heads + data))
+    def _leaf(self, flags: int, keys: list[bytes], values: list[bytes], used: int) -> int:
+        """Append a leaf of `used` bytes, and return its page."""
+        if self._builds:
+            count, pack = len(keys), LEAF_ELEMENT.pack
+            heads: list[bytes] = []
+            data: list[bytes] = []
+            offset = _ELEMENT_BYTES * count
+            for at in range(count):
+                key, value = keys[at], values[at]
+                heads.append(pack(flags, offset, len(key), len(value)))
+                data.append(key)
+                data.append(value)
+                offset += len(key) + len(value) - _ELEMENT_BYTES
+            self._built.append(_page(self.next_page, LEAF, count, b"".join(heads + data)))
+        return self._allocate(used)
 
-    def _branch(self, elements: list[tuple[bytes, int]]) -> bytes:
-        heads: list[bytes] = []
-        data: list[bytes] = []
-        at = BRANCH_ELEMENT.size * len(elements)
-        for i, (key, page) in enumerate(elements):
-            heads.append(BRANCH_ELEMENT.pack(at - i * BRANCH_ELEMENT.size, len(key), page))
-            data.append(key)
-            at += len(key)
-        return self._append(BRANCH, len(elements), b"".join(heads + data))
+    def _branch(self, branch: _Branch) -> int:
+        """Append a branch, and return its page."""
+        if self._builds:
+            heads: list[bytes] = []
+            offset = BRANCH_ELEMENT.size * len(branch.children)
+            for key, page in branch.children:
+                heads.append(BRANCH_ELEMENT.pack(offset, len(key), page))
+                offset += len(key) - BRANCH_ELEMENT.size
+            body = b"".join(heads + [key for key, _ in branch.children])
+            self._built.append(_page(self.next_page, BRANCH, len(heads), body))
+        return self._allocate(branch.used)
 
-    def _append(self, flags: int, count: int, body: bytes) -> bytes:
-        page = _page(self.next_page, flags, count, body)
-        self.next_page += len(page) // PAGE_BYTES
+    def _allocate(self, used: int) -> int:
+        page = self.next_page
+        self.next_page += -(-used // PAGE_BYTES)
         return page
 
 

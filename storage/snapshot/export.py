@@ -27,6 +27,7 @@ import struct
 from collections.abc import Iterator
 from functools import partial
 from itertools import chain
+from typing import Final
 
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Entry
@@ -46,13 +47,15 @@ _REVISION = struct.Struct(">QcQ")
 _U64 = struct.Struct(">Q")
 _MASK = (1 << 64) - 1
 _EMPTY = (b"cluster", b"members_removed")
-_PUT = protobuf.put_event(b"")[0]
+_PUT: Final[int] = protobuf.put_event(b"")[0]
+_SEPARATOR: Final = b"_\0\0\0\0"
+"""Follows the revision in etcd's key. It includes the upper half of the sub-revision, which an `r` key lacks."""
 
 
 def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
     """The size of the database in bytes, and an iterator of its bytes in pieces of some KiB, with the checksum last.
 
-    Finding the size takes about half of the time, before this returns.
+    Finding the size takes about a third of the time, before this returns.
     """
     buckets: dict[bytes, bolt.Source] = dict.fromkeys(_EMPTY, list)
     buckets[b"key"] = lambda: _changes(keyspace)
@@ -78,22 +81,27 @@ def _checked(pages: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _changes(keyspace: Keyspace) -> Iterator[Entry]:
-    large = {span.main for span in keyspace.tombstones.all}
-    uncovered, last = keyspace.tombstones.uncovered, 0
-    for revision_key, event in keyspace.engine.scan(row_keys.revision_key(0, 0), row_keys.REVISIONS + b"\xff" * 13):
-        main, sub = row_keys.revision_position(revision_key)
-        if main not in large:
-            if not (uncovered and is_uncovered(uncovered, row_keys.history_key(protobuf.event_key(event), main, sub))):
-                yield _change(main, sub, event)
-        elif main != last:  # in etcd, each deleted key has its own sub-revision
-            last = main
-            singles = chain.from_iterable(revision_changes(keyspace.engine, keyspace.tombstones, main, 0, prev=False))
+    tombstones = keyspace.tombstones
+    large = {_U64.pack(tombstone.main) for tombstone in tombstones.all}
+    uncovered, last = tombstones.uncovered, b""
+    for row, event in keyspace.engine.scan(row_keys.REVISIONS, row_keys.REVISIONS_END):
+        revision = row[1:9]
+        if not large or revision not in large:
+            if not (uncovered and is_uncovered(uncovered, _history_key(row, event))):
+                yield _change(b"".join([revision, _SEPARATOR, row[9:]]), event)
+        elif revision != last:  # in etcd, each deleted key has its own sub-revision
+            last, main = revision, row_keys.revision_position(row)[0]
+            singles = chain.from_iterable(revision_changes(keyspace.engine, tombstones, main, 0, prev=False))
             for at, change in enumerate(singles):
-                yield _change(main, at, change.event)
+                yield _change(_REVISION.pack(main, b"_", at), change.event)
 
 
-def _change(main: int, sub: int, event: bytes) -> Entry:
-    key = _REVISION.pack(main, b"_", sub)
+def _history_key(row: bytes, event: bytes) -> bytes:
+    main, sub = row_keys.revision_position(row)
+    return row_keys.history_key(protobuf.event_key(event), main, sub)
+
+
+def _change(key: bytes, event: bytes) -> Entry:
     if event[0] == _PUT:
         return key, protobuf.event_kv(event)
     return key + b"t", protobuf.field(tags.KEY_VALUE_KEY, protobuf.event_key(event))

@@ -25,6 +25,11 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import BinaryIO
 
+from native import compile
+
+if __name__ == "__main__":
+    compile.prefer()  # before the imports that it applies to
+
 from cluster.apply.snapshots.sender import HAVE_MAX, NO_SIZE, SIZE_BYTES, ExportOptions
 from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
