@@ -70,8 +70,8 @@ class Database:
         self._pages_read = 0
         self._buckets: dict[bytes, bytes] = {}
         for page, flags, count in self._leaves(root):
-            for kind, name, value in _elements(page, flags, count):
-                if kind != BUCKET or len(value) < BUCKET_VALUE.size:
+            for name, value in _elements(page, flags, count, BUCKET):
+                if len(value) < BUCKET_VALUE.size:
                     raise Damaged(f"{name!r} is not a bucket")
                 self._buckets[name] = value
 
@@ -103,12 +103,11 @@ class Database:
         root, _ = BUCKET_VALUE.unpack_from(value)
         last = b""
         for page, flags, count in self._leaves(root) if root else _inline(value[BUCKET_VALUE.size :]):
-            found: list[Entry] = []
-            for kind, key, content in _elements(page, flags, count):
-                if kind or key <= last:
+            found = _elements(page, flags, count, 0)
+            for key, _ in found:
+                if key <= last:
                     raise Damaged(f"{key!r} follows {last!r} in bucket {bucket!r}")
                 last = key
-                found.append((key, content))
             yield found
 
     def entries(self, bucket: bytes) -> Iterator[Entry]:
@@ -173,14 +172,20 @@ def _inline(page: bytes) -> Iterator[tuple[bytes, int, int]]:
     yield page, flags, count
 
 
-def _elements(page: bytes, flags: int, count: int) -> Iterator[tuple[int, bytes, bytes]]:
-    """(flags, key, value) of each element of a leaf."""
-    at, end = PAGE.size, PAGE.size + count * LEAF_ELEMENT.size
-    if flags != LEAF or end > len(page):
+def _elements(page: bytes, flags: int, count: int, expected: int) -> list[Entry]:
+    """The elements of a leaf, which must all have the `expected` flags."""
+    at, step, size = PAGE.size, LEAF_ELEMENT.size, len(page)
+    if flags != LEAF or at + count * step > size:
         raise Damaged(f"a page of kind {flags} with {count} elements where a leaf should be")
-    for kind, offset, key, value in LEAF_ELEMENT.iter_unpack(page[at:end]):
-        middle = at + offset + key
-        if middle + value > len(page):
+    found = []
+    for kind, offset, key, value in LEAF_ELEMENT.iter_unpack(page[at : at + count * step]):
+        start = at + offset
+        middle = start + key
+        end = middle + value
+        if end > size:
             raise Damaged("an element points out of its page")
-        yield kind, page[middle - key : middle], page[middle : middle + value]
-        at += LEAF_ELEMENT.size
+        if kind != expected:
+            raise Damaged(f"{page[start:middle]!r} is not a {'bucket' if expected else 'key'}")
+        found.append((page[start:middle], page[middle:end]))
+        at += step
+    return found

@@ -133,10 +133,10 @@ class RocksEngine:
 
     @classmethod
     def for_import(cls, path: Path) -> RocksEngine:
-        """A new store that is filled by many batches and hardly read meanwhile. Writes take half of the normal time.
-        The memtables take up to MEMTABLES_MAX * SIZES.import_memtable."""
+        """A new store that is filled by many large batches and hardly read meanwhile. The memtables take up to
+        MEMTABLES_MAX * SIZES.import_memtable."""
         engine = cls(path, import_options())
-        engine._is_import, engine._manifest_limit = True, None
+        engine._manifest_limit = None
         return engine
 
     def __init__(
@@ -174,7 +174,7 @@ class RocksEngine:
         self._closed = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
-        self._shares = self._describes = self._is_import = False
+        self._shares = self._describes = False
         self._ranges = RangeCache()
         if value_cache_bytes is None:
             value_cache_bytes = SIZES.value_cache
@@ -256,13 +256,10 @@ class RocksEngine:
     def targets(self) -> Lookup | None:
         if not self._shares:
             return None
-        if self._is_import:  # every get would sort the memtable, but a cursor does so only once
-            first, last = row_keys.REVISIONS, row_keys.REVISIONS_END
-            return partial(references.target, self._handles.cursor(first, last).get)
         return partial(self._values.get, partial(references.target, self._handles.snapshot().get))
 
     def _cursor(self, start: bytes, end: bytes, options: ReadOptions | None = None) -> CursorHandle:
-        return self._handles.cursor(start, max(start, end), options, may_stop=not self._is_import)
+        return self._handles.cursor(start, max(start, end), options, may_stop=True)
 
     def _cached(self, start: bytes, end: bytes) -> CachedRange | None:
         if start < row_keys.LATEST or end > row_keys.LATEST_END:
@@ -301,7 +298,7 @@ class RocksEngine:
         if once:
             options.fill_cache(False)  # type: ignore[call-arg]  # the stub has no parameter
             options.set_readahead_size(READAHEAD_BYTES)
-        may_stop = start >= row_keys.LATEST and end <= row_keys.LATEST_END and not self._is_import
+        may_stop = start >= row_keys.LATEST and end <= row_keys.LATEST_END
         handle = self._handles.cursor(start, max(start, end), options, may_stop=may_stop)
         return RowValues(handle.cursor, handle, self._targets(start, end))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import resource
 from pathlib import Path
 
-from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, MemtableFactory, Options
+from rocksdict import BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, Options
 
 from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
 from storage.sizes.disk import DiskSizes
@@ -75,10 +75,15 @@ def store_options(disk: DiskSizes | None = None) -> Options:
 
 
 def import_options() -> Options:
-    """For a store that is filled by many batches and hardly read meanwhile."""
+    """For a store that is filled by many large batches and hardly read meanwhile.
+
+    Ingesting table files would be faster. But rocksdict writes them without the name of a column family, so
+    storage/engine/rocks_tables.py, also in earlier releases, would report them as damaged.
+    """
     options = store_options()
-    options.set_memtable_factory(MemtableFactory.vector())  # sorted once, when it is flushed
-    options.set_allow_concurrent_memtable_write(False)  # not supported by a vector
+    # A batch is sorted. Without concurrent writes, the search for a row's place begins at the previous row.
+    options.set_allow_concurrent_memtable_write(False)
+    options.set_memtable_prefix_bloom_ratio(0)
     options.set_write_buffer_size(SIZES.import_memtable)
     options.set_max_manifest_file_size(1 << 40)  # an import has no age, and the next opening begins a new MANIFEST
     return options

@@ -23,7 +23,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator
 from itertools import groupby
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from google.protobuf.message import DecodeError
 
@@ -41,7 +41,9 @@ from storage.state.alarms import Changes as AlarmChanges
 from storage.state.leases import Changes as LeaseChanges
 from storage.state.leases import Leases
 
-_REVISION = struct.Struct(">QcQ")
+_REVISION: Final = struct.Struct(">QcQ")
+_REVISION_BYTES: Final[int] = _REVISION.size
+_parse_kv: Final = pb.KeyValue.FromString
 _ID = struct.Struct(">q")
 _REVISION_MAX = (1 << 63) - 1
 
@@ -114,7 +116,8 @@ def _changes(
     stored = _stored_deletions(snapshot, compacted)
     large, deletions = next(stored, (-1, {}))
     main = 0
-    for main, changes in groupby(snapshot.entries(b"key"), lambda entry: int(_REVISION.unpack_from(entry[0])[0])):
+    for revision, changes in groupby(snapshot.entries(b"key"), _revision_of):
+        main = int.from_bytes(revision, "big")
         if main == large:
             _large_revision(rows, main, changes, deletions, known)
             large, deletions = next(stored, (-1, {}))
@@ -129,16 +132,23 @@ def _changes(
     return main
 
 
+def _revision_of(change: Entry) -> bytes:
+    if len(change[0]) < _REVISION_BYTES:
+        raise Damaged(f"{change[0]!r} is not a revision")
+    return change[0][:8]
+
+
 def _change(rows: ChangeRows, main: int, sub: int, revision_key: bytes, kv: bytes, leases: set[int]) -> None:
     if not kv:  # `etcdutl snapshot restore --bump-revision` leaves a revision without a key
         return
-    change = pb.KeyValue.FromString(kv)
-    if len(revision_key) == _REVISION.size:
+    change = _parse_kv(kv)
+    if len(revision_key) == _REVISION_BYTES:
         # Readers expect exactly the bytes that a put writes here, because they look at offsets in them.
         if change.mod_revision != main or change.SerializeToString() != kv:
             raise Damaged(f"the change at revision {main} is not one that etcd writes")
-        rows.put(main, sub, change.key, kv, change.lease if change.lease in leases else 0, change.version)
-    elif revision_key[_REVISION.size :] == b"t":
+        lease = change.lease
+        rows.put(main, sub, change.key, kv, lease if lease and lease in leases else 0, change.version)
+    elif revision_key[_REVISION_BYTES:] == b"t":
         rows.delete(main, sub, change.key)
     else:
         raise Damaged(f"{revision_key!r} is not a revision")
@@ -156,7 +166,7 @@ def _large_revision(
     rows: ChangeRows, main: int, changes: Iterator[Entry], deletions: dict[int, bytes], leases: set[int]
 ) -> None:
     """Write a revision with range tombstones: its puts take the sub-revisions that `deletions` leave free."""
-    puts = (change for change in changes if len(change[0]) == _REVISION.size)
+    puts = (change for change in changes if len(change[0]) == _REVISION_BYTES)
     sub = 0
     while True:
         event = deletions.pop(sub, b"")
