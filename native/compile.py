@@ -140,6 +140,10 @@ MODULES = {
         "storage.state.write_txn",
         "storage.state.txn",
         "storage.engine.write_buffer",
+        "storage.snapshot.bolt",
+        "storage.snapshot.change_rows",
+        "storage.snapshot.export",
+        "storage.snapshot.restore",
     ],
     "raft": [
         "cluster.ipc.messages",
