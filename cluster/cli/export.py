@@ -93,7 +93,8 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
 def write(keyspace: Keyspace, target: Path) -> str:
     """Write the snapshot, and return a summary. Raises StoreDamaged, or OSError."""
     part = target.with_name(target.name + ".part")
-    size, pieces = export.snapshot(keyspace)
+    with progress.clock("Measuring the store"):
+        size, pieces = export.snapshot(keyspace)
     size += export.CHECKSUM_BYTES
     try:
         with (

@@ -36,6 +36,8 @@ def bar(label: str) -> Iterator[Update]:
             nonlocal latest_detail
             latest_detail = detail
             drawn.update(min(int(done * STEPS / max(total, 1)), STEPS) - drawn.pos)
+            if not total:  # the bar stands still, but the detail may change
+                drawn.render_progress()
 
         yield update
         drawn.update(STEPS - drawn.pos)

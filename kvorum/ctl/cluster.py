@@ -15,8 +15,8 @@ import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._cli import progress
-from kvorum.ctl import environment, go_format
+from kvorum.core import api
+from kvorum.ctl import environment, go_format, long_calls
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Revision, Settings, hexadecimal, with_settings
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health
@@ -123,7 +123,7 @@ def hashkv(settings: Settings, cluster: bool | None, rev: int) -> None:
     for one in chosen.all:
         try:
             with one.client(settings) as client:
-                response = client.hash_kv(rev)
+                response = long_calls.call(settings, client, api.hash_kv(rev), f"Hashing {one.endpoint}")
             found.append(EndpointHash(settings.protocols.shown(one.endpoint), response))
         except errors.KvorumError as error:
             last = error
@@ -145,8 +145,8 @@ def defrag(settings: Settings, cluster: bool | None) -> None:
     for one in chosen.all:
         begun, error = perf_counter_ns(), ""
         try:
-            with one.client(settings) as client, progress.clock(f"Defragmenting {one.endpoint}"):
-                client.defragment()
+            with one.client(settings) as client:
+                long_calls.call(settings, client, api.defragment(), f"Defragmenting {one.endpoint}")
         except errors.KvorumError as failure:
             failed, error = True, failure.text
         took = go_format.duration(perf_counter_ns() - begun)

@@ -15,9 +15,9 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
-from kvorum._cli import progress
+from kvorum.core import api
 from kvorum.core.api import Request
-from kvorum.ctl import go_format, txn_parser
+from kvorum.ctl import go_format, long_calls, txn_parser
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, LineCommand, Revision, Settings, with_settings
 from kvorum.sync.client import Client
@@ -342,11 +342,14 @@ def compaction(settings: Settings, words: tuple[bytes, ...], physical: bool) -> 
         raise Failure(Exit.BAD_ARGS, "compaction command needs 1 argument")
     try:
         revision = go_format.integer(words[0].decode(), 10)
-        request = pb.CompactionRequest(revision=revision, physical=physical)
+        request = api.compact(revision, physical)
     except ValueError:
         raise Failure(Exit.ERROR, f"{words[0].decode(errors='replace')!r} is not a revision") from None
-    with settings.connected() as client, progress.clock("Compacting"):
-        _call(client, Method.COMPACT, request, pb.CompactionResponse)
+    with settings.connected() as client:
+        if physical:
+            long_calls.call(settings, client, request, "Compacting")
+        else:
+            client.call(request)
     print(f"compacted revision {revision}")
 
 

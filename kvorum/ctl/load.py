@@ -9,6 +9,7 @@ import statistics
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from random import Random
 from time import monotonic
 from typing import Any, NamedTuple, TypeVar
@@ -18,8 +19,10 @@ import click
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
 from kvorum._cli import progress
+from kvorum.core import api
 from kvorum.core.call import Call
 from kvorum.core.client_urls import ClientUrl
+from kvorum.ctl import long_calls
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings
@@ -30,7 +33,6 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 DELETED_AT_ONCE = 1000
 """Keys per delete request. One request that deletes very many keys would delay all other requests."""
-COMPACTION_SECONDS_MAX = 600.0
 
 
 class Load(NamedTuple):
@@ -141,14 +143,15 @@ def _empty_prefix(
         yield
     finally:
         revision = _delete(client, prefix)
+    cleanup = replace(settings, has_command_timeout=False)  # a timeout that is set is meant for the test's requests
     if auto_compact:
         print(f"Compacting with revision {revision}")
-        client.compact(revision, physical=True, timeout=COMPACTION_SECONDS_MAX)
+        long_calls.call(cleanup, client, api.compact(revision, physical=True), "Compacting")
         print(f"Compacted with revision {revision}")
     for endpoint in settings.endpoints if auto_defrag else ():
         print(f'Defragmenting "{endpoint}"')
         with settings.client(endpoint) as one:
-            one.defragment(timeout=COMPACTION_SECONDS_MAX)
+            long_calls.call(cleanup, one, api.defragment(), "Defragmenting")
         print(f'Defragmented "{endpoint}"')
 
 

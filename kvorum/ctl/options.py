@@ -35,6 +35,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _OF_THE_SERVER = {("snapshot", "restore"), ("backup", "restore")}
 _FLAGS_GIVEN, _ENDPOINTS_GIVEN = "the global flags on the command line", "the endpoints are given"
+_TIMEOUT_GIVEN = "the command timeout is given"
 _NEED_KVORUM = {"undo", "diff", "history", "ls", "du", "top", "migrate"}
 _NEED_KVORUM |= {"check health", "backup run", "snapshot rotate", "member replace", "user import"}
 _WITHOUT_TLS = {"cacert": "", "cert": "", "key": "", "insecure_transport": True, "insecure_skip_tls_verify": False}
@@ -56,6 +57,8 @@ class Settings:
     curve_client_key: str
     debug: bool
     auth_jwt_token: str = ""
+    has_command_timeout: bool = False
+    """The user has set it, by the flag or a variable."""
     protocols: Protocols = field(default_factory=Protocols)
     _preferred: list[str] = field(
         default_factory=list
@@ -277,6 +280,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             ctx.meta.setdefault(_FLAGS_GIVEN, set()).add(param.name)
         if param.name == "endpoints" and ctx.get_parameter_source("endpoints") is not ParameterSource.DEFAULT:
             ctx.meta[_ENDPOINTS_GIVEN] = True
+        if param.name == "command_timeout" and ctx.get_parameter_source(param.name) is not ParameterSource.DEFAULT:
+            ctx.meta[_TIMEOUT_GIVEN] = True
 
     def option(*names: str, default: Any, **more: Any) -> click.Option:
         name = names[0].removeprefix("--").replace("-", "_")
@@ -300,7 +305,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             "--command-timeout",
             default="5s",
             type=Duration(),
-            help="Timeout of a request, not counting the time to connect.  [default: 5s]",
+            help="Timeout of a request, not counting the time to connect. Unless it is set, `endpoint hashkv`, "
+            "`compaction --physical` and `defrag` wait for as long as the member responds.  [default: 5s]",
         ),
         option(
             "--dial-timeout",
@@ -409,6 +415,7 @@ def settings(ctx: click.Context) -> Settings:
     if values["debug"]:
         _print_settings(values)
     kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
+    kept["has_command_timeout"] = _TIMEOUT_GIVEN in ctx.meta
     return Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
 
 

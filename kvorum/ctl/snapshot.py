@@ -146,10 +146,11 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
             with if_supported():
                 fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files without a lock
             version = client.status_response().storageVersion
+            began = time.monotonic()
             with progress.bar("Saving") as show:
 
                 def advance(written: int, total: int) -> None:
-                    show(written, total)
+                    show(written, total, "" if total else f"measuring the store, {time.monotonic() - began:.0f} s")
                     if admit is not None and written:
                         admit(total - written)
 
@@ -194,7 +195,9 @@ def open_snapshot(path: Path) -> Iterator[Database]:
     """
     try:
         with open(path, "rb") as file:
-            yield snapshot_file.verified(file.fileno())
+            with progress.clock("Verifying the checksum"):
+                database = snapshot_file.verified(file.fileno())
+            yield database
     except OSError as error:
         raise Failure(Exit.ERROR, str(error)) from None
     except (Damaged, DecodeError, UnicodeDecodeError) as error:

@@ -36,6 +36,13 @@ def test_a_terminal_shows_how_far_it_is(monkeypatch: pytest.MonkeyPatch) -> None
     assert "40%  25 changes" in shown
 
 
+def test_the_detail_changes_while_the_total_is_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sys, "stderr", terminal := Terminal())
+    with progress.bar("Saving") as show:
+        show(0, 0, "measuring")
+        assert "measuring" in terminal.getvalue()
+
+
 def test_a_file_gets_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stderr", io.StringIO())
     show_all()

@@ -161,7 +161,8 @@ def _checksum(file: int, skip_hash_check: bool) -> bytes:
         raise Refused(
             f"{missing}. Give that flag for etcd's member/snap/db; a saved snapshot without a hash is damaged"
         )
-    digest = snapshot_file.sha256(file)
+    with progress.clock("Verifying the checksum"):
+        digest = snapshot_file.sha256(file)
     if not skip_hash_check and expected != digest:
         raise Damaged(f"expected sha256 {expected.hex()}, got {digest.hex()}")
     return digest
