@@ -135,7 +135,7 @@ class RocksEngine:
     def for_import(cls, path: Path) -> RocksEngine:
         """A new store that is filled by many large batches and hardly read meanwhile. The memtables take up to
         MEMTABLES_MAX * SIZES.import_memtable."""
-        engine = cls(path, import_options())
+        engine = cls(path, import_options(), value_cache_bytes=0)
         engine._manifest_limit = None
         return engine
 

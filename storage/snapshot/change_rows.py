@@ -94,7 +94,7 @@ class ChangeRows:
         self.write()
         if not granted and not self._ending:
             return
-        for row, kv in self._engine.scan(row_keys.LATEST, row_keys.LATEST_END):
+        for row, kv in self._engine.rows(row_keys.LATEST, row_keys.LATEST_END, brief=True):
             id = protobuf.lease_of(kv)
             if id in self._ending and is_ended(self._ending, kv):
                 self._batch.delete(row)
