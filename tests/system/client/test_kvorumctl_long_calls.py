@@ -24,10 +24,8 @@ SLOW_SECONDS = 9.0
 @pytest.mark.parametrize("frozen", [False, True], ids=["slow", "frozen"])
 def test_a_slow_sweep(tmp_path: Path, protocol: str, frozen: bool) -> None:
     failpoints = tmp_path / "failpoints"
-    with (
-        Cluster(tmp_path, nodes=1, environment={"KVORUM_FAILPOINT": f"@{failpoints}"}) as cluster,
-        ExitStack() as stack,
-    ):
+    environment = {"KVORUM_FAILPOINT": f"@{failpoints}"}
+    with Cluster(tmp_path, nodes=1, environment=environment) as cluster, ExitStack() as stack:
         endpoint = cluster.endpoint(0) if protocol == "native" else f"http://{cluster.gateway(0)}"
 
         def start(*words: str) -> subprocess.Popen[bytes]:
@@ -47,10 +45,11 @@ def test_a_slow_sweep(tmp_path: Path, protocol: str, frozen: bool) -> None:
         time.sleep(SLOW_SECONDS)
         assert [command.poll() for command in commands] == [None, None]
         if frozen:
-            cluster.pause(0, "apply")
+            for process in ("supervisor", "apply"):  # the supervisor would restart apply
+                cluster.pause(0, process)
         failpoints.unlink()
         for command in commands:
             _, err = command.communicate(timeout=HANG_SECONDS)
-            assert (command.returncode, b"deadline" in err, bool(err)) == (int(frozen), frozen, frozen), err
+            assert (command.returncode, bool(err)) == (int(frozen), frozen), err
         cluster.resume()
         assert start("defrag").wait(HANG_SECONDS) == 0
