@@ -82,7 +82,8 @@ def test_every_global_flag_is_read_or_refused() -> None:
     flags = [param for param in main.cli.params if param.name != "version"]
     kept = {param.name for param in flags if param.callback.__module__ != "kvorum.ctl.unsupported_flags"}
     kept -= {*options._WITHOUT_TLS, *options._protocols.__code__.co_consts}  # these become `protocols`
-    assert kept | {"protocols"} == {field.name for field in fields(Settings) if not field.name.startswith("_")}
+    derived = {"protocols", "has_command_timeout"}
+    assert kept | derived == {field.name for field in fields(Settings) if not field.name.startswith("_")}
     assert kept <= read
 
 
