@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 
@@ -88,3 +89,13 @@ def test_a_request_that_keeps_failing_ends(node: FakeNode) -> None:
 def test_a_compaction_does_not_wait_without_a_leader(node: FakeNode) -> None:
     node.handle = lambda call: pb.StatusResponse().SerializeToString() if call.method == Method.STATUS else None
     assert run(node, "compaction --physical 1")[0] == 1
+
+
+def test_a_member_that_has_ended_is_given_up(node: FakeNode) -> None:
+    slow_down(node, lambda call: None)
+    ending = threading.Timer(2 * TIMEOUT, node.close)
+    ending.start()
+    code, _, err = run(node, "endpoint hashkv")
+    ending.join()
+    assert code == 1
+    assert errors.Unreachable.text.encode() in err
