@@ -107,6 +107,24 @@ class Rows(Protocol):
         ...
 
 
+class Probe(Protocol):
+    """A cursor that can seek in both directions, and that *stops* instead of passing many deleted rows. So each call
+    takes little time. It may or may not see later writes."""
+
+    @property
+    def has_stopped(self) -> bool:
+        """After `next_row` has returned None: whether more rows might follow."""
+        ...
+
+    def next_row(self) -> tuple[bytes, bytes] | None:
+        """The next pair. After None, only a seek continues."""
+        ...
+
+    def seek(self, key: bytes) -> None:
+        """Continue at the first pair from `key` on, which may be below the probe's start."""
+        ...
+
+
 class Engine(Protocol):
     """An ordered map of bytes to bytes, keys compared bytewise."""
 
@@ -138,6 +156,10 @@ class Engine(Protocol):
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         """The first pair in [start, end)."""
+        ...
+
+    def probe(self, start: bytes, end: bytes) -> Probe:
+        """A probe of the rows below `end`, at `start`. It must not be used for `k` rows."""
         ...
 
     def write(self, batch: Batch) -> None:

@@ -128,6 +128,32 @@ class Keys:
         return key
 
 
+class RowProbe:
+    """storage.engine.base.Probe from the cursor's position on."""
+
+    def __init__(self, cursor: Cursor, handle: Handle) -> None:
+        self._cursor, self._handle = cursor, handle
+        self._was_returned = False  # the row at the cursor
+        self.has_stopped = False
+
+    def seek(self, key: bytes) -> None:
+        self._handle.seek(key)
+        self._was_returned = self.has_stopped = False
+
+    def next_row(self) -> tuple[bytes, bytes] | None:
+        cursor = self._cursor
+        if self._was_returned:
+            cursor.step()
+        key = cursor.key()
+        self._was_returned = key is not None
+        if key is None:
+            self.has_stopped = cursor.has_stopped()
+            return None
+        value = cursor.value()
+        assert value is not None
+        return key, value
+
+
 class RowValues:
     """storage.engine.base.Values of the rows from the cursor's position on. Fetching the keys too would take a third
     longer. So only a cursor over `k` rows, whose values contain their keys, may stop at deletion markers."""

@@ -57,10 +57,10 @@ from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, Write
 from kvorum._files import free_bytes, total_bytes
 from storage import formats, row_keys
 from storage.engine import blob_files, manifest, references, rocks_options
-from storage.engine.base import Batch, Rows
+from storage.engine.base import Batch, Probe, Rows
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.copies import PinnedCopy, data_files
-from storage.engine.cursors import Keys, Pairs, RowValues
+from storage.engine.cursors import Keys, Pairs, RowProbe, RowValues
 from storage.engine.range_cache import CachedRange, CachedRows, RangeCache
 from storage.engine.references import Lookup
 from storage.engine.rocks_compactions import Compactions
@@ -304,6 +304,10 @@ class RocksEngine:
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return next(self.scan(start, end), None)
+
+    def probe(self, start: bytes, end: bytes) -> Probe:
+        handle = self._handles.probe(start, end)
+        return RowProbe(handle.cursor, handle)
 
     def write(self, batch: Batch) -> None:
         began = time.perf_counter()

@@ -151,6 +151,12 @@ class Handles:
             handle.seek(start)
         return handle
 
+    def probe(self, start: bytes, end: bytes) -> CursorHandle:
+        """A cursor that stops at markers and is never resumed, so it needs neither gaps nor a twin."""
+        options = ReadOptions()
+        options.set_max_skippable_internal_keys(MARKERS_MAX)
+        return self.cursor(start, end, options)
+
     def _opened(self, end: bytes, options: ReadOptions) -> Cursor:
         """The bound keeps a cursor from scanning markers beyond its end. rocksdict's lower bound sets the upper one,
         too, so it is not used."""

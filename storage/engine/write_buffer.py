@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
-from storage.engine.base import Batch, Engine, Rows, Values
+from storage.engine.base import Batch, Engine, Probe, Rows, Values
 from storage.engine.blob_garbage import BlobBytes
 
 ROWS_MAX: Final = 1024
@@ -75,6 +75,9 @@ class WriteBuffer:
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         return self._drained().first(start, end)
+
+    def probe(self, start: bytes, end: bytes) -> Probe:
+        return self._drained().probe(start, end)
 
     def share_values(self, format: int) -> None:
         self._drained().share_values(format)

@@ -55,6 +55,23 @@ class MemoryRows:
         self._from = key
 
 
+class MemoryProbe:
+    """Never stops. Reads each row with `first`, so that tests which count reads miss none."""
+
+    has_stopped = False
+
+    def __init__(self, engine: MemoryEngine, start: bytes, end: bytes) -> None:
+        self._engine, self._from, self._end = engine, start, end
+
+    def next_row(self) -> tuple[bytes, bytes] | None:
+        row = self._engine.first(self._from, self._end)
+        self._from = self._end if row is None else row[0] + b"\0"
+        return row
+
+    def seek(self, key: bytes) -> None:
+        self._from = key
+
+
 class MemoryEngine:
     """Nothing survives the process, so every flush is finished at once."""
 
@@ -94,6 +111,9 @@ class MemoryEngine:
         for key in islice(self._keys(start, end), 1):
             return key, self._map[key]
         return None
+
+    def probe(self, start: bytes, end: bytes) -> MemoryProbe:
+        return MemoryProbe(self, start, end)
 
     def write(self, batch: Batch) -> None:
         _replay(self._map, batch)
