@@ -30,7 +30,7 @@ Finding the replaced changes: `c` records how many revisions earlier the key's p
 changes are looked up by `h` key, in bulk. The sub-revision is not recorded, so 0 is tried first. If that row exists and
 this step visits no other change of the key, it is the replaced change and the only one left to delete: any older
 change, or one that is not the last of its revision, was itself replaced or was a deletion, so an earlier step has
-handled it. In all other cases the key's `h` rows are scanned, which costs twice as much.
+handled it. In all other cases the key's `h` rows are scanned, with one cursor for the step.
 
 Only `c` and `h` rows are read, never values. All members sweep at the same time, so reading every old value could
 starve their raft processes of CPU and disk for long enough to cause an election.
@@ -47,6 +47,7 @@ from typing import NamedTuple
 from storage import row_keys, store_state
 from storage.engine.base import Batch, Engine, is_step_full, step_keys, step_rows
 from storage.mvcc import deleted_keys
+from storage.mvcc.history_cursor import HistoryCursor
 from storage.mvcc.range_tombstones import RangeTombstone
 from storage.row_keys import Visit
 from storage.store_state import Sweep
@@ -118,8 +119,10 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
             batch.delete(row)
         elif main > target:
             break
-    freed = _free_replaced(engine, batch, target, list(looked_up.values()))
-    freed += sum([_free(engine, batch, target, oldest, newest) for oldest, newest in scanned.values()])
+    freed, missed = _free_replaced(engine, batch, list(looked_up.values()))
+    cursor = HistoryCursor(engine)
+    for oldest, newest in sorted([*scanned.values(), *[(change, change) for change in missed]]):
+        freed += _free(cursor, batch, target, oldest, newest)
     return Step(after, freed)
 
 
@@ -238,16 +241,18 @@ def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
     }
 
 
-def _free_replaced(engine: Engine, batch: Batch, target: int, visits: list[Visit]) -> int:
-    """Visit changes below the target that have distinct keys and known ages. Returns the number of bytes freed."""
+def _free_replaced(engine: Engine, batch: Batch, visits: list[Visit]) -> tuple[int, list[bytes]]:
+    """Visit changes below the target that have distinct keys and known ages. Returns the number of bytes freed, and the
+    changes whose lookup has missed."""
     freed = 0
+    missed: list[bytes] = []
     histories: list[bytes] = []
     changes: list[bytes] = []
     rows = [row_keys.replaced(visit) for visit in visits]
     for visit, row, head in zip(visits, rows, engine.get_many(rows), strict=True):
         change, age = visit
         if head is None:
-            freed += _free(engine, batch, target, change, change)
+            missed.append(change)
             continue
         histories.append(row)
         changes.append(row_keys.revision_key_of(row))
@@ -261,17 +266,17 @@ def _free_replaced(engine: Engine, batch: Batch, target: int, visits: list[Visit
         part.sort()  # RocksDB's memtable inserts sorted keys faster
         for gone in part:
             delete(gone)
-    return freed
+    return freed, missed
 
 
-def _free(engine: Engine, batch: Batch, target: int, oldest: bytes, newest: bytes) -> int:
+def _free(cursor: HistoryCursor, batch: Batch, target: int, oldest: bytes, newest: bytes) -> int:
     """Visit the changes of one key between two `h` keys. Returns the number of bytes freed.
 
     One scan covers all of them, because the newest has replaced everything older. The scan stops at the change that the
     oldest one replaced, because only deleted rows can follow, and there can be many.
     """
     freed = 0
-    for entry, head in engine.scan(newest, row_keys.older_end(newest)):
+    for entry, head in cursor.scan(newest, row_keys.older_end(newest)):
         main, sub = row_keys.history_position(entry)
         if main < target and (entry != newest or not head):
             batch.delete(entry)

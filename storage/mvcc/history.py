@@ -17,6 +17,7 @@ from typing import Final
 from storage import protobuf, row_keys
 from storage.engine.base import Engine, Rows, is_step_full
 from storage.mvcc import deleted_keys
+from storage.mvcc.history_cursor import HistoryCursor
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, is_uncovered, tombstone_of
 from storage.mvcc.states import Batches, Entries, EntryBatches
 from storage.mvcc.survivors import Survivors
@@ -74,9 +75,16 @@ class HistoricalState:
         handle = self.find(key)
         return None if handle is None else self.load_one(handle, False)
 
+    def get_with(self, cursor: HistoryCursor, key: bytes) -> bytes | None:
+        """Like `get`, for one of many keys."""
+        found = cursor.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
+        if found is None or not self._exists(found):
+            return None
+        return _kv(self._engine.get(row_keys.revision_key_of(found[0])))
+
     def find(self, key: bytes) -> bytes | None:
         found = self._row(key)
-        return None if found is None else _event_key(found[0])
+        return None if found is None else row_keys.revision_key_of(found[0])
 
     def lease(self, key: bytes) -> int:
         """The lease of the key; 0 if it has none or does not exist."""
@@ -86,9 +94,11 @@ class HistoricalState:
     def _row(self, key: bytes) -> tuple[bytes, bytes] | None:
         """The `h` row of the key, if the key exists."""
         found = self._engine.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
-        if found is None or not found[1] or (self._hides and self._ended(*found)):
-            return None
-        return found
+        return found if found is not None and self._exists(found) else None
+
+    def _exists(self, row: tuple[bytes, bytes]) -> bool:
+        """Whether the key exists whose newest change in this state has this `h` row."""
+        return bool(row[1]) and not (self._hides and self._ended(row[0], row[1]))
 
     def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
         return EntryBatches(self.entries(start, end, brief=True), self, brief)
@@ -141,7 +151,7 @@ class HistoricalState:
                 yield None
             else:
                 found = owner
-                yield entry, _event_key(entry)
+                yield entry, row_keys.revision_key_of(entry)
                 if survivors is not None:
                     end = row_keys.older_end(entry)
                     following = survivors.skip(end)
@@ -166,10 +176,6 @@ class HistoricalState:
 def _kv(event: bytes | None) -> bytes:
     assert event is not None, "a readable revision has lost its value"
     return protobuf.event_kv(event)
-
-
-def _event_key(entry: bytes) -> bytes:
-    return row_keys.revision_key(*row_keys.history_position(entry))
 
 
 def deleted_by(engine: Engine, tombstones: RangeTombstones, tombstone: RangeTombstone, low: bytes = b"") -> Entries:
@@ -207,13 +213,22 @@ def changes_in(
     """Like `events`, for these `r` rows. `wants_prev` is called with a revision and an event."""
     found: list[Change] = []
     whole, size, current = 0, 0, -1  # `whole` counts the changes of complete revisions in `found`
+    cursor = HistoryCursor(engine)
+    before: HistoricalState | None = None
+    puts = 0  # the revision is known to begin with this many puts
     for row, event in rows:
         main, sub = row_keys.revision_position(row)
         if main != current:
-            current, whole = main, len(found)
+            current, whole, before, puts = main, len(found), None, 0
             if found and size + len(event) > max_bytes:
                 return found
-        prev = _before(engine, tombstones, main, sub, event) if wants_prev(main, event) else b""
+        if sub == puts and not protobuf.is_deletion(event):
+            puts += 1
+        prev = b""
+        if wants_prev(main, event) and _may_have_prev(event, follows_puts=sub < puts):
+            if before is None:
+                before = HistoricalState(engine, tombstones, main - 1)
+            prev = before.get_with(cursor, protobuf.event_key(event)) or b""
         size += len(event) + len(prev)
         if size > max_bytes and whole:
             return found[:whole]
@@ -285,13 +300,10 @@ def _with_prev(
     yield changes
 
 
-def _before(engine: Engine, tombstones: RangeTombstones, main: int, sub: int, event: bytes) -> bytes:
-    if protobuf.is_range_tombstone(event):
-        return b""
-    change = protobuf.parse_event(event)
-    if change.kv.version == 1 and sub == 0:
-        return b""  # only for sub 0: otherwise the same revision may have deleted the key first
-    return HistoricalState(engine, tombstones, main - 1).get(change.kv.key) or b""
+def _may_have_prev(event: bytes, *, follows_puts: bool) -> bool:
+    """`follows_puts`: the event is a put, as are all earlier changes of its revision. Otherwise that revision may have
+    deleted the key before it created it again."""
+    return not (protobuf.creates_key(event) if follows_puts else protobuf.is_range_tombstone(event))
 
 
 def busy_prefixes(engine: Engine, revision: int, compacted: int, count: int) -> list[tuple[bytes, int]]:
