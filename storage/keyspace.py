@@ -442,7 +442,7 @@ class Keyspace:
         if sweep is None:
             return None
         if sweep.key_cursor:
-            return dense_sweep.step(self.engine, batch, sweep)
-        if dense_sweep.is_worthwhile(sweep, self.tombstones, self.key_counts, self.revision):
-            return dense_sweep.step(self.engine, batch, sweep._replace(key_cursor=row_keys.HISTORY))
+            return dense_sweep.step(self.engine, batch, sweep, self.sweep_share)
+        if dense_sweep.is_worthwhile(self.engine, sweep, self.tombstones, self.key_counts, self.revision):
+            return dense_sweep.step(self.engine, batch, sweep._replace(key_cursor=row_keys.HISTORY), self.sweep_share)
         return compaction.step(self.engine, batch, sweep, self.tombstones.all, self.sweep_share)

@@ -19,31 +19,64 @@ from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
 from storage.store_state import Sweep
 
-REVISIONS_MIN = 10_000
+LOOKUPS_MIN = 10_000
 """A smaller sweep takes too little time to matter."""
 ROWS_PER_CHANGE = 4
-"""How many `h` rows the pass may read for each change that the other sweep would visit."""
+"""How many `h` rows the pass may read for each lookup of the other sweep."""
+SAMPLES = 16
+"""The number of revisions from which that of the changes is estimated."""
 
 
-def is_worthwhile(sweep: Sweep, tombstones: RangeTombstones, key_counts: KeyCounts, revision: int) -> bool:
-    """Whether to begin the pass now. Revisions stand in for the number of changes."""
+def is_worthwhile(
+    engine: Engine, sweep: Sweep, tombstones: RangeTombstones, key_counts: KeyCounts, revision: int
+) -> bool:
+    """Whether to begin the pass now. A wrong estimate only costs time."""
     if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
         return False
     if tombstones.all and tombstones.all[0].main <= sweep.target:  # the changes that it has ended must stay
         return False
-    swept = sweep.target - sweep.done
-    keys = key_counts.count(b"", None) if swept >= REVISIONS_MIN else None
-    return keys is not None and swept * ROWS_PER_CHANGE >= keys + revision - sweep.done
+    changes = _estimate_changes(engine, sweep.done, sweep.target)
+    lookups = 2 * changes - (sweep.target - sweep.done)  # the guess of sub-revision 0 misses all but one of a revision
+    keys = key_counts.count(b"", None) if lookups >= LOOKUPS_MIN else None
+    if keys is None:
+        return False
+    return lookups * ROWS_PER_CHANGE >= keys + changes + _estimate_changes(engine, sweep.target, revision)
 
 
-def step(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+def _estimate_changes(engine: Engine, after: int, last: int) -> int:
+    """About how many changes the revisions in (after, last] have, from evenly spaced samples."""
+    count = min(SAMPLES, last - after)
+    if count <= 0:
+        return 0
+    samples = [after + 1 + (2 * number + 1) * (last - after) // (2 * count) for number in range(count)]
+    return sum([_changes_of(engine, sample) for sample in samples]) * (last - after) // count
+
+
+def _changes_of(engine: Engine, revision: int) -> int:
+    """The number of a revision's changes up to the last one that `c` lists, and at least 1."""
+    last = 0
+    for row, packed in engine.scan(row_keys.visits_key(revision, 0), row_keys.VISITS_END):
+        main, sub = row_keys.revision_position(row)
+        if main > revision:
+            for change, _ in row_keys.visits_in(packed):
+                main, sub = row_keys.history_position(change)
+                if main > revision:
+                    break
+                if main == revision:
+                    last = sub
+            break
+        last = sub
+    return last + 1
+
+
+def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
     """Like compaction.step, from `sweep.key_cursor` on."""
+    changes_max = max(1, int(share * compaction.STEP_CHANGES))
     if sweep.key_cursor == row_keys.HISTORY_END:
         return _delete_visits(engine, batch, sweep)
     if sweep.older:
-        return _delete_oldest(engine, batch, sweep)
+        return _delete_oldest(engine, batch, sweep, changes_max)
     upto, below = row_keys.history_bound(sweep.target), row_keys.history_bound(sweep.target - 1)
-    changes_max = compaction.STEP_CHANGES
     rows: list[tuple[bytes, bytes]] = []
     whole = size = 0  # rows[:whole] belong to keys that are finished
     end = b""  # the upper bound of the current key's rows, once one of them is at or below the target
@@ -66,9 +99,9 @@ def step(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
     return Step(sweep._replace(key_cursor=row_keys.HISTORY_END), delete_changes(batch, rows))
 
 
-def _delete_oldest(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+def _delete_oldest(engine: Engine, batch: Batch, sweep: Sweep, changes_max: int) -> Step:
     """A step for a key with too many obsolete changes for one: those from `key_cursor` up to `older`."""
-    rows = step_rows(engine.scan(sweep.key_cursor, sweep.older, reverse=True), compaction.STEP_CHANGES)
+    rows = step_rows(engine.scan(sweep.key_cursor, sweep.older, reverse=True), changes_max)
     last = rows[-1][0]
     if last == sweep.key_cursor:
         return Step(sweep._replace(key_cursor=row_keys.older_end(last), older=b""), delete_changes(batch, rows))

@@ -56,7 +56,7 @@ class SharingTrial(Trial):
         super().__init__(WriteBuffer(rocks, rows_max=32) if seed % 2 else rocks, seed, monkeypatch)
         monkeypatch.setattr(row_keys, "LARGE_BYTES", self.chance.choice([16, 20, 100]))
         monkeypatch.setattr(references, "STEP_ROWS", self.chance.choice([1, 3]))
-        monkeypatch.setattr(dense_sweep, "REVISIONS_MIN", self.chance.choice([1, 1000]))
+        monkeypatch.setattr(dense_sweep, "LOOKUPS_MIN", self.chance.choice([1, 1000]))
         monkeypatch.setattr(rocks_handles, "MARKERS_MAX", self.chance.choice([2, 4]))
         self.rocks, self.reached = rocks, Counter()
         self._turns_left = self.chance.randrange(TURNS // 3)

@@ -18,7 +18,7 @@ from tests.support.stores import batch, contents
 class DenseTrial(Trial):
     def __init__(self, seed, monkeypatch):
         super().__init__(MemoryEngine(), seed, monkeypatch)
-        monkeypatch.setattr(dense_sweep, "REVISIONS_MIN", self.chance.choice([1, 1, 8]))
+        monkeypatch.setattr(dense_sweep, "LOOKUPS_MIN", self.chance.choice([1, 1, 8]))
         monkeypatch.setattr(dense_sweep, "ROWS_PER_CHANGE", self.chance.choice([2, 4, 100]))
         monkeypatch.setattr(range_tombstones, "KEYS_MAX", self.chance.choice([2, 4, 5000]))
         self.reached = Counter()
@@ -79,7 +79,7 @@ def test_the_other_sweep_finishes_a_pass_from_any_step_with_the_same_rows(step_c
         steps += 1
         keyspace = churned()
         with monkeypatch.context() as patch:
-            patch.setattr(dense_sweep, "REVISIONS_MIN", 1)
+            patch.setattr(dense_sweep, "LOOKUPS_MIN", 1)
             for _ in range(steps):
                 more = keyspace.sweep()
         in_pass += bool(keyspace._sweep.key_cursor)
