@@ -110,6 +110,8 @@ MODULES = {
         "storage.failpoint",
         "storage.state.hashes",
         "storage.mvcc.history",
+        "storage.mvcc.history_cursor",
+        "storage.mvcc.value_checksums",
         "storage.mvcc.key_history",
         "storage.mvcc.listing",
         "storage.mvcc.pages",

@@ -10,6 +10,8 @@ corrupt. HashKV reads the history, which determines the latest state. Hash reads
 index. It matches between members that have applied the same entries and swept equally far, unless they were migrated at
 different entries (storage/migrations/). Neither value equals etcd's for the same content.
 
+HashKV reads the values as of C in revision order (storage.mvcc.value_checksums).
+
 Both run in slices (storage.mvcc.reads). A compaction between slices deletes what HashKV is reading, so HashKV restarts
 from the new compaction revision, and the result always belongs to a single (C, R). The checksum is zlib's CRC-32: it
 detects faults, not tampering.
@@ -28,15 +30,19 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage import key_values, protobuf, row_keys
 from storage.engine.base import Engine
+from storage.mvcc import value_checksums
 from storage.mvcc.history import HistoricalState
 from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import RangeTombstones
 from storage.mvcc.reads import KEY_COST, Meter, Steps
 from storage.mvcc.states import Entries, LatestState
+from storage.mvcc.value_checksums import ValueChecksums
 from storage.state.leases import INDEX, INDEX_END, RECORDS, RECORDS_END
 
 ATTEMPTS = 10
-LOAD_KEYS = 32
+LOAD_KEYS, LOAD_BYTES = 32, 1 << 20
+"""The limits for values that are fetched together."""
+LOAD_COST: Final = 4 * KEY_COST
 _END = b"\xff"
 """An upper bound for all keys of the engine."""
 _PRESENT = 1 << 32
@@ -174,28 +180,51 @@ def _of_state(
     """The crc of the keys as of revision `floor`, or None if another compaction happened in the meantime."""
     if floor <= 0:
         return 0
-    past, crc = HistoricalState(engine, tombstones, floor), 0
-    handles: list[bytes] = []
+    steps = _of_values(engine, tombstones, floor, meter)
+    while True:
+        try:
+            next(steps)
+        except StopIteration as end:
+            crc: int = end.value
+            return crc
+        yield
+        if compacted() != floor:
+            meter.kept = 0
+            return None
+
+
+def _of_values(engine: Engine, tombstones: RangeTombstones, revision: int, meter: Meter) -> Steps[int]:
+    """The crc of the KeyValues as of `revision`, in key order."""
+    checksums = ValueChecksums(revision)
+    yield from checksums.collect(engine, meter)
+    past, crc = HistoricalState(engine, tombstones, revision), 0
+    missing: list[bytes] = []  # the handles of the last keys, if `checksums` lacks them
+    load_keys = 1  # the size of the values is not known yet
     for entry in past.entries(b"", None):
         spent = KEY_COST
         if entry is not None:
-            handles.append(entry[1])
-        if len(handles) == LOAD_KEYS:
-            crc, size = _loaded(past, handles, crc)
-            handles.clear()
-            spent += size
+            known = checksums.find(entry[0])
+            if not known:
+                missing.append(entry[1])
+            if missing and (known or len(missing) >= load_keys):
+                crc, size = _loaded(past, missing, crc)
+                load_keys = min(LOAD_KEYS, 2 * load_keys, 1 + LOAD_BYTES * len(missing) // max(size, 1))
+                spent += size + LOAD_COST * len(missing)
+                missing.clear()
+            if known:
+                crc = value_checksums.extended(crc, known)
+                spent += value_checksums.size_of(known)
         if meter.charge(spent):
             yield
-            if compacted() != floor:
-                return None
-    return _loaded(past, handles, crc)[0]
+    meter.kept = 0
+    return _loaded(past, missing, crc)[0]
 
 
 def _loaded(past: HistoricalState, handles: list[bytes], crc: int) -> tuple[int, int]:
     """Extend the crc with the KeyValues of these handles. Also returns their total size."""
     size = 0
     for kv in past.load(handles):
-        crc = crc32(protobuf.field(_KEY_MARK, kv), crc)
+        crc = crc32(protobuf.field(value_checksums.VALUE_MARK, kv), crc)
         size += len(kv)
     return crc, size
 

@@ -84,7 +84,7 @@ def hash_all(store: Store, view: ReadView, request: pb.HashRequest) -> Steps[byt
 
 def hash_kv(store: Store, view: ReadView, request: pb.HashKVRequest) -> Steps[bytes]:
     return hashes.hash_kv(
-        store.engine, store.tombstones, request.revision, view.revision, lambda: store.compacted, Meter()
+        store.engine, store.tombstones, request.revision, view.revision, lambda: store.compacted, view.meter
     )
 
 

@@ -1,0 +1,223 @@
+"""HashKV's table of checksums, previous values in the history, and the sweeps, on RocksDB with probes that stop."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from contextlib import closing
+from zlib import crc32
+
+import pytest
+
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
+from storage import formats, protobuf, row_keys
+from storage.engine import rocks_handles
+from storage.engine.base import Batch
+from storage.engine.cursors import RowProbe
+from storage.engine.rocks import RocksEngine
+from storage.engine.rocks_errors import StoreDamaged
+from storage.keyspace import Keyspace
+from storage.mvcc import compaction, dense_sweep, history, value_checksums
+from storage.mvcc.history import HistoricalState
+from storage.mvcc.history_cursor import HistoryCursor
+from storage.mvcc.reads import SLICE_BYTES
+from storage.mvcc.selected_history import Selected, SelectedHistory
+from storage.mvcc.value_checksums import ValueChecksums
+from storage.sizes.memory import SIZES
+from tests.storage.state.hashing import hash_kv
+from tests.storage.trial import Trial, swept, told
+from tests.support.memory_engine import MemoryProbe
+from tests.support.stores import Store, singles
+
+
+def fetched_hash(keyspace: Keyspace) -> int:
+    """HashKV as all releases define it, with each value fetched on its own."""
+    crc, floor = 0, max(keyspace.compacted, 0)
+    past = HistoricalState(keyspace.engine, keyspace.tombstones, floor)
+    for entry in past.entries(b"", None):
+        if entry is not None:
+            crc = crc32(protobuf.field(b"\x0a", past.load_one(entry[1], False)), crc)
+    for row, event in keyspace.engine.scan(row_keys.revision_key(floor + 1, 0), row_keys.REVISIONS_END):
+        crc = crc32(protobuf.field(b"\x0a", row) + protobuf.field(b"\x12", event), crc)
+    return crc
+
+
+STATES = (
+    "a checksum is used",
+    "a value is fetched",
+    "the table is full",
+    "the table skips deleted rows",
+    "the sweep's probe stops",
+    "a later creation of a revision needs no lookup",
+    "a creation needs a lookup",
+)
+
+
+class BulkTrial(Trial):
+    def __init__(self, rocks, seed, monkeypatch):
+        super().__init__(rocks, seed, monkeypatch)
+        draw, self.reached = self.chance.choice, Counter()
+        monkeypatch.setattr(row_keys, "LARGE_BYTES", draw([16, 100]))
+        monkeypatch.setattr(rocks_handles, "MARKERS_MAX", draw([2, 2, 32]))
+        monkeypatch.setattr(dense_sweep, "LOOKUPS_MIN", draw([1, 1000, 1000]))
+        monkeypatch.setattr(dense_sweep, "SAMPLES", 3)
+        monkeypatch.setattr(SIZES, "transaction_cache", draw([3 * value_checksums.ROW_BYTES, 1 << 20]))
+        monkeypatch.setattr(value_checksums, "VALUE_BYTES_MAX", draw([18, 1000]))
+        monkeypatch.setattr(value_checksums, "AVERAGE_BYTES_MAX", draw([10, 1000, 1000]))
+        monkeypatch.setattr(value_checksums, "SPARE_BYTES", 30)
+        monkeypatch.setattr(value_checksums, "DENSE_ROWS", 2)
+        if seed % 3:
+            rocks.share_values([formats.STORE_SHARED, formats.STORE_DESCRIBED][seed % 3 - 1])
+        self._count(monkeypatch)
+
+    def _count(self, monkeypatch):
+        def spy(owner, name, note):
+            original = getattr(owner, name)
+
+            def counted(*arguments, **options):
+                result = original(*arguments, **options)
+                self.reached.update(note(result, *arguments))
+                return result
+
+            monkeypatch.setattr(owner, name, counted)
+
+        def of_find(entry, table, change):
+            is_full = len(table._sums) * value_checksums.ROW_BYTES == SIZES.transaction_cache
+            return {"a checksum is used": bool(entry), "a value is fetched": not entry, "the table is full": is_full}
+
+        def of_event(may_have, event):
+            creates = not protobuf.is_deletion(event) and protobuf.creates_key(event)
+            is_later = creates and events[0] == protobuf.parse_event(event).kv.mod_revision
+            events[0] = protobuf.parse_event(event).kv.mod_revision
+            return {STATES[5]: is_later and not may_have, "a creation needs a lookup": creates and may_have}
+
+        events = [0]  # the revision of the last event
+        spy(ValueChecksums, "find", of_find)
+        spy(history, "_may_have_prev", of_event)
+        spy(RowProbe, "seek", lambda _, probe, key: {"the table skips deleted rows": key[:1] == row_keys.REVISIONS})
+        spy(compaction, "_free", lambda _, cursor, *more: {"the sweep's probe stops": cursor._probe.has_stopped})
+
+    def _state_agrees(self, keyspace):
+        super()._state_agrees(keyspace)
+        assert hash_kv(keyspace).hash == fetched_hash(keyspace)
+        self._selected_history_agrees(keyspace)
+
+    def _selected_history_agrees(self, keyspace):
+        """Such a read does not see the deletions that precede a put."""
+        first, key = max(keyspace.compacted, 1) + 1, self.dice.key()
+        selection = [Selected(key, b"", puts=True, deletions=False, prev=True)]
+        read, changes = SelectedHistory(keyspace.engine, keyspace.tombstones, selection, first, keyspace.revision), []
+        while read.covered < read.last:
+            changes += read.step(100)
+        expected = [one for one in self.model.history(first) if one.type == pb.Event.PUT and one.kv.key >= key]
+        assert told(singles(keyspace, changes)) == expected
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("all_seeds", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_the_store_answers_as_the_model_does_and_keeps_its_hash(all_seeds, tmp_path):
+    reached = Counter()
+    for seed in range(3000, 3030):
+        with closing(RocksEngine(tmp_path / str(seed))) as rocks, pytest.MonkeyPatch.context() as patch:
+            trial = BulkTrial(rocks, seed, patch)
+            trial.run()
+        reached.update(trial.reached)
+        if not all_seeds and all(reached[state] for state in STATES):
+            break
+    assert [state for state in STATES if not reached[state]] == []
+
+
+def test_a_history_cursor_finds_what_a_scan_finds_among_deleted_rows(tmp_path, monkeypatch):
+    monkeypatch.setattr(rocks_handles, "MARKERS_MAX", 3)
+    dice, keys, seen = random.Random(0), [b"h%03d" % number for number in range(200)], Counter()
+    with closing(RocksEngine(tmp_path)) as engine:
+        batch = Batch()
+        for key in keys:
+            batch.put(key, key) if dice.random() < 0.25 else batch.delete(key)
+        engine.write(batch)
+        cursor = HistoryCursor(engine)
+        for at in dice.choices(range(190), k=300):
+            start, end = keys[at], keys[at + dice.randrange(10)]
+            expected = list(engine.scan(start, end))
+            assert cursor.first(start, end) == next(iter(expected), None)
+            seen["a stop before the first row"] += bool(expected and cursor._probe.has_stopped)
+            assert list(cursor.scan(start, end)) == expected
+            seen["a stop between rows"] += len(expected) > 1 and cursor._probe.has_stopped
+    assert len(+seen) == 2
+
+
+def put_all(store: Store, numbers: range, size: int = 10) -> None:
+    """In transactions of 20."""
+    for at in range(0, len(numbers), 20):
+        puts = [pb.PutRequest(key=b"%04d" % number, value=bytes([at % 256]) * size) for number in numbers[at : at + 20]]
+        store.txn(success=[pb.RequestOp(request_put=put) for put in puts])
+
+
+def test_the_hash_does_not_depend_on_the_sizes_of_values(store):
+    limit = value_checksums.VALUE_BYTES_MAX
+    for size in (0, 100, 127, 2048, *range(limit - 30, limit + 2), 20 * limit):
+        store.put(b"%d" % (size * 7 % 101), b"v" * size)
+    store.compact(store.keyspace.revision)
+    assert hash_kv(store.keyspace).hash == fetched_hash(store.keyspace)
+
+
+def test_large_values_are_hashed_in_slices_of_the_usual_size(monkeypatch):
+    store, loaded = Store(), []
+    put_all(store, range(40), SLICE_BYTES // 4)
+    store.compact(store.keyspace.revision)
+    get_many = store.engine.get_many
+    monkeypatch.setattr(store.engine, "get_many", lambda keys: loaded.append(len(keys)) or get_many(keys))
+    assert hash_kv(store.keyspace).hash == fetched_hash(store.keyspace)
+    assert sum(loaded) == 40
+    assert max(loaded) <= 5
+
+
+def test_the_table_is_charged_to_the_read_and_bounded(monkeypatch):
+    monkeypatch.setattr(SIZES, "transaction_cache", 1500 * value_checksums.ROW_BYTES)
+    store, kept = Store(), []
+    put_all(store, range(2000))
+    store.compact(store.keyspace.revision)
+    scan = store.keyspace.read(Method.HASH_KV, b"")
+    while scan.step() is None:
+        kept.append(scan.kept_bytes)
+    assert max(kept) == SIZES.transaction_cache
+
+
+def test_a_damaged_obsolete_value_does_not_fail_the_hash(monkeypatch):
+    def damaged(probe):
+        raise StoreDamaged("a block")
+
+    store = Store()
+    put_all(store, range(40))
+    store.compact(store.keyspace.revision)
+    monkeypatch.setattr(MemoryProbe, "next_row", damaged)
+    assert hash_kv(store.keyspace).hash == fetched_hash(store.keyspace)
+
+
+def test_a_read_of_the_history_opens_one_cursor_for_all_previous_values(tmp_path, monkeypatch):
+    with closing(RocksEngine(tmp_path)) as engine:
+        store, opened = Store(engine), []
+        put_all(store, range(100))
+        put_all(store, range(100))
+        cursor = engine._handles.cursor
+        monkeypatch.setattr(engine._handles, "cursor", lambda *args, **more: opened.append(1) or cursor(*args, **more))
+        changes = store.keyspace.history(1, store.keyspace.revision, 1 << 20)
+    assert [bool(change.prev) for change in changes] == [False] * 100 + [True] * 100
+    assert len(opened) == 2
+
+
+@pytest.mark.parametrize(("overwritten", "later", "is_dense"), [(200, 0, True), (20, 0, False), (200, 5, False)])
+def test_the_sweep_is_chosen_by_the_changes_in_transactions(overwritten, later, is_dense, monkeypatch):
+    monkeypatch.setattr(dense_sweep, "LOOKUPS_MIN", 20)
+    store = Store()
+    put_all(store, range(600))
+    store.compact(store.keyspace.revision)
+    swept(store.keyspace)
+    put_all(store, range(overwritten))
+    target = store.keyspace.revision
+    for _ in range(later):
+        put_all(store, range(600))
+    store.compact(target)
+    store.keyspace.sweep()
+    assert bool(store.keyspace._sweep.key_cursor) == is_dense
