@@ -56,7 +56,7 @@ class MemoryRows:
 
 
 class MemoryProbe:
-    """Never stops. Reads each row with `first`, so that tests which count reads miss none."""
+    """Never stops. Reads each row with a scan of its own, so that tests which count the rows of scans miss none."""
 
     has_stopped = False
 
@@ -65,8 +65,10 @@ class MemoryProbe:
 
     def next_row(self) -> tuple[bytes, bytes] | None:
         row = self._engine.first(self._from, self._end)
-        self._from = self._end if row is None else row[0] + b"\0"
-        return row
+        if row is None:
+            return None
+        self._from = row[0] + b"\0"
+        return next(self._engine.scan(row[0], self._from))
 
     def seek(self, key: bytes) -> None:
         self._from = key
