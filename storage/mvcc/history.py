@@ -80,7 +80,7 @@ class HistoricalState:
         found = cursor.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
         if found is None or not self._exists(found):
             return None
-        return _kv(self._engine.get(row_keys.revision_key_of(found[0])))
+        return _kv(cursor.event(row_keys.revision_key_of(found[0])))
 
     def find(self, key: bytes) -> bytes | None:
         found = self._row(key)

@@ -1,11 +1,18 @@
-"""Looks up the `h` rows of many keys with one cursor. Opening a cursor costs several times as much as a seek. Pure."""
+"""Looks up the changes of many keys with one cursor for `h` and one for `r`.
+
+Opening a cursor costs several seeks, and a seek or a get costs about ten steps. Keys that are written in order have
+neighbouring rows in both tables, so a lookup tries to step there first. Pure.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Final
 
 from storage import row_keys
 from storage.engine.base import Engine, Probe
+
+STEPS_MAX: Final = 4
 
 
 class HistoryCursor:
@@ -14,14 +21,46 @@ class HistoryCursor:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self._probe: Probe | None = None
+        self._reached = b""  # the key at `_probe`, if `first` has left it at a row
+        self._events: Probe | None = None
+        self._main = self._sub = -1  # the position of the last event
+        self._is_at_event = False  # `_events` has returned that event last
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         """Like Engine.first."""
-        probe = self._at(start)
-        row = probe.next_row()
+        row = self._step_to(start)
         if row is None:
-            return self._engine.first(start, end) if probe.has_stopped else None
+            probe = self._at(start)
+            row = probe.next_row()
+            if row is None:
+                return self._engine.first(start, end) if probe.has_stopped else None
+        self._reached = row[0]
         return row if row[0] < end else None
+
+    def _step_to(self, start: bytes) -> tuple[bytes, bytes] | None:
+        """The first row from `start` on, if it is one of the next few."""
+        if self._probe is not None and b"" < self._reached < start:
+            for _ in range(STEPS_MAX):
+                row = self._probe.next_row()
+                if row is None or row[0] >= start:
+                    return row
+        return None
+
+    def event(self, key: bytes) -> bytes | None:
+        """Like Engine.get, for an `r` key. Each step loads a value, so it steps only to the very next position."""
+        main, sub = row_keys.revision_position(key)
+        is_next = sub == self._sub + 1 if main == self._main else main == self._main + 1 and sub == 0
+        was_at_event, self._is_at_event, self._main, self._sub = self._is_at_event, False, main, sub
+        if is_next:
+            if self._events is None:
+                self._events = self._engine.probe(key, row_keys.REVISIONS_END)
+            elif not was_at_event:
+                self._events.seek(key)
+            row = self._events.next_row()
+            if row is not None and row[0] == key:
+                self._is_at_event = True
+                return row[1]
+        return self._engine.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Like Engine.scan. A probe that stops might be among the deleted rows of other keys, beyond `end`."""
@@ -35,6 +74,7 @@ class HistoryCursor:
             yield from self._engine.scan(start, end)
 
     def _at(self, key: bytes) -> Probe:
+        self._reached = b""
         if self._probe is None:
             self._probe = self._engine.probe(key, row_keys.HISTORY_END)
         else:

@@ -51,6 +51,8 @@ STATES = (
     "the sweep's probe stops",
     "a later creation of a revision needs no lookup",
     "a creation needs a lookup",
+    "a lookup steps to its row",
+    "a previous value comes from the cursor",
 )
 
 
@@ -96,6 +98,8 @@ class BulkTrial(Trial):
         spy(ValueChecksums, "find", of_find)
         spy(history, "_may_have_prev", of_event)
         spy(RowProbe, "seek", lambda _, probe, key: {"the table skips deleted rows": key[:1] == row_keys.REVISIONS})
+        spy(HistoryCursor, "_step_to", lambda row, *arguments: {"a lookup steps to its row": row is not None})
+        spy(HistoryCursor, "event", lambda _, cursor, key: {STATES[-1]: cursor._is_at_event})
         spy(compaction, "_free", lambda _, cursor, *more: {"the sweep's probe stops": cursor._probe.has_stopped})
 
     def _state_agrees(self, keyspace):
@@ -142,6 +146,7 @@ def test_a_history_cursor_finds_what_a_scan_finds_among_deleted_rows(tmp_path, m
             expected = list(engine.scan(start, end))
             assert cursor.first(start, end) == next(iter(expected), None)
             seen["a stop before the first row"] += bool(expected and cursor._probe.has_stopped)
+            assert cursor.first(end, b"i") == engine.first(end, b"i")
             assert list(cursor.scan(start, end)) == expected
             seen["a stop between rows"] += len(expected) > 1 and cursor._probe.has_stopped
     assert len(+seen) == 2
@@ -195,7 +200,7 @@ def test_a_damaged_obsolete_value_does_not_fail_the_hash(monkeypatch):
     assert hash_kv(store.keyspace).hash == fetched_hash(store.keyspace)
 
 
-def test_a_read_of_the_history_opens_one_cursor_for_all_previous_values(tmp_path, monkeypatch):
+def test_a_read_of_the_history_opens_two_cursors_for_all_previous_values(tmp_path, monkeypatch):
     with closing(RocksEngine(tmp_path)) as engine:
         store, opened = Store(engine), []
         put_all(store, range(100))
@@ -204,7 +209,7 @@ def test_a_read_of_the_history_opens_one_cursor_for_all_previous_values(tmp_path
         monkeypatch.setattr(engine._handles, "cursor", lambda *args, **more: opened.append(1) or cursor(*args, **more))
         changes = store.keyspace.history(1, store.keyspace.revision, 1 << 20)
     assert [bool(change.prev) for change in changes] == [False] * 100 + [True] * 100
-    assert len(opened) == 2
+    assert len(opened) == 3
 
 
 @pytest.mark.parametrize(("overwritten", "later", "is_dense"), [(200, 0, True), (20, 0, False), (200, 5, False)])
