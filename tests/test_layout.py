@@ -81,6 +81,7 @@ IMPURE_IN_THEM = {
     "storage/snapshot/checkpoint.py",
     "storage/snapshot/damage.py",
     "storage/failpoint.py",
+    "storage/sizes/measuring.py",
     "storage/log/readable.py",
     "storage/log/wal.py",
     "storage/salvage/driver.py",

@@ -43,12 +43,12 @@ from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
-from kvorum._files import free_bytes, total_bytes
+from kvorum._files import free_bytes
 from native import compile
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
-from storage.sizes.disk import DiskSizes
+from storage.sizes.measuring import disk_sizes
 from storage.snapshot import damage, replacement
 from storage.state.requests import Limits
 from storage.store_state import UnknownFormat
@@ -90,7 +90,7 @@ def main(argv: Sequence[str]) -> int:
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
     metrics.compiled.set(not compile.why_interpreted)
     repair = StoreRepair(config, metrics)
-    reserve = ReserveFile(config.data_dir, DiskSizes(total_bytes(config.data_dir)))
+    reserve = ReserveFile(config.data_dir, disk_sizes(config.data_dir))
     keyspace: Keyspace | None = None
     try:
         engine, keyspace = repair.open()

@@ -22,6 +22,7 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple, Protocol
 
 from storage.sizes import memory
+from storage.sizes.measuring import is_in_memory
 from storage.sizes.memory import MIB, MINIMUM_BYTES
 
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
@@ -43,6 +44,10 @@ class Settings(Protocol):
     def max_request_bytes(self) -> int: ...
     @property
     def gateway_processes(self) -> int: ...
+    @property
+    def data_dir(self) -> str: ...
+    @property
+    def wal_dir(self) -> str: ...
 
 
 def fit(settings: Settings | None = None) -> Limit:
@@ -51,6 +56,8 @@ def fit(settings: Settings | None = None) -> Limit:
     if settings is None:
         sizes = memory.derive(limit.bytes)
     else:
+        if is_in_memory(settings.data_dir) or is_in_memory(settings.wal_dir):
+            limit = Limit(limit.bytes // 2, f"half of {limit.source}, because a tmpfs takes memory too")
         sizes = memory.derive(
             limit.bytes,
             block_cache=settings.cache_bytes,

@@ -48,9 +48,8 @@ from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from cluster.supervisor.monitoring.server import MonitoringServer
 from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, RESTART, STEADY_SECONDS, CannotStart, ProcessManager
-from kvorum._files import total_bytes
 from storage.failpoint import hit
-from storage.sizes.disk import DiskSizes
+from storage.sizes.measuring import disk_sizes
 from storage.snapshot import store_dir
 
 CHILDREN = {
@@ -370,8 +369,7 @@ class Supervisor:
 def _log_sizes(config: NodeConfig) -> None:
     """Each process derives the same sizes for itself."""
     limit = memory_limit.fit(config)
-    directory = Path(config.data_dir).absolute()
-    disk = DiskSizes(total_bytes(next(filter(os.path.exists, (directory, *directory.parents)))))
+    disk = disk_sizes(config.data_dir)
     log.info(f"sized for {memory_limit.describe(limit)}; {disk.describe()}")
     for shortage in filter(None, (memory_limit.shortage(limit), disk.shortage())):
         log.warn(shortage)

@@ -54,7 +54,7 @@ from typing import TypeVar, cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
-from kvorum._files import free_bytes, total_bytes
+from kvorum._files import free_bytes
 from storage import formats, row_keys
 from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Probe, Rows
@@ -68,7 +68,7 @@ from storage.engine.rocks_errors import StoreDamaged, translated
 from storage.engine.rocks_handles import CursorHandle, Handles
 from storage.engine.rocks_options import import_options, store_options
 from storage.engine.value_cache import ValueCache
-from storage.sizes.disk import DiskSizes
+from storage.sizes.measuring import disk_sizes
 from storage.sizes.memory import SIZES
 
 T = TypeVar("T")
@@ -153,7 +153,7 @@ class RocksEngine:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")
         elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
-        self.disk = DiskSizes(total_bytes(path if path.exists() else path.parent))
+        self.disk = disk_sizes(path)
         self._path, self._options = path, options or store_options(self.disk)
         self._changed_options: dict[str, str] = {}
         self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None

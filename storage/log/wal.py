@@ -37,7 +37,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
 from kvorum import _files
-from kvorum._files import total_bytes
 from native import segments
 from native._wal import ffi, lib
 from native.segments import Damaged, dump, verify
@@ -45,7 +44,8 @@ from storage.failpoint import hit
 from storage.log.entry import HEAD, Entry, HardState
 from storage.log.positions import Extent, Positions
 from storage.log.wal_errors import NoSpace, Released, WalFailed
-from storage.sizes.disk import POSTPONED_SPARE_BYTES, SEGMENT_BYTES, DiskSizes
+from storage.sizes.disk import POSTPONED_SPARE_BYTES, SEGMENT_BYTES
+from storage.sizes.measuring import disk_sizes
 
 __all__ = ["Damaged", "NoSpace", "Recovered", "Released", "WalFailed", "WalStats", "WriteAheadLog", "dump", "verify"]
 
@@ -200,7 +200,7 @@ class WriteAheadLog:
         spares = _usable_spares(directory, names.spares, segment_bytes)
         start = ffi.new("struct wal_start *")
         start.cluster_id, start.member_id, start.capacity = cluster_id, member_id, segment_bytes
-        disk = DiskSizes(total_bytes(directory))
+        disk = disk_sizes(directory)
         start.reserve, start.postpone_until = disk.reserve_bytes, POSTPONED_SPARE_BYTES if disk.is_small else 0
         start.log_id = int.from_bytes(os.urandom(8), "little")
         start.next_spare = names.spares[-1] + 1 if names.spares else 1

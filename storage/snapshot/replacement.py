@@ -32,10 +32,10 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from kvorum._files import free_bytes, sync_dir, total_bytes
+from kvorum._files import free_bytes, sync_dir
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
-from storage.sizes.disk import DiskSizes
+from storage.sizes.measuring import disk_sizes
 from storage.snapshot import store_dir
 from storage.snapshot.checkpoint import CHECKSUM_BYTES, LENGTH, READ_BYTES, File, inspect, remove_copies
 from storage.snapshot.store_dir import auxiliary, sync
@@ -104,7 +104,7 @@ class Incoming:
     def _make_room(self, plan: list[File]) -> None:
         """Files that are not in the plan are kept while there is space, in case their source is asked again."""
         wanted = sum(file.size for file in plan if file.follows)
-        needed = wanted + DiskSizes(total_bytes(self._next)).transfer_free_bytes
+        needed = wanted + disk_sizes(self._next).transfer_free_bytes
         if free_bytes(self._next) < needed:
             self._remove_all_but({file.label for file in plan})
         if free_bytes(self._next) < needed:

@@ -73,6 +73,7 @@ def test_a_setting_wins_even_if_it_is_the_default_of_a_large_machine(monkeypatch
     for name, size in vars(SIZES).items():
         monkeypatch.setattr(SIZES, name, size)  # restores it afterwards
     monkeypatch.setattr(memory_limit, "read", lambda: Limit(LIMIT, "a test's"))
+    monkeypatch.setattr(memory_limit, "is_in_memory", lambda directory: False)
     limit = memory_limit.fit(resolve({"cache-bytes": str(16 * MIB)}))
     assert (SIZES.block_cache, SIZES.value_cache) == (16 * MIB, derive(LIMIT).value_cache)
     assert memory_limit.describe(limit).startswith("memory 300 MiB (a test's): caches ")

@@ -41,14 +41,14 @@ def listing(first, count):
 
 
 class Member(ExitStack):
-    def __init__(self, podman, megabytes):
+    def __init__(self, podman, megabytes, *options):
         super().__init__()
         self.podman, self.host = podman, podman.network.host(0)
         limit = f"--memory={megabytes}m", f"--memory-swap={megabytes}m"
         urls = f"--listen-client-urls=http://{self.host}:2379", f"--advertise-client-urls=http://{self.host}:2379"
         native = f"--listen-native-url=tcp://{self.host}:2381"
         network = f"--network=ns:{podman.namespace(0)}", "--http-proxy=false"
-        podman("run", "--detach", "--name=m", *network, *limit, IMAGE, "etcd", *urls, native)
+        podman("run", "--detach", "--name=m", *network, *limit, *options, IMAGE, "etcd", *urls, native)
         eventually(lambda: "ready to serve client requests" in self.log(), 60, what="the member is ready")
 
     def log(self):
@@ -121,3 +121,11 @@ def test_a_limit_below_the_minimum_is_reported_at_the_start(podman):
     with Member(podman, 160) as member:
         assert "160 MiB of memory (the cgroup's" in member.log()
         assert "is below the minimum of" in member.log()
+
+
+def test_a_tmpfs_counts_against_the_limit(podman):
+    with Member(podman, 256, "--tmpfs=/default.etcd") as member:
+        assert "because a tmpfs takes memory too) is below the minimum" in member.log()
+        member.load(2500, connections=1)
+        member.etcdctl("--command-timeout=60s", "endpoint", "health")
+        member.assert_nothing_was_killed()
