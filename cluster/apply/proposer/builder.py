@@ -38,6 +38,7 @@ class Session(NamedTuple):
     raft: RaftClient
     timeout_ticks: int
     clock: Callable[[], float]
+    cost_clock: Callable[[], float]
     rng: random.Random
 
 
@@ -47,4 +48,4 @@ def build_session(
     raft = RaftClient(
         keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, options.wall_clock
     )
-    return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.rng)
+    return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.cost_clock, options.rng)

@@ -51,7 +51,7 @@ def build_space(
     keyspace, raft, clock, replies = session.keyspace, session.raft, session.clock, calls.replies
     quota = Quota(session, replies, options.quota_bytes, options.disk, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
-    sweeper = Sweeper(keyspace, replies, health, clock, on_sweep_step)
+    sweeper = Sweeper(keyspace, replies, health, clock, session.cost_clock, on_sweep_step)
     return Space(
         quota,
         flushes,

@@ -34,7 +34,8 @@ STEP_SECONDS, SHARE_MIN = 0.004, 1 / 32
 
 
 class Sweeper:
-    """`on_step` is called with the times at which a step began and ended."""
+    """`on_step` is called with the times at which a step began and ended. Steps are sized by `cost_clock`, so that
+    waiting for a CPU does not shrink them."""
 
     def __init__(
         self,
@@ -42,9 +43,10 @@ class Sweeper:
         replies: Replies,
         health: StoreHealth,
         clock: Callable[[], float],
+        cost_clock: Callable[[], float],
         on_step: Callable[[float, float], None],
     ) -> None:
-        self._health = health
+        self._health, self._cost_clock = health, cost_clock
         self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
@@ -99,7 +101,7 @@ class Sweeper:
         if self.urgent:
             self._keyspace.sweep_limits.clear()
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
-        began = self._clock()
+        began, cost = self._clock(), self._cost_clock()
         try:
             self.sweeping = self._keyspace.sweep()
         except StoreDamaged as found:  # the next compaction or large deletion tries this step again
@@ -110,5 +112,5 @@ class Sweeper:
             self._physical.clear()
         now = self._clock()
         self._on_step(began, now)
-        self._share = max(SHARE_MIN, share * STEP_SECONDS / max(now - began, STEP_SECONDS / 2))
+        self._share = max(SHARE_MIN, share * STEP_SECONDS / max(self._cost_clock() - cost, STEP_SECONDS / 2))
         self._next = now + PAUSE * (now - began) if self._served else now
