@@ -64,15 +64,6 @@ class CursorHandle:
         self._free = max(0.0, self._free - seconds)
         return found is not None
 
-    def get(self, key: bytes) -> bytes | None:
-        """Look up a row as of the cursor's creation."""
-        cursor = self.cursor
-        if cursor.raw is None:
-            closed()
-        cursor.raw.seek(key)
-        cursor.check()
-        return cursor.value() if cursor.key() == key else None
-
     def backwards(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows from the cursor's position down to `start`."""
         cursor = self.cursor
