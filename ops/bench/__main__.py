@@ -29,8 +29,8 @@ from ops.bench.programs import program
 from ops.bench.systems import ROOT
 
 SECTIONS = (
-    "everyday", "values", "transactions", "sustained", "keyspace", "throughput", "slow", "large", "kubernetes",
-    "clients", "maintenance", "noisy", "coordination", "failover", "age",
+    "everyday", "values", "transactions", "sustained", "keyspace", "bulk", "throughput", "slow", "large",
+    "kubernetes", "clients", "maintenance", "noisy", "coordination", "failover", "age",
 )  # fmt: skip
 REPORTS = ROOT / "build" / "bench"
 SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40
