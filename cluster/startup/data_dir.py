@@ -46,7 +46,7 @@ from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.startup import etcd_data, etcd_files, ownership
+from cluster.startup import access, etcd_data, etcd_files, ownership
 from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
 from storage import formats
@@ -95,7 +95,7 @@ class DataDir:
         except OSError as error:
             # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
             code = Exit.UNAVAILABLE if is_vacant(config.data_dir) else exit_for_setting(error)
-            raise UnusableDataDir(code, f"cannot use {config.data_dir}: {error.strerror}") from error
+            raise _cannot_use(config.data_dir, error, code) from error
         try:
             data._claim()
             _make_private(config.data_dir)
@@ -161,9 +161,7 @@ class DataDir:
             try:
                 self._check_empty(self.config)
             except OSError as error:
-                raise UnusableDataDir(
-                    exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}"
-                ) from error
+                raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
             return None, False
         if found["format"] != FORMAT:
             raise UnusableDataDir(
@@ -197,7 +195,7 @@ class DataDir:
                 _write_member(self.path, ours, new=found is None)
             except OSError as error:
                 code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
-                raise UnusableDataDir(code, f"cannot write {path}: {error.strerror}") from error
+                raise UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}") from error
 
     def _adopt(self, found: Mapping[str, Any]) -> None:
         """Adopt the identity in member.json, unless the directory is another member's."""
@@ -323,7 +321,7 @@ def adopted(config: NodeConfig) -> NodeConfig:
         if not os.path.exists(os.path.join(path, MEMBER_RESTORING)):
             DataDir(config, -1)._check_empty(config, imports=True)
     except OSError as error:
-        raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
+        raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
     except etcd_files.Refused as refused:
         raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
     if reason := ownership.mismatch_reason(owner, config):
@@ -349,7 +347,7 @@ def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
     try:
         etcd_data.check_known(config, others, may_lack_receipt=_may_lack_receipt(found))
     except OSError as error:
-        raise UnusableDataDir(exit_for_setting(error), f"cannot use {error.filename}: {error.strerror}") from error
+        raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
     except etcd_files.Refused as refused:
         raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
 
@@ -461,6 +459,10 @@ def _write_member(path: str, member: Mapping[str, object], *, new: bool) -> None
     replace_file(path, "member.json", json.dumps(member, indent=1) + "\n")
 
 
+def _cannot_use(path: str, error: OSError, code: Exit) -> UnusableDataDir:
+    return UnusableDataDir(code, f"cannot use {path}: {error.strerror}{access.explain(error)}")
+
+
 def _create(path: str) -> None:
     if not os.path.isdir(path):
         os.makedirs(path, mode=0o700)
@@ -497,7 +499,7 @@ def _read_member(path: str) -> dict[str, Any] | None:
     except FileNotFoundError:
         return None
     except (ValueError, OSError) as error:
-        raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error}") from error
+        raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error}{access.explain(error)}") from error
     if not isinstance(found, dict) or {"format", "cluster_id", "member_id", "name"} - found.keys():
         raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: a required field is missing")
     if not re.fullmatch("[0-9a-f]{1,16}", str(found.get("snapshot_id", 0))):

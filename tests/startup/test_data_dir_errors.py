@@ -77,3 +77,17 @@ def test_the_reserve_is_released_once(config: NodeConfig, tmp_path: Path, capfd)
         data.release_reserve()
     assert not (tmp_path / "reserve").exists()
     assert capfd.readouterr().err.count("the disk is full") == 1
+
+
+@pytest.mark.parametrize("exists", [True, False])
+def test_denied_access_names_the_file_and_its_owner(config: NodeConfig, tmp_path: Path, monkeypatch, exists) -> None:
+    def deny(path: str) -> int:
+        raise PermissionError(errno.EACCES, "Permission denied", path)
+
+    owner, named = os.geteuid(), tmp_path / "LOCK" if exists else tmp_path
+    named.touch()
+    monkeypatch.setattr(data_dir, "lock", deny)
+    monkeypatch.setattr(os, "geteuid", lambda: owner + 1)
+    with pytest.raises(UnusableDataDir, match=f"runs as uid {owner + 1}.*chown") as caught:
+        DataDir.open(config)
+    assert str(caught.value).startswith(f"cannot use {tmp_path}: Permission denied. {named} belongs to uid {owner} ")
