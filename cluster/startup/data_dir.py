@@ -1,6 +1,6 @@
 """The data directory: the member that it belongs to, the locks of its processes, and their epochs.
 
-    DATA-DIR/            0700
+    DATA-DIR/            0700, unless etcd's member/ in it is another user's
       LOCK               flock: the supervisor holds it while it runs
       LOCK.raft ...      flock: the process of that name holds it while it runs, even if its supervisor has ended
       member.json        the cluster and the member that the data belong to, the members that it began with, and the
@@ -471,7 +471,23 @@ def _create(path: str) -> None:
 
 def _make_private(path: str) -> None:
     """Set the mode to 0700. Call this only for this member's directory: a mistaken --data-dir may be one that other
-    programs need."""
+    programs need. If etcd's files in it are another user's, that user must still reach them to go back to etcd, so
+    only the member's subdirectories become private. Its records beside them have the mode 0600."""
+    if not _is_shared_with_etcd(path):
+        _restrict(path)
+        return
+    for directory in (os.path.join(path, name) for name in ("store", "wal")):
+        if os.path.isdir(directory) and not etcd_files.entries(Path(directory)):
+            _restrict(directory)
+
+
+def _is_shared_with_etcd(path: str) -> bool:
+    """Whether the mode 0700 would lock out the owner of etcd's `member`."""
+    member = os.path.join(path, "member")
+    return os.path.isdir(member) and os.stat(member).st_uid not in (0, os.stat(path).st_uid)
+
+
+def _restrict(path: str) -> None:
     mode = os.stat(path).st_mode & 0o777
     if mode & 0o077:
         try:

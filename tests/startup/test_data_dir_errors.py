@@ -91,3 +91,22 @@ def test_denied_access_names_the_file_and_its_owner(config: NodeConfig, tmp_path
     with pytest.raises(UnusableDataDir, match=f"runs as uid {owner + 1}.*chown") as caught:
         DataDir.open(config)
     assert str(caught.value).startswith(f"cannot use {tmp_path}: Permission denied. {named} belongs to uid {owner} ")
+
+
+def test_the_owner_of_etcds_files_is_not_locked_out(config: NodeConfig, tmp_path: Path, monkeypatch) -> None:
+    def stat(path, real=os.stat, **more) -> os.stat_result:
+        found = real(path, **more)
+        is_etcds = str(path) == str(tmp_path / "member")
+        return os.stat_result((*found[:4], found.st_uid + 1, *found[5:])) if is_etcds else found
+
+    DataDir.open(config).close()
+    for name in ("member", "store", "wal"):
+        (tmp_path / name).mkdir(0o755)
+    tmp_path.chmod(0o777)
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", stat)
+        DataDir.open(config).close()
+    assert tmp_path.stat().st_mode & 0o777 == 0o777
+    assert [one.name for one in tmp_path.iterdir() if one.name != "member" and one.stat().st_mode & 0o077] == []
+    DataDir.open(config).close()
+    assert tmp_path.stat().st_mode & 0o777 == 0o700
