@@ -271,6 +271,13 @@ class DataDir:
         if "epoch" in unexpected and self._last_epoch() == 0:  # a crash between the two writes of _claim
             unexpected.remove("epoch")
         if not unexpected and not wal_dir.is_relative_to(self.path) and detection.segments(wal_dir):
+            if etcd_files.entries(Path(self.path)):
+                raise UnusableDataDir(
+                    Exit.UNAVAILABLE,
+                    f"{wal_dir} holds a member's WAL, but its member.json is missing: {self.path} has only etcd's "
+                    f"data. To start from that, move {etcd_data.own_wal_files(wal_dir)}. To keep the member's data, "
+                    "give the --data-dir that it had last",
+                )
             raise UnusableDataDir(
                 Exit.UNAVAILABLE,
                 f"{wal_dir} holds a member's WAL, but its member.json is missing: {self.path} is empty. Mount that "

@@ -110,3 +110,12 @@ def test_the_owner_of_etcds_files_is_not_locked_out(config: NodeConfig, tmp_path
     assert [one.name for one in tmp_path.iterdir() if one.name != "member" and one.stat().st_mode & 0o077] == []
     DataDir.open(config).close()
     assert tmp_path.stat().st_mode & 0o777 == 0o700
+
+
+def test_a_wal_left_beside_etcds_data_names_the_files_to_move(tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "data/member/snap").mkdir(parents=True)
+    (tmp_path / "data/member/snap/db").touch()
+    monkeypatch.setattr(data_dir.detection, "segments", lambda directory: [directory / "segment"])
+    with pytest.raises(UnusableDataDir, match=r"has only etcd's data.*hyphen") as caught:
+        DataDir.open(resolve({"data-dir": str(tmp_path / "data"), "wal-dir": str(tmp_path / "wal")}))
+    assert caught.value.code == Exit.UNAVAILABLE
