@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import json
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.config import etcd_settings, root_password, sources
-from cluster.config.settings import BY_NAME, ConfigError
+from cluster.config.settings import BY_NAME, NATIVE_PORT, ConfigError
 from cluster.config.values import Warn, texts
 
 CONF = Path("/opt/bitnami/etcd/conf")
@@ -113,7 +114,9 @@ class Bitnami:
                 "client certificates are required, but the default client port has no TLS and would admit everyone: "
                 "set ETCD_LISTEN_CLIENT_URLS=https://0.0.0.0:2379"
             )
-        return _CLIENT_PORT | (_NATIVE_PORT if self._is_standalone else {})
+        listeners = (text for name, text in values.items() if name.startswith("listen-"))
+        is_taken = any(re.search(rf":{NATIVE_PORT}(?![\w:\]])", text) for text in listeners)
+        return _CLIENT_PORT | (_NATIVE_PORT if self._is_standalone and not is_taken else {})
 
 
 def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:

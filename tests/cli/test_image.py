@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import image
-from cluster.config import bitnami, root_password
+from cluster.config import bitnami, node, root_password
 from cluster.config.settings import ConfigError
 
 OPEN = {
@@ -156,3 +156,10 @@ def test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot() -> Non
     assert not image._has_data(str(Path(write("interrupted/" + image.data_dir.MEMBER_RESTORING)).parent))
     write(f"{VOLUME}/member/snap/db")
     assert settings(ETCD_START_FROM_SNAPSHOT="yes")["data-dir"] == VOLUME
+
+
+@pytest.mark.parametrize("variable", ["ETCD_LISTEN_METRICS_URLS", "ETCD_LISTEN_PEER_URLS"])
+def test_the_default_native_port_yields_to_a_setting(variable: str) -> None:
+    found = settings(standalone=True, flags={}, **{variable: "http://0.0.0.0:2381"})
+    assert node.resolve(found).listen_native == "tcp://127.0.0.1:2385"
+    assert OPEN.items() <= settings(standalone=True, flags={}, **{variable: "http://0.0.0.0:23810"}).items()
