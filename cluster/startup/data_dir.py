@@ -480,7 +480,7 @@ def _make_private(path: str) -> None:
     """Set the mode to 0700. Call this only for this member's directory: a mistaken --data-dir may be one that other
     programs need. If etcd's files in it are another user's, that user must still reach them to go back to etcd, so
     only the member's subdirectories become private. Its records beside them have the mode 0600."""
-    if not _is_shared_with_etcd(path):
+    if not is_shared_with_etcd(path):
         _restrict(path)
         return
     for directory in (os.path.join(path, name) for name in ("store", "wal")):
@@ -488,10 +488,10 @@ def _make_private(path: str) -> None:
             _restrict(directory)
 
 
-def _is_shared_with_etcd(path: str) -> bool:
-    """Whether the mode 0700 would lock out the owner of etcd's `member`."""
-    member = os.path.join(path, "member")
-    return os.path.isdir(member) and os.stat(member).st_uid not in (0, os.stat(path).st_uid)
+def is_shared_with_etcd(path: str) -> bool:
+    """Whether the mode 0700 would lock out the owner of etcd's files in this data or WAL directory."""
+    files = filter(os.path.exists, (os.path.join(path, name) for name in etcd_files.entries(Path(path))))
+    return any(os.stat(file).st_uid not in (0, os.stat(path).st_uid) for file in files)
 
 
 def _restrict(path: str) -> None:

@@ -100,8 +100,8 @@ def test_the_owner_of_etcds_files_is_not_locked_out(config: NodeConfig, tmp_path
         return os.stat_result((*found[:4], found.st_uid + 1, *found[5:])) if is_etcds else found
 
     DataDir.open(config).close()
-    for name in ("member", "store", "wal"):
-        (tmp_path / name).mkdir(0o755)
+    for name in ("member/wal", "store", "wal"):
+        (tmp_path / name).mkdir(0o755, parents=True)
     tmp_path.chmod(0o777)
     with monkeypatch.context() as patch:
         patch.setattr(os, "stat", stat)
