@@ -19,7 +19,7 @@ from cluster.runtime import log, memory_limit
 from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup import data_dir, etcd_files, etcd_state
+from cluster.startup import access, data_dir, etcd_files, etcd_state
 from cluster.startup.data_dir import UnusableDataDir
 from kvorum._bbolt import Damaged
 from kvorum.backup import snapshot_file
@@ -60,6 +60,7 @@ def main(argv: list[str]) -> int:
         code, cause = Exit.DAMAGED, f"member/snap/db is damaged: {damage}"
     except OSError as error:
         code, cause = Exit.USAGE if isinstance(error, PermissionError) else exit_for(error), str(error)
+        cause += access.explain(error)
     else:
         return 0
     log.final_error(f"cannot import etcd's data in {config.data_dir}: {cause}")

@@ -84,12 +84,14 @@ def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> 
 
 
 def _create(directory: Path) -> list[Path]:
-    """Create the directory if necessary, with mode 0700. Returns the new directories, outermost first."""
+    """Create the directory if necessary, with mode 0700 unless that locks etcd out. Returns the new directories,
+    outermost first."""
     real = directory.resolve()
     missing = [path for path in (*reversed(real.parents), real) if not path.exists()]
     real.mkdir(0o700, parents=True, exist_ok=True)
     with suppress(PermissionError):  # a volume of another owner; the node warns about it
-        real.chmod(0o700)
+        if not data_dir.is_shared_with_etcd(str(real)):
+            real.chmod(0o700)
     return missing
 
 
