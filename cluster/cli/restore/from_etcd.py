@@ -13,6 +13,11 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from native import compile
+
+if __name__ == "__main__":
+    compile.prefer()  # before the imports that it applies to
+
 from cluster.cli.restore import from_snapshot, target_dirs
 from cluster.config.node import NodeConfig
 from cluster.runtime import log, memory_limit
