@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 
 
 def sync_dir(path: str | os.PathLike[str]) -> None:
@@ -24,6 +25,24 @@ def free_bytes(path: str | os.PathLike[str]) -> int:
 
 
 def total_bytes(path: str | os.PathLike[str]) -> int:
-    """The size of the file system of `path`; 0 if it reports none."""
-    disk = os.statvfs(path)
+    """The size of the file system on which `path` is or would be; 0 if it reports none."""
+    disk = os.statvfs(_nearest(path))
     return disk.f_blocks * disk.f_frsize
+
+
+def is_in_memory(path: str | os.PathLike[str]) -> bool:
+    """Whether `path` is or would be on a tmpfs. Without /proc, that is unknown, and the result is False."""
+    try:
+        device = os.stat(_nearest(path)).st_dev
+        with open("/proc/self/mountinfo", "rb") as file:
+            mounts = file.read()
+    except OSError:
+        return False
+    return bool(re.search(rb"(?m)^\S+ \S+ %d:%d .* - (tmp|ram)fs " % (os.major(device), os.minor(device)), mounts))
+
+
+def _nearest(path: str | os.PathLike[str]) -> str:
+    found = os.path.abspath(path)
+    while not os.path.exists(found):
+        found = os.path.dirname(found)
+    return found

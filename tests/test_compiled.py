@@ -161,3 +161,10 @@ pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(compile.current() is None, reason="needs a build: python -m native.compile --quick"),
 ]
+
+
+def test_the_command_line_imports_no_compiled_module_before_it_chooses_the_build():
+    """Compiled code refuses an object of the interpreted class with the same name."""
+    code = "import sys, cluster.cli.main; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", code], cwd=ROOT, check=True, capture_output=True, text=True).stdout
+    assert not set(loaded.split()) & {module for modules in compile.MODULES.values() for module in modules}

@@ -21,8 +21,8 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple, Protocol
 
+from kvorum._files import is_in_memory
 from storage.sizes import memory
-from storage.sizes.measuring import is_in_memory
 from storage.sizes.memory import MIB, MINIMUM_BYTES
 
 _LIMIT_FILES = ("memory.max", "memory.high", "memory.limit_in_bytes")
