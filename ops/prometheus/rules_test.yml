@@ -4,6 +4,8 @@
 
 rule_files: [rules.yml]
 evaluation_interval: 1m
+# Without this, promtool orders the groups at random, and an alert can see the recorded values of the previous minute.
+group_eval_order: [kvorum-recorded, kvorum]
 
 tests:
   - name: a healthy cluster with some traffic, one election, and one restarted process
