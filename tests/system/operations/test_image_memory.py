@@ -123,9 +123,14 @@ def test_a_limit_below_the_minimum_is_reported_at_the_start(podman):
         assert "is below the minimum of" in member.log()
 
 
-def test_a_tmpfs_counts_against_the_limit(podman):
+def test_a_tmpfs_brings_256_mib_below_the_minimum(podman):
     with Member(podman, 256, "--tmpfs=/default.etcd") as member:
         assert "because a tmpfs takes memory too) is below the minimum" in member.log()
-        member.load(2500, connections=1)
+
+
+def test_512_mib_serve_from_a_tmpfs(podman):
+    with Member(podman, 512, "--tmpfs=/default.etcd") as member:
+        assert "below the minimum" not in member.log()
+        member.load(10_000, connections=1)
         member.etcdctl("--command-timeout=60s", "endpoint", "health")
         member.assert_nothing_was_killed()
