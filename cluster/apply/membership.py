@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from cluster import version
@@ -27,10 +27,8 @@ from cluster.apply.calls.requests import parsed
 from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.reader import Reader
-from cluster.config.initial_cluster import PEER_URLS_MAX
-from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
-from cluster.ipc.change_request import ChangeRequest, Refusal
+from cluster.ipc.change_request import ChangeRequest, Refusal, check_urls
 from cluster.raft.membership import ChangeKind
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -38,10 +36,6 @@ from kvorum.wire import Method
 from storage.keyspace import Commit, Result
 from storage.log.configuration import MEMBERS_MAX
 from storage.state.membership import Membership, after
-
-URL_BYTES_MAX = 512
-"""The limit for all peer URLs of a member together: twice the longest host name. A membership keeps the URLs of removed
-members, and must fit into a message."""
 
 _REFUSALS: dict[int, type[errors.KvorumError]] = {
     Refusal.UNHEALTHY: errors.Unhealthy,
@@ -299,22 +293,6 @@ def lowest_version(membership: Membership, published: Iterable[pb.MemberPublish]
 def parse(method: int, payload: bytes) -> object:
     """Parse the request of a membership change. Raises Malformed."""
     return parsed(wire.METHODS[Method(method)].request, payload)
-
-
-def check_urls(urls: Sequence[str]) -> None:
-    """Raises MemberBadURLs."""
-    if len(urls) > PEER_URLS_MAX:
-        raise errors.MemberBadURLs(f"kvorum: a member has at most {PEER_URLS_MAX} peer URLs")
-    if sum(len(url.encode()) for url in urls) > URL_BYTES_MAX:
-        what = "a peer URL has" if len(urls) == 1 else "the peer URLs of a member together have"
-        raise errors.MemberBadURLs(f"kvorum: {what} at most {URL_BYTES_MAX} bytes")
-    if not urls or any("," in url for url in urls):
-        raise errors.MemberBadURLs
-    try:
-        for url in urls:
-            peer_address(url)
-    except ConfigError:
-        raise errors.MemberBadURLs from None
 
 
 def _check_unused(before: Membership, but: int, urls: Iterable[str]) -> None:

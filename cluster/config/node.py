@@ -81,6 +81,7 @@ class NodeConfig(NamedTuple):
     force_new_cluster: bool
     force_new_cluster_bump_revision: int
     leader_priority: int
+    auto_join: bool
     strict_reconfig_check: bool
     max_learners: int
     listen_peers: tuple[str, ...]  # tcp:// or tls://; empty: there is no peer port (cluster/config/peer_sockets.py)
@@ -255,6 +256,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         leader_priority=between("leader-priority", get, 0, 100),
         force_new_cluster=boolean("force-new-cluster", get),
         force_new_cluster_bump_revision=between("force-new-cluster-bump-revision", get, 0, 1 << 62),
+        auto_join=boolean("auto-join", get),
         strict_reconfig_check=boolean("strict-reconfig-check", get),
         max_learners=max(0, number("max-learners", get)),
         listen_peers=found.listen_peers if has_peer_port else (),

@@ -204,6 +204,14 @@ SETTINGS: tuple[Setting, ...] = (
         "leases new IDs",
     ),
     Setting(
+        "auto-join",
+        "false",
+        "BOOL",
+        "an empty member joins its cluster by itself, in place of a silent member at its peer URL, and becomes a "
+        "voter; a cluster begins only if all listed members are empty. Set it on all members",
+        True,
+    ),
+    Setting(
         "strict-reconfig-check", "true", "BOOL", "reject membership changes that could cause a loss of quorum", True
     ),
     Setting("max-learners", "1", "N", "maximum number of learners (non-voting members) in the cluster"),

@@ -10,10 +10,19 @@ second of two concurrent changes is refused as outdated. Pure.
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
+from cluster.config.initial_cluster import PEER_URLS_MAX
+from cluster.config.settings import ConfigError
+from cluster.config.urls import peer_address
 from cluster.raft.membership import ChangeKind
+from kvorum import errors
+
+URL_BYTES_MAX = 512
+"""The limit for all peer URLs of a member together: twice the longest host name. A membership keeps the URLs of removed
+members, and must fit into a message."""
 
 _HEAD = struct.Struct("<QQB")
 _KINDS = (None, ChangeKind.VOTER, ChangeKind.LEARNER, ChangeKind.REMOVED)
@@ -52,3 +61,19 @@ def is_request(data: bytes) -> bool:
 def unpack(data: bytes) -> ChangeRequest:
     base, member, kind = _HEAD.unpack_from(data)
     return ChangeRequest(base, _KINDS[kind], member, data[_HEAD.size :])
+
+
+def check_urls(urls: Sequence[str]) -> None:
+    """Raises MemberBadURLs."""
+    if len(urls) > PEER_URLS_MAX:
+        raise errors.MemberBadURLs(f"kvorum: a member has at most {PEER_URLS_MAX} peer URLs")
+    if sum(len(url.encode()) for url in urls) > URL_BYTES_MAX:
+        what = "a peer URL has" if len(urls) == 1 else "the peer URLs of a member together have"
+        raise errors.MemberBadURLs(f"kvorum: {what} at most {URL_BYTES_MAX} bytes")
+    if not urls or any("," in url for url in urls):
+        raise errors.MemberBadURLs
+    try:
+        for url in urls:
+            peer_address(url)
+    except ConfigError:
+        raise errors.MemberBadURLs from None

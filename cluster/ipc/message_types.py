@@ -180,6 +180,13 @@ class JoinRequest(NamedTuple):
     identity: bytes
 
 
+class ApplicationRequest(NamedTuple):
+    """An empty member asks to be added (cluster/replica/auto_join/). It waits on the connection `identity`."""
+
+    identity: bytes
+    data: bytes
+
+
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Propose:
     """Append `data` to the log. A Rejected carries the same `number`. `data` identifies the proposer."""

@@ -2,8 +2,9 @@
 
     | u8 version | u8 type | u64 cluster | u64 from | u64 to |      little-endian
 
-`cluster` is NodeConfig.history_id, except in JOIN messages. Members of different releases exchange these messages
-during a rolling upgrade, so the numbers never change. cluster/replica/peer_codec.py encodes what follows the header.
+`cluster` is NodeConfig.history_id, except in JOIN and APPLICATION messages. Members of different releases exchange
+these messages during a rolling upgrade, so the numbers never change. cluster/replica/peer_codec.py encodes what follows
+the header.
 """
 
 from __future__ import annotations
@@ -41,6 +42,9 @@ RAFT_WITH_SESSIONS: Final = 18
 type, so it gets neither entries nor votes."""
 FORCED_OUT: Final = 19
 """Precedes REMOVED if the cause was --force-new-cluster (cluster/replica/second_cluster.py)."""
+APPLICATION: Final = 20
+"""An empty member's request to be added, and the response (cluster/replica/auto_join/)."""
+APPLICATION_HEAD: Final = HEAD.pack(VERSION, APPLICATION, 0, 0, 0)
 
 WANTS_CLOCKS: Final = 1 << 63
 """Releases before 0.3.0 never set this bit, and return it without a body."""

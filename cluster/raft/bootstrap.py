@@ -42,6 +42,9 @@ looks like a new cluster. To make it rarer, a member introduces itself until eve
 verdict arrives after the member was admitted, the member logs an error. It also stops if that peer has never been a
 member in its own history (participation.py and divergence.py in cluster/replica/).
 
+A founder with --auto-join excludes that loss, because it counts on no silent peer being empty. It participates only if
+all of its peers have recorded its log, or if more than half of them have done so and are STARTED.
+
 A crash between any two steps is harmless. The id of a log is durable before it is sent, and a peer records it before it
 responds. A repeated introduction with the same id gets the same response. If a recorded member loses its log before it
 has voted or acknowledged anything, it is refused, although admitting it would be safe. Pure.
@@ -62,10 +65,11 @@ class Verdict(IntEnum):
 
 
 class Bootstrap:
-    """Collects the verdicts of the peers of member `id`. `patience_ticks`: how long (b) waits for silent peers."""
+    """Collects the verdicts of the peers of member `id`. `patience_ticks`: how long (b) waits for silent peers.
+    `needs_all`: a new cluster begins only with all of them."""
 
-    def __init__(self, id: int, peers: Iterable[int], patience_ticks: int) -> None:
-        self._id = id
+    def __init__(self, id: int, peers: Iterable[int], patience_ticks: int, *, needs_all: bool = False) -> None:
+        self._id, self._needs_all = id, needs_all
         self.peers = sorted(peers)
         self._voters = self.peers
         self._voters_known = True
@@ -90,6 +94,11 @@ class Bootstrap:
         """The peers that have not responded."""
         return [peer for peer in self.peers if peer not in self._verdicts]
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether the last verdict of some peer is REPLACED."""
+        return Verdict.REPLACED in self._verdicts.values()
+
     def record_verdict(self, peer: int, verdict: Verdict) -> None:
         self._verdicts[peer] = verdict
 
@@ -100,6 +109,9 @@ class Bootstrap:
     def admitted(self, *, may_bootstrap: bool = True) -> bool:
         """Whether a member with an empty log can participate. `may_bootstrap`: it has listened and detected no existing
         cluster."""
+        if self._needs_all:
+            started = sum(verdict is Verdict.STARTED for verdict in self._verdicts.values())
+            return started > len(self.peers) // 2 or (not self.silent and (started > 0 or may_bootstrap))
         recorded = sum(self._verdicts.get(peer, Verdict.REPLACED) is not Verdict.REPLACED for peer in self._voters)
         known_enough = recorded > len(self._voters) // 2 if self._voters_known else 0 < recorded == len(self._voters)
         if Verdict.STARTED in self._verdicts.values():

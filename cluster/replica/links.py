@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
 from cluster.ipc.message_types import (
+    ApplicationRequest,
     DurableIndex,
     ForcedOut,
     FromOutsider,
@@ -45,7 +46,7 @@ FromPeer = (
     | FromOutsider
     | SnapshotNeeded
 )
-Input = Tick | PeerLost | FromPeer | peer.Message | Message | JoinRequest
+Input = Tick | PeerLost | FromPeer | peer.Message | Message | JoinRequest | ApplicationRequest
 
 
 class Link(Protocol):
@@ -107,6 +108,8 @@ class Link(Protocol):
         ...
 
     def send_join_response(self, identity: bytes, data: bytes) -> None: ...
+
+    def send_application_response(self, identity: bytes, data: bytes) -> None: ...
 
     def share_status(self, status: Status) -> None:
         """Make the status readable for all processes of this node."""

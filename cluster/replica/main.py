@@ -14,6 +14,10 @@ from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.replica.apply_feed import SLICE_BYTES
+from cluster.replica.auto_join.applicant import Applicant
+from cluster.replica.auto_join.calls import PeerCalls
+from cluster.replica.auto_join.messages import token_digest
+from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import LISTEN_SECONDS, Listening
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
@@ -27,6 +31,7 @@ from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
+from cluster.startup import provisional
 from cluster.startup.data_dir import UnusableDataDir, is_vacant
 from cluster.startup.join import BootstrapCheck
 from cluster.startup.own_log import OwnLog
@@ -61,6 +66,7 @@ def build(
     attach: Attach,
     epoch: int,
     listened_seconds: float,
+    applicant: Applicant | None = None,
 ) -> Raftd:
     """Build Raftd from the recovered log and the attached store. The peer port has been open for `listened_seconds`.
     Raises LogLost."""
@@ -106,6 +112,14 @@ def build(
         tick_seconds=node.heartbeat_ms / 1000,
         listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
         second_cluster=SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record),
+        auto_join=Policy(
+            node.auto_join,
+            node.max_learners,
+            token_digest(node.initial_cluster_token),
+            node.cluster_id,
+            node.snapshot_id,
+        ),
+        applicant=applicant,
     )
     raftd.handle(attach)
     return raftd
@@ -156,9 +170,10 @@ def main(argv: Sequence[str]) -> int:
     metrics = RaftMetrics()
     metrics.open(f"{metrics_directory(node.run_dir)}/raft")
     try:
+        may_apply = node.auto_join and bool(node.peers) and provisional.is_provisional(node.data_dir, node.wal_dir)
         peer_logs = PeerLogs(node.data_dir)
         wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
-        own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found))
+        own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=may_apply)
     except UnusableDataDir as refused:
         return process.fatal(refused.code, str(refused))
     except Damaged as damage:
@@ -173,12 +188,16 @@ def main(argv: Sequence[str]) -> int:
     except OSError as error:
         return process.fatal(exit_for_setting(error), str(error))
     opened = time.monotonic()
+    calls = PeerCalls(node.peer_tls) if may_apply else None
+    applicant = None
+    if calls is not None:
+        applicant = Applicant(node, calls, own_log, logger, new_id=wal.log_id or 1, is_barred=own_log.is_refused)
     try:
         attach = _first_attach(process, link)
         if attach is None:
             return 0
         _check_data_dir(node, found, attach, own_log, peer_logs)
-        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, time.monotonic() - opened)
+        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, time.monotonic() - opened, applicant)
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
     process.freeze_heap()
@@ -188,11 +207,13 @@ def main(argv: Sequence[str]) -> int:
             if not admitted and raftd.participates:
                 admitted = True
                 own_log.record_admission()
+                if calls is not None:
+                    calls.close()
             link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
             raftd.turn()
             metrics.last_turn.set_to_current_time()
             heap.turn()
-            if raftd.waits_for_peers:
+            if raftd.waits_for_peers and applicant is None:
                 bootstrap_check.begin()
                 if bootstrap_check.conflict:
                     return process.fatal(Exit.USAGE, bootstrap_check.conflict)

@@ -11,7 +11,9 @@ a later log of this member.
 Founding members that have lost their disks may have bootstrapped again before any later member could reach them. So a
 member trusts a peer that is not in its store's membership only after that peer has responded to its introduction, and
 stops if the response is REPLACED. Otherwise it could acknowledge that peer's entries on the basis of its own, different
-ones. Pure.
+ones.
+
+With --auto-join, a refusal does not stop a provisional member: its applicant has it replaced (auto_join/). Pure.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from typing import Protocol
 
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.core import Raft
+from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.links import Link, Logger
 from cluster.replica.listening import Listening
 from cluster.replica.peers import Peers
@@ -78,7 +81,8 @@ class PeerLogIds(Protocol):
 
 
 class Participation:
-    """`log_id`: the id of this member's log. `listening`: None if a new cluster may begin without listening."""
+    """`log_id`: the id of this member's log. `listening`: None if a new cluster may begin without listening.
+    `applicant`: None unless the member is provisional and has --auto-join."""
 
     def __init__(
         self,
@@ -91,11 +95,11 @@ class Participation:
         peers: Peers,
         election_ticks: int,
         listening: Listening | None,
+        applicant: Applicant | None = None,
     ) -> None:
         self._core, self._link, self._peer_logs, self._logger = core, link, peer_logs, logger
         self._log_id, self._election_ticks = log_id, election_ticks
         self._peers, self._listening = peers, listening
-        self._bootstrap = Bootstrap(core.config.id, peers.present, PATIENCE_ELECTIONS * election_ticks)
         self._outsider_ticks = 0  # for this many more ticks, an unknown member counts as active
         self.unconfirmed: set[int] = set()
         """Peers that the store does not know and that have not responded. The core must not get their messages."""
@@ -105,10 +109,18 @@ class Participation:
         log = core.log
         empty = log.last_index < log.first_index and log.last_index in (0, RESTORED[0]) and not core.vote
         self._empty_term = core.term if empty and core.term == log.last_term else -1
+        self._applicant = applicant if self._is_empty else None
+        needs_all = self._applicant is not None and self._applicant.is_founder
+        self._bootstrap = Bootstrap(core.id, peers.present, PATIENCE_ELECTIONS * election_ticks, needs_all=needs_all)
         self.participates = False
         """Whether this member participates. Until it does, the core neither gets nor sends messages."""
         self.campaigns = False
         """Whether to campaign at the next tick, because a new cluster has no leader to wait for."""
+
+    @property
+    def applicant(self) -> Applicant | None:
+        """The applicant, as long as this member has no place in the cluster."""
+        return None if self.participates else self._applicant
 
     def members_changed(self) -> None:
         peers, bootstrap = self._peers, self._bootstrap
@@ -154,7 +166,10 @@ class Participation:
         self._bootstrap.tick()
         self._outsider_ticks = max(0, self._outsider_ticks - 1)
         self._begin()
-        if self._bootstrap.ticks == self._election_ticks and not self.participates and self._bootstrap.silent:
+        applicant = self.applicant
+        if applicant is not None:
+            applicant.tick(is_refused=self._bootstrap.is_refused, silent=self._bootstrap.silent)
+        elif self._bootstrap.ticks == self._election_ticks and not self.participates and self._bootstrap.silent:
             silent = _names(self._bootstrap.silent)
             self._logger.info(f"the log is empty: waiting for {silent}, to learn whether it was lost")
 
@@ -182,6 +197,9 @@ class Participation:
     def on_introduced(self, sender: int, verdict: Verdict, held: int) -> None:
         """Handle a peer's response to an introduction. Raises LogLost."""
         self._bootstrap.record_verdict(sender, verdict)
+        if self.applicant is not None and (verdict is Verdict.REPLACED or held > self._core.log.last_index):
+            self._bootstrap.record_verdict(sender, Verdict.REPLACED)
+            return
         self.unconfirmed.discard(sender)
         own, last = self._core.config.id, self._core.log.last_index
         if verdict is Verdict.REPLACED:
@@ -212,7 +230,9 @@ class Participation:
 
     def _begin(self) -> None:
         """Start to participate, unless this member's log may have been lost."""
-        bootstrap = self._bootstrap
+        bootstrap, applicant = self._bootstrap, self.applicant
+        if applicant is not None and (bootstrap.is_refused or not applicant.may_be_admitted):
+            return
         if self.participates or (self._is_empty and not bootstrap.admitted(may_bootstrap=self._may_bootstrap())):
             return
         self.participates = True

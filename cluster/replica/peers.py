@@ -107,6 +107,10 @@ class Peers:
     def reachable(self, peer: int, tick: int) -> bool:
         return peer == self._own or tick - self._last_contact.get(peer, -self._reach_ticks - 1) <= self._reach_ticks
 
+    def is_silent(self, peer: int, tick: int) -> bool:
+        """Whether the peer is unreachable, and this process has run long enough to know that."""
+        return tick > self._reach_ticks and not self.reachable(peer, tick)
+
     def check_strict_reconfig(self, request: ChangeRequest, tick: int) -> Refusal | None:
         """etcd's rules for changes of voters (--strict-reconfig-check). To add one, the reachable voters must be a
         majority even if the new one never starts; only a single voter is exempt, or it could never grow. To remove one

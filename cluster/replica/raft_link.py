@@ -12,6 +12,7 @@ from cluster.config.urls import for_clients
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
 from cluster.ipc.message_types import (
+    ApplicationRequest,
     Attached,
     FromOutsider,
     FromRemoved,
@@ -196,6 +197,8 @@ class RaftLink:
                 self._count(item.sender, frames)
                 self._peers[item.sender].connections.wants_express = self._has_express
                 yield item
+            elif item is None and len(frames) == 2 and frames[1].startswith(protocol.APPLICATION_HEAD):
+                yield ApplicationRequest(frames[0], frames[1][_HEAD_BYTES:])
             elif item is None:
                 self._metrics.malformed_frames.add()
                 if not self._report_version(frames):
@@ -444,6 +447,9 @@ class RaftLink:
     def send_join_response(self, identity: bytes, data: bytes) -> None:
         head = _pack_head(VERSION, JOIN, self._node.cluster_id, self._id, self._node.snapshot_id)
         self._sockets.reply(self._listener, identity, head + decode(data)[1])
+
+    def send_application_response(self, identity: bytes, data: bytes) -> None:
+        self._sockets.reply(self._listener, identity, protocol.APPLICATION_HEAD + data)
 
     def send_snapshot_needed(self, to: int, index: int, sources: bytes) -> None:
         self._send_control(to, encode_control(protocol.SNAPSHOT_NEEDED, index, sources))

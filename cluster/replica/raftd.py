@@ -38,6 +38,7 @@ from cluster.ipc.message_types import (
     DISK_FULL,
     NO_TROUBLE,
     REPORT_TICKS,
+    ApplicationRequest,
     Applied,
     Attach,
     Attached,
@@ -84,6 +85,9 @@ from cluster.raft import message as peer
 from cluster.raft.core import Append, ProposalDropped, Raft, SnapshotMetadata
 from cluster.raft.validation import validate_message
 from cluster.replica.apply_feed import ApplyFeed
+from cluster.replica.auto_join.applicant import Applicant
+from cluster.replica.auto_join.messages import unpack_application
+from cluster.replica.auto_join.sponsor import Policy, Sponsor
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.divergence import is_foreign, proves_lost_log
@@ -168,6 +172,8 @@ class Raftd:
         tick_seconds: float = 0.1,
         listening: Listening | None = None,
         second_cluster: SecondCluster | None = None,
+        auto_join: Policy | None = None,
+        applicant: Applicant | None = None,
     ) -> None:
         self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
@@ -191,10 +197,12 @@ class Raftd:
             peers=self._peers,
             election_ticks=election_ticks,
             listening=listening,
+            applicant=applicant,
         )
         self._changes = MemberChanges(
             core, link, self._peers, logger, strict=strict_reconfig, election_ticks=election_ticks
         )
+        self._sponsor = Sponsor(auto_join or Policy(), core, self._peers, self._changes, logger)
         self._second_cluster = second_cluster or SecondCluster(logger)
         self._epoch = 0
         self._ids = RequestIds(0)
@@ -296,7 +304,7 @@ class Raftd:
 
     # ---- inputs
 
-    def handle(self, item: Tick | PeerLost | FromPeer | Message | JoinRequest) -> None:
+    def handle(self, item: Tick | PeerLost | FromPeer | Message | JoinRequest | ApplicationRequest) -> None:
         match item:
             case Propose():
                 if self._check_session(item.session):
@@ -354,7 +362,8 @@ class Raftd:
                 if number := self._ids.number_of(request_id):
                     self.link.to_apply(ChangeRefused(self._session, number, refused))
             case Removed(sender, base):
-                self._changes.on_removed(sender, base)
+                if self._participation.applicant is None:
+                    self._changes.on_removed(sender, base)
             case ForcedOut(sender, age_ms):
                 self._changes.on_forced_out(sender)
                 self._second_cluster.on_forced_out(self._peers, sender, age_ms)
@@ -363,6 +372,11 @@ class Raftd:
             case JoinRequest(identity):
                 if self._participation.participates:
                     self.link.send_join_response(identity, self._peers.newest.data + self._second_cluster.times())
+            case ApplicationRequest(identity, data):
+                application = unpack_application(data)
+                if application is not None and self._participation.participates:
+                    response = self._sponsor.on_application(application, self._ticks)
+                    self.link.send_application_response(identity, response.pack())
             case ForwardRequest(session, number, body):
                 if self._check_session(session) and self.core.leader not in (0, self.core.config.id):
                     self.link.send_request(self.core.leader, number, body)
@@ -458,6 +472,9 @@ class Raftd:
     def _on_members(self, sender: int, base: int, data: bytes) -> None:
         """Handle the newest membership that a peer has sent. Raises LogLost."""
         core, peers = self.core, self._peers
+        applicant = self._participation.applicant
+        if applicant is not None and applicant.is_founder:
+            return  # it can be admitted only by the first members
         if base == peers.newest.base and data == peers.newest.data:
             return
         received = read_membership(base, data)
@@ -528,7 +545,8 @@ class Raftd:
         self._silent_ticks += 1
         if self._members_unknown and self._attached and self._peers.up_to_date:
             self._check_log()
-        self._changes.tick(self._ticks)
+        if self._participation.applicant is None:  # a removed member that holds nothing applies again
+            self._changes.tick(self._ticks)
         self._second_cluster.tick(self._peers, has_leader=self.core.leader != 0)
         self._update_eligibility()
         self.core.tick()
@@ -550,6 +568,7 @@ class Raftd:
             self._send_durable_index()
             self.link.send_members(self._peers.newest.base, self._peers.newest.data)
             self._release()
+            self._sponsor.promote_self()
         self._snapshots.tick()
         if self.core.leader == self.core.id and self._write_ticks >= SLOW_TICKS:
             self._feed.announce()
@@ -609,7 +628,8 @@ class Raftd:
                 core.leader,
                 core.commit,
                 full=int(self._reporter.full),
-                alone=int(core.alone and not self._peers.urls),  # so no other member can ask for a change
+                # No other member and no applicant can ask for a change.
+                alone=int(core.alone and not self._peers.urls and not self._sponsor.policy.is_enabled),
                 out_of_touch=max(self._contact.out_of_touch, self._silent_ticks - REPORT_TICKS),
                 is_voter=int(core.id in self._peers.newest.voters),
                 is_learner=int(core.id in self._peers.newest.learners),

@@ -10,6 +10,8 @@
       quorum.json        when this member last had a leader (cluster/runtime/last_quorum.py)
       log.json           the id of this member's log (cluster/startup/own_log.py)
       refused.json       a log that the peers have refused, if there is one
+      provisional        the member has not been admitted yet (cluster/startup/provisional.py)
+      successor.json     the identity that is about to replace that of a provisional member
       etcdutl.json       the data of etcd that the member has imported (cluster/startup/etcd_receipt.py)
       pids.json          the running processes, for operators and tests; nothing depends on it
       wal/  store/       the log and the keyspace, which have checks of their own
@@ -37,6 +39,7 @@ import fcntl
 import json
 import os
 import re
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -46,7 +49,7 @@ from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.startup import access, etcd_data, etcd_files, ownership
+from cluster.startup import access, etcd_data, etcd_files, ownership, provisional
 from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
 from storage import formats
@@ -57,10 +60,10 @@ FORMAT = formats.DIRECTORY
 """The layout described above. A directory of a newer format is refused."""
 
 MEMBER_RESTORING = "member.json.restoring"
+PREDECESSOR_SECONDS_MAX = 10.0
+"""How long to wait for the processes of a supervisor that was killed."""
 
-ADMITTED = "log.json"
-"""See cluster/startup/own_log.py."""
-_HARMLESS = {"LOCK", "lost+found", "member.json.new", "epoch.new", f"{MEMBER_RESTORING}.new"}
+_HARMLESS = {"LOCK", "lost+found", "member.json.new", "epoch.new", f"{MEMBER_RESTORING}.new", provisional.MARKER}
 
 
 class UnusableDataDir(Exception):
@@ -87,15 +90,7 @@ class DataDir:
         Raises UnusableDataDir: it is in use, belongs to another member or cluster, contains other files, or can't be
         written; or the member can't join its cluster.
         """
-        try:
-            _create(config.data_dir)
-            data = cls(config, lock(os.path.join(config.data_dir, "LOCK")))
-        except BlockingIOError:
-            raise UnusableDataDir(Exit.UNAVAILABLE, f"{config.data_dir} is in use by another process") from None
-        except OSError as error:
-            # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
-            code = Exit.UNAVAILABLE if is_vacant(config.data_dir) else exit_for_setting(error)
-            raise _cannot_use(config.data_dir, error, code) from error
+        data = cls.locked(config)
         try:
             data._claim()
             _make_private(config.data_dir)
@@ -103,6 +98,19 @@ class DataDir:
             data.close()
             raise
         return data
+
+    @classmethod
+    def locked(cls, config: NodeConfig) -> DataDir:
+        """Like `open`, but without a look at the content."""
+        try:
+            _create(config.data_dir)
+            return cls(config, lock(os.path.join(config.data_dir, "LOCK")))
+        except BlockingIOError:
+            raise UnusableDataDir(Exit.UNAVAILABLE, f"{config.data_dir} is in use by another process") from None
+        except OSError as error:
+            # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
+            code = Exit.UNAVAILABLE if is_vacant(config.data_dir) else exit_for_setting(error)
+            raise _cannot_use(config.data_dir, error, code) from error
 
     def close(self) -> None:
         os.close(self._lock_fd)
@@ -132,6 +140,44 @@ class DataDir:
     def children(self) -> list[str]:
         """The names of all processes that were ever started here."""
         return [entry.partition(".")[2] for entry in os.listdir(self.path) if entry.startswith("LOCK.")]
+
+    def await_predecessors(self) -> None:
+        """If a supervisor is killed, its processes are killed too. They hold their locks and addresses until their last
+        thread has ended, which may be in an fsync."""
+        deadline = time.monotonic() + PREDECESSOR_SECONDS_MAX
+        for name in self.children():
+            while time.monotonic() < deadline:
+                try:
+                    os.close(self.lock_for(name))
+                    break
+                except BlockingIOError:
+                    time.sleep(0.02)
+                except OSError:
+                    break  # the start of that process will get the same error, and report it
+
+    def is_provisional(self) -> bool:
+        """Raises UnusableDataDir."""
+        try:
+            return provisional.is_provisional(self.path, self.config.wal_dir)
+        except OSError as error:
+            raise _cannot_use(self.config.wal_dir, error, exit_for_setting(error)) from error
+
+    def discard_provisional(self) -> None:
+        """See `provisional.discard`. Raises UnusableDataDir."""
+        try:
+            provisional.discard(self.path, self.config.wal_dir, self.config.store_dir)
+        except OSError as error:
+            raise _cannot_use(error.filename or self.path, error, exit_for_setting(error)) from error
+
+    def with_identity(self, config: NodeConfig) -> NodeConfig:
+        """These settings, with the identity that member.json has now. Raises UnusableDataDir."""
+        found = _read_member(os.path.join(self.path, detection.MEMBER))
+        if found is None:
+            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json has vanished")
+        try:
+            return ownership.with_recorded_identity(_owner(found, _members(found), config), config)
+        except (KeyError, ValueError, TypeError, AttributeError) as error:
+            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json is damaged: {error}") from error
 
     def write_pids(self, pids: Mapping[str, int | str]) -> None:
         """Write pids.json. Errors are ignored, because nothing depends on it."""
@@ -178,14 +224,7 @@ class DataDir:
         path = os.path.join(self.path, "member.json")
         found, migrating = self._inspect()
         if found is None and self.config.initial_cluster_state == "existing":
-            from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
-
-            try:
-                self.config = join(self.config)
-            except CannotJoin as refused:
-                raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
-            except NoResponse as timeout:
-                raise UnusableDataDir(Exit.NO_RESPONSE, str(timeout)) from timeout
+            self._join()
         with contextlib.suppress(OSError):  # a full disk must not prevent the start
             etcd_data.renew_receipt(self.config, may_lack_receipt=_may_lack_receipt(found))
         ours = _member(self.config) | ({"adopted": found["adopted"]} if found and "adopted" in found else {})
@@ -194,8 +233,18 @@ class DataDir:
             try:
                 _write_member(self.path, ours, new=found is None)
             except OSError as error:
-                code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
-                raise UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}") from error
+                raise _cannot_write(path, error) from error
+
+    def _join(self) -> None:
+        """Adopt the identity that `member add` has assigned. Without one, a member with --auto-join applies later."""
+        from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
+
+        try:
+            self.config = join(self.config)
+        except (CannotJoin, NoResponse) as error:
+            if not (self.config.auto_join and self.config.peers):
+                code = Exit.USAGE if isinstance(error, CannotJoin) else Exit.NO_RESPONSE
+                raise UnusableDataDir(code, str(error)) from error
 
     def _adopt(self, found: Mapping[str, Any]) -> None:
         """Adopt the identity in member.json, unless the directory is another member's."""
@@ -237,7 +286,7 @@ class DataDir:
         may be created there: a new WAL would look like a lost one."""
         wal_dir = self.config.wal_dir
         is_separate = not Path(wal_dir).is_relative_to(self.path)
-        if is_separate and is_vacant(wal_dir) and os.path.exists(os.path.join(self.path, ADMITTED)):
+        if is_separate and is_vacant(wal_dir) and os.path.exists(os.path.join(self.path, provisional.ADMITTED)):
             raise UnusableDataDir(
                 Exit.UNAVAILABLE,
                 f"member {self.config.member_id:x} has already been bootstrapped, but {wal_dir} is missing or empty. "
@@ -414,9 +463,19 @@ def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
     member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal), "adopted": adopts}
+    provisional.unmark(config.data_dir)
     replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
     replace_file(config.data_dir, "epoch", "0\n")
     etcd_data.record_replaced(config)
+
+
+def record_successor(path: str, successor: NodeConfig | None) -> None:
+    """Record the identity that replaces the provisional member; None for an empty directory. Raises UnusableDataDir."""
+    text = provisional.NO_SUCCESSOR if successor is None else json.dumps(_member(successor), indent=1) + "\n"
+    try:
+        replace_file(path, provisional.SUCCESSOR, text)
+    except OSError as error:
+        raise _cannot_write(os.path.join(path, provisional.SUCCESSOR), error) from error
 
 
 def restoring_wal_dir(path: str) -> Path | None:
@@ -462,12 +521,18 @@ def _owner(found: Mapping[str, Any], members: tuple[Member, ...], config: NodeCo
 
 def _write_member(path: str, member: Mapping[str, object], *, new: bool) -> None:
     if new:  # epoch first, because a directory with member.json and without epoch counts as damaged
+        provisional.mark(path)
         replace_file(path, "epoch", "0\n")
     replace_file(path, "member.json", json.dumps(member, indent=1) + "\n")
 
 
 def _cannot_use(path: str, error: OSError, code: Exit) -> UnusableDataDir:
     return UnusableDataDir(code, f"cannot use {path}: {error.strerror}{access.explain(error)}")
+
+
+def _cannot_write(path: str, error: OSError) -> UnusableDataDir:
+    code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
+    return UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}")
 
 
 def _create(path: str) -> None:

@@ -9,7 +9,7 @@ file is durable leaves only the other checks, and the next start writes it.
 
 refused.json keeps a refused member stopped, although the peers that refused it may be down at its next start. It
 applies to the refused log and to any new log. After a crash before the file is durable, the next start asks the peers
-again.
+again. With --auto-join, it only keeps a provisional member from being admitted (cluster/startup/provisional.py).
 """
 
 from __future__ import annotations
@@ -18,23 +18,26 @@ import errno
 import json
 import os
 
+from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import ADMITTED, UnusableDataDir, replace_file
-
-REFUSED = "refused.json"
+from cluster.startup import provisional
+from cluster.startup.data_dir import UnusableDataDir, record_successor, replace_file
+from cluster.startup.provisional import ADMITTED, REFUSED
 
 
 class OwnLog:
     """The records about the Raft log `log_id` of the member in `directory`. `is_new`: the log has never been written.
+    `may_apply`: the member can ask for its own replacement.
 
     Raises UnusableDataDir if the log was refused at an earlier start, or a file can't be read.
     """
 
-    def __init__(self, directory: str, log_id: int, *, is_new: bool) -> None:
+    def __init__(self, directory: str, log_id: int, *, is_new: bool, may_apply: bool = False) -> None:
         self._directory, self._log_id, self._is_new = directory, log_id, is_new
         refused_id, reason = self._read(REFUSED)
-        if refused_id is not None and (is_new or refused_id == log_id):
+        self.is_refused = refused_id is not None and (is_new or refused_id == log_id)
+        if self.is_refused and not may_apply:
             path = os.path.join(directory, REFUSED)
             raise UnusableDataDir(Exit.DAMAGED, f"an earlier start was refused ({path}): {reason}")
         self._admitted_id, _ = self._read(ADMITTED)
@@ -48,6 +51,14 @@ class OwnLog:
         """Record that the member participates with this log. Raises UnusableDataDir if the disk fails."""
         if self._admitted_id != self._log_id:
             self._write(ADMITTED, {})
+        try:
+            provisional.unmark(self._directory)
+        except OSError as error:
+            raise UnusableDataDir(Exit.DISK_FAILED, f"cannot write to {self._directory}: {error.strerror}") from error
+
+    def record_successor(self, successor: NodeConfig) -> None:
+        """Ask the supervisor to restart the member with this identity. Raises UnusableDataDir."""
+        record_successor(self._directory, successor)
 
     def record_refusal(self, reason: str) -> None:
         """Record that the peers have refused this log. Raises UnusableDataDir if the disk fails."""

@@ -16,6 +16,7 @@ don't pass through it.
 It reports a process that keeps crashing (cluster/runtime/crash_loops.py). If the run directory or a file in it is
 removed, it stops all processes and starts them in a new one. If another node on the machine needs one of this node's
 default ports, the supervisor chooses another port and restarts the affected processes (cluster/startup/ports.py).
+With --auto-join, it restarts an empty member under the ID that the cluster has given it (cluster/replica/auto_join/).
 
 To stop the node, it stops all gateways, then watch, apply and raft, and gives each time to finish its work.
 Safety doesn't depend on that: if the supervisor is killed, its processes are killed too, and no acknowledged write is
@@ -41,7 +42,7 @@ from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
-from cluster.startup import lost_member, migration, node_key, node_log
+from cluster.startup import lost_member, migration, node_key, node_log, provisional, succession
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
@@ -62,8 +63,6 @@ CHILDREN = {
 
 GRACE_SECONDS = 5.0
 """The time between SIGTERM and SIGKILL."""
-PREDECESSOR_SECONDS_MAX = 10.0
-"""How long to wait for the processes of a supervisor that was killed."""
 WATCH_SECONDS = 1.0
 """How often the run directory, the crash loops and other nodes' requests for ports are checked."""
 _PORT_USERS = {
@@ -110,13 +109,14 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
     for warning in exposure.warnings(config):
         log.warn(warning)
     try:
+        succession.settle(config)
         if (ended := migration.import_restored(config, environment)) is not None:
             return ended
         data = DataDir.open(config)
     except UnusableDataDir as unusable:
         log.error(str(unusable))
         return unusable.code
-    _await_predecessors(data)
+    data.await_predecessors()
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # for all processes, as etcd does
     with contextlib.closing(data), contextlib.closing(Ports()) as ports:
@@ -206,6 +206,8 @@ class Supervisor:
         lost = self.run_dir.lost(now)
         if lost:
             self._replace_run_dir(lost)
+        if self.config.auto_join and provisional.has_successor(self.config.data_dir):
+            self._change_identity()
         if wanted := self._ports.requested():
             self._move_ports(wanted)
         self._report_crash_loops(now)
@@ -217,6 +219,19 @@ class Supervisor:
         what = f"{', '.join(lost)} in the run directory {path}" if os.path.isdir(path) else f"the run directory {path}"
         log.error(f"{what} was removed: restarting the processes of this node in a new run directory")
         self._stop_processes()
+        self._renew_run_dir()
+
+    def _change_identity(self) -> None:
+        """Restart the processes as the member that the cluster has added (--auto-join). Raises CannotMove or
+        UnusableDataDir."""
+        self._stop_processes()
+        self.data.discard_provisional()
+        self.config = self.data.with_identity(self.config)
+        log.info(f"cluster {self.config.cluster_id:x} has added this node as the learner {self.config.member_id:x}")
+        self._renew_run_dir()
+
+    def _renew_run_dir(self) -> None:
+        """No process may be running. Raises CannotMove."""
         self._close_monitoring()
         try:
             new = RunDir.create(self._environment, self.config.data_dir)
@@ -373,21 +388,6 @@ def _log_sizes(config: NodeConfig) -> None:
     log.info(f"sized for {memory_limit.describe(limit)}; {disk.describe()}")
     for shortage in filter(None, (memory_limit.shortage(limit), disk.shortage())):
         log.warn(shortage)
-
-
-def _await_predecessors(data: DataDir) -> None:
-    """If a supervisor is killed, its processes are killed too. They hold their locks and addresses until their last
-    thread has ended, which may be in an fsync."""
-    deadline = time.monotonic() + PREDECESSOR_SECONDS_MAX
-    for name in {*CHILDREN, *data.children()}:
-        while time.monotonic() < deadline:
-            try:
-                os.close(data.lock_for(name))
-                break
-            except BlockingIOError:
-                time.sleep(0.02)
-            except OSError:
-                break  # _start will get the same error, and report it
 
 
 def _check_audit_log(config: NodeConfig) -> None:
