@@ -28,8 +28,9 @@ from cluster.config.tls import Tls
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import certificates, data_dir, service
+from cluster.startup import certificates, data_dir, initial_backup, service
 from cluster.startup.data_dir import UnusableDataDir
+from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 
 
@@ -48,6 +49,7 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
         if service.is_within(file, service.SETTINGS) and not os.access(file, os.R_OK, effective_ids=True):
             check.errors.append(f"{file}: Permission denied")
         check.directories()
+        check.backup()
         check.tls()
         check.keys()
     for warning in dict.fromkeys(check.warnings):
@@ -104,11 +106,23 @@ class _Check:
             if output not in log.STANDARD:
                 errors.append(self._writable("log-outputs", output))
         self.errors += filter(None, errors)
-        if not errors[0] and not _is_left_to_systemd(config.data_dir):
+        is_interrupted = initial_backup.is_due(config) and data_dir.has_member(config.data_dir)  # a start repeats it
+        if not errors[0] and not _is_left_to_systemd(config.data_dir) and not is_interrupted:
             try:
                 data_dir.inspect(config)
             except UnusableDataDir as unusable:
                 self.errors.append(str(unusable))
+
+    def backup(self) -> None:
+        """A bucket is not contacted."""
+        config = self._config
+        paths = {"initial-backup": config.initial_backup, "initial-backup-key-file": config.initial_backup_key_file}
+        for setting, path in paths.items() if initial_backup.is_due(config) else ():
+            try:
+                if path and not is_bucket(path):
+                    os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+            except OSError as error:
+                self.errors.append(f"cannot read {path} (--{setting}): {error.strerror}")
 
     def _writable(self, setting: str, path: str, *, is_directory: bool = False) -> str:
         """Why the node cannot write or create `path`; "" if it can."""

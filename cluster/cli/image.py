@@ -13,12 +13,9 @@ from cluster.cli import main
 from cluster.config import sources
 from cluster.config.bitnami import Bitnami
 from cluster.config.discovery import find_members
-from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
-from cluster.runtime.spawning import spawn
-from cluster.startup import configuration, data_dir
-from cluster.startup.ownership import own_entry
+from cluster.startup import configuration, data_dir, initial_backup
 
 VOLUME = Path("/bitnami")
 """Users mount it, its folder etcd, or etcd/data."""
@@ -39,17 +36,11 @@ def etcd() -> int:
 def _node(*, is_standalone: bool) -> int:
     given = dict(os.environ)
     os.environ.pop("ETCD_ROOT_PASSWORD", None)  # the node's processes inherit the rest
-    may_restore = not any(word in ("--check", "-check") for word in sys.argv[1:])
-    return main.main(["node", *sys.argv[1:]], partial(_settings, given, is_standalone, may_restore))
+    return main.main(["node", *sys.argv[1:]], partial(_settings, given, is_standalone))
 
 
 def _settings(
-    given: Mapping[str, str],
-    is_standalone: bool,
-    may_restore: bool,
-    flags: Mapping[str, str],
-    environment: Mapping[str, str],
-    warn: Warn,
+    given: Mapping[str, str], is_standalone: bool, flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn
 ) -> dict[str, str]:
     """`given` is the container's environment, and `environment` that of the node's processes."""
     bitnami = Bitnami(given, is_standalone=is_standalone)
@@ -59,19 +50,13 @@ def _settings(
         plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
     if directory := _data_dir(values, plain, given.get("ETCD_DATA_DIR", ""), warn):
         values["data-dir"] = directory
-    if snapshot := bitnami.snapshot():
-        config = configuration.configuration(find_members(values))
-        if _has_data(config.data_dir) or config.initial_cluster_state == "existing":
-            warn(
-                f"{snapshot} is not restored: only a member of a new cluster with an empty {config.data_dir} does that"
-            )
-        elif not os.path.isfile(snapshot):
+    if (snapshot := bitnami.snapshot()) and not values.get("initial-backup"):
+        values = {"initial-backup-bump-revision": "0", **values, "initial-backup": snapshot}  # Bitnami has no bump
+        if not os.path.isfile(snapshot) and initial_backup.is_due(configuration.configuration(find_members(values))):
             raise ConfigError(
                 f"ETCD_START_FROM_SNAPSHOT: {snapshot} is not a file. Mount the snapshot in that directory, and set "
                 "ETCD_INIT_SNAPSHOT_FILENAME to its name"
             )
-        elif may_restore:
-            _restore(snapshot, config, environment)
     return values
 
 
@@ -105,21 +90,3 @@ def _has_data(directory: str) -> bool:
     if os.path.exists(os.path.join(directory, data_dir.MEMBER_RESTORING)):
         return os.path.isdir(os.path.join(directory, "member"))
     return data_dir.has_member(directory) or os.path.isdir(os.path.join(directory, "member"))
-
-
-def _restore(snapshot: str, config: NodeConfig, environment: Mapping[str, str]) -> None:
-    """Restore in a child, because the supervisor must not load RocksDB. After a crash, the next start repeats it
-    (cluster/cli/restore/target_dirs.py). Exits with the child's code if it fails."""
-    flags = {
-        "name": config.name,
-        "data-dir": config.data_dir,
-        "wal-dir": "" if config.wal_dir == os.path.join(config.data_dir, "wal") else config.wal_dir,
-        "initial-cluster": ",".join(f"{one.name}={url}" for one in config.members for url in one.peer_urls),
-        "initial-cluster-token": config.initial_cluster_token,
-        "initial-advertise-peer-urls": ",".join(own_entry(config).peer_urls),
-    }
-    words = ["snapshot", "restore", *(f"--{name}={text}" for name, text in flags.items()), "--", snapshot]
-    others = {name: text for name, text in environment.items() if not name.startswith(("ETCD_", "KVORUM_"))}
-    if code := spawn(["cluster.cli.main", *words], environment=others).wait():
-        print(f"kvorum: ETCD_START_FROM_SNAPSHOT: the restore of {snapshot} has failed", file=sys.stderr)
-        sys.exit(max(code, 1))

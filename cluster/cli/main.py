@@ -471,7 +471,7 @@ def _restore(arguments: dict[str, Any]) -> int:
         log.warn("--initial-memory-map-size has no effect: it tunes etcd's storage engine")
     settings = _gathered(arguments)
     given = arguments | {"inherits_members": inherits_members(settings, _settings(arguments))}
-    options = restore.Options(**{name: given[name] for name in restore.Options._fields})
+    options = restore.Options(**{name: given[name] for name in restore.Options._fields if name in given})
     source = arguments["file"]
     if is_bucket(source) or os.path.isdir(source):
         from cluster.cli.restore import from_archive

@@ -28,7 +28,7 @@ def referenced_entries(values: Mapping[str, str], data_dir: str) -> tuple[str, .
     """The entries of `data_dir` that the settings `values` refer to, such as a log or a directory of certificates."""
     found: set[str] = set()
     for setting, text in values.items():
-        if setting.endswith(("-file", "-urls", "-log", "-outputs")):
+        if setting.endswith(("-file", "-urls", "-log", "-outputs", "-backup")):
             for part in filter(None, map(str.strip, text.split(","))):
                 path = Path(os.path.abspath(re.sub("^(file|unixs?):(//)?", "", part)))
                 if path.is_relative_to(data_dir):

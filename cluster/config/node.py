@@ -144,6 +144,10 @@ class NodeConfig(NamedTuple):
     initial_cluster_text: str = ""  # --initial-cluster as given; a member that has data only warns about it
     initial_peer_urls_text: str = ""  # --initial-advertise-peer-urls as given, likewise
     initial_cluster_error: str = ""  # why --initial-cluster would fail a first start; set only if the member has data
+    initial_backup: str = ""  # cluster/startup/initial_backup.py; this and the next two are checked only if needed
+    initial_backup_point: str = ""
+    initial_backup_key_file: str = ""
+    initial_backup_bump_revision: int = 0
     log_rotation: Rotation | None = None
     named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (cluster/config/bystanders.py)
     warnings: tuple[str, ...] = ()  # for the log: settings that have no effect, or not the one that was asked for
@@ -252,6 +256,10 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         initial_cluster_error=first.error,
         initial_cluster_state=choice("initial-cluster-state", get, ("new", "existing")),
         initial_cluster_token=get("initial-cluster-token"),
+        initial_backup=get("initial-backup"),
+        initial_backup_point=get("initial-backup-point"),
+        initial_backup_key_file=get("initial-backup-key-file"),
+        initial_backup_bump_revision=between("initial-backup-bump-revision", get, 0, 1 << 60),
         joined=False,
         leader_priority=between("leader-priority", get, 0, 100),
         force_new_cluster=boolean("force-new-cluster", get),
@@ -338,6 +346,9 @@ def _warn_of_unused(values: Mapping[str, str], get: Get, warn: Warn) -> None:
         warn("--discovery-endpoints and --discovery-token have no effect: this member already knows its cluster")
     if get("discovery-srv-name") and not get("discovery-srv"):
         warn("--discovery-srv-name has no effect without --discovery-srv")
+    for setting in ("initial-backup-point", "initial-backup-key-file"):
+        if get(setting) and not get("initial-backup"):
+            warn(f"--{setting} has no effect without --initial-backup")
     if "compact-hash-check-time" in values and not boolean("compact-hash-check-enabled", get):
         warn("--compact-hash-check-time has no effect without --feature-gates CompactHashCheck=true")
     if "log-rotation-config-json" in values and not boolean("enable-log-rotation", get):

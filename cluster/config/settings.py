@@ -182,6 +182,27 @@ SETTINGS: tuple[Setting, ...] = (
         "new to bootstrap a cluster, or existing to join one after `member add`; used only at the first start",
     ),
     Setting(
+        "initial-backup",
+        "",
+        "SOURCE",
+        "snapshot file, archive directory or s3://BUCKET/PREFIX that a member without data restores at its start, "
+        "unless a member in --initial-cluster already runs a cluster",
+    ),
+    Setting(
+        "initial-backup-point",
+        "",
+        "POINT",
+        "point of the archive in --initial-backup to restore, as HISTORY:REVISION (default: its newest state)",
+    ),
+    Setting("initial-backup-key-file", "", "FILE", "private age key for an encrypted archive in --initial-backup"),
+    Setting(
+        "initial-backup-bump-revision",
+        "1000000000",
+        "N",
+        "when initial-backup is restored, raise the revision by at least N, mark the history as compacted, and give "
+        "the leases new IDs; 0 keeps all three",
+    ),
+    Setting(
         "leader-priority",
         "0",
         "N",

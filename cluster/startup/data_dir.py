@@ -463,7 +463,6 @@ def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
     member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal), "adopted": adopts}
-    provisional.unmark(config.data_dir)
     replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
     replace_file(config.data_dir, "epoch", "0\n")
     etcd_data.record_replaced(config)

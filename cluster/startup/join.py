@@ -45,7 +45,7 @@ class NoResponse(Exception):
     """No member of the cluster responds, or the name of one does not resolve. A later attempt may succeed."""
 
 
-class _JoinResponse(NamedTuple):
+class JoinResponse(NamedTuple):
     cluster_id: int
     snapshot_id: int
     roster: pb.Membership
@@ -84,6 +84,16 @@ def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
         if time.monotonic() > deadline:
             break
     return False
+
+
+def running_cluster(config: NodeConfig) -> JoinResponse | None:
+    """The first response of a member in --initial-cluster, within PRESENCE_SECONDS. A member responds only after it has
+    bootstrapped."""
+    deadline = time.monotonic() + PRESENCE_SECONDS
+    for response in _responses(_peer_addresses(config), config.peer_tls) if config.peers else ():
+        if response is not None or time.monotonic() > deadline:
+            return response
+    return None
 
 
 def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
@@ -180,7 +190,7 @@ def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Mem
     raise refusal(f"--initial-cluster doesn't match the cluster's members: {'; '.join(dict.fromkeys(differences))}")
 
 
-def _joined(config: NodeConfig, response: _JoinResponse) -> NodeConfig:
+def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
     members = {member.ID: set(map(peer_address, member.peerURLs)) for member in response.roster.members}
     matched = _match(config, members)
     named = tuple(sorted(Member.at(id, entry.name, members[id]) for id, entry in matched.items()))
@@ -190,7 +200,7 @@ def _joined(config: NodeConfig, response: _JoinResponse) -> NodeConfig:
     )
 
 
-def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[_JoinResponse | None]:
+def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[JoinResponse | None]:
     """Query these members repeatedly. Yields their responses, and None after each round."""
     poller, refusals = Poller(), sockets.Refusals()
     open = {poller.add(sockets.peer_request_socket(address, tls)): address for address in addresses[:ADDRESSES_MAX]}
@@ -211,12 +221,12 @@ def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[_JoinResponse
         yield None
 
 
-def _parsed(data: bytes) -> _JoinResponse | None:
+def _parsed(data: bytes) -> JoinResponse | None:
     """Parse a JOIN response; None if it is malformed."""
     if len(data) <= HEAD.size or HEAD.unpack_from(data)[:2] != (VERSION, JOIN):
         return None
     _, _, cluster_id, _, snapshot_id = HEAD.unpack_from(data)
     try:
-        return _JoinResponse(cluster_id, snapshot_id, pb.Membership.FromString(data[HEAD.size :]))
+        return JoinResponse(cluster_id, snapshot_id, pb.Membership.FromString(data[HEAD.size :]))
     except DecodeError:
         return None

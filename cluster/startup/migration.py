@@ -1,4 +1,4 @@
-"""The supervisor's side of a migration or an import of the data directory: runs its process, with no timeout."""
+"""The supervisor's side of a migration, an import or a restore: runs its process, with no timeout."""
 
 from __future__ import annotations
 
@@ -42,18 +42,24 @@ def import_restored(config: NodeConfig, environment: Mapping[str, str]) -> int |
     """Import etcd's data, if the directory has no member yet. It must not be locked. Returns like `run`."""
     if not is_import_due(config):
         return None
+    return run_unlocked("cluster.cli.restore.from_etcd", f"the import into {config.data_dir}", config, environment)
+
+
+def run_unlocked(module: str, what: str, config: NodeConfig, environment: Mapping[str, str]) -> int | None:
+    """Run a module that locks the data directory itself. `what` names its work in errors. Returns like `run`."""
     logging = log.settings(config.log_level, config.log_format, config.log_outputs)
     try:
-        run_dir = RunDir.create(environment, config.data_dir)
+        run_dir = RunDir.create(environment, config.data_dir if os.path.isdir(config.data_dir) else "")
         try:
             node_json = os.path.join(run_dir.path, "node.json")
-            config.save(node_json)
-            process = spawn(["cluster.cli.restore.from_etcd", node_json], environment={**environment, **logging})
-            return _outcome(process, f"the import into {config.data_dir}")
+            own = os.path.basename(run_dir.location)  # it can be in the data directory, which still counts as empty
+            config._replace(named_entries=(*config.named_entries, own)).save(node_json)
+            process = spawn([module, node_json], environment={**environment, **logging})
+            return _outcome(process, what)
         finally:
             run_dir.remove()
     except OSError as error:
-        log.error(f"cannot start the import into {config.data_dir}: {error}")
+        log.error(f"cannot start {what}: {error}")
         return 1
 
 

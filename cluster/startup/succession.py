@@ -3,7 +3,7 @@
 A directory normally decides who its member is. But one that a refused or waiting member has left is as good as empty:
 
     --initial-cluster-state existing, and the cluster now has another ID for this peer URL  ──▶ it takes that ID
-    --auto-join, and the settings describe another cluster                                  ──▶ it begins again
+    --auto-join, and the settings describe another cluster, or a backup to begin with       ──▶ it begins again
 
 Otherwise the member stays, because its peers may have recorded the ID of its log.
 """
@@ -53,5 +53,11 @@ def _assigned(config: NodeConfig) -> NodeConfig | None:
 
 
 def _is_outdated(recorded: NodeConfig, config: NodeConfig) -> bool:
-    is_restored = bool(recorded.snapshot_id) and not recorded.joined
-    return not recorded.joined and not is_restored and recorded.cluster_id != config.cluster_id
+    """Whether a first start with these settings would begin differently."""
+    if recorded.snapshot_id and not recorded.joined:  # without the setting, the backup could not be restored again
+        return bool(config.initial_backup) and _addresses(recorded) != _addresses(config)
+    return bool(config.initial_backup) or (not recorded.joined and recorded.cluster_id != config.cluster_id)
+
+
+def _addresses(config: NodeConfig) -> set[tuple[str, ...]]:
+    return {member.addresses for member in config.members}

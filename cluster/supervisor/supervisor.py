@@ -1,6 +1,6 @@
 """The supervisor: it starts and watches the processes of a node (`kvorum node`).
 
-    import what etcdutl has restored
+    import what etcdutl has restored, or restore --initial-backup
       ─▶ lock the data directory ─▶ check that it is this member's ─▶ claim the ports ─▶ run directory
       ─▶ migrate data of an older release
       ─▶ start the processes ─▶ ready
@@ -42,7 +42,7 @@ from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
-from cluster.startup import lost_member, migration, node_key, node_log, provisional, succession
+from cluster.startup import initial_backup, lost_member, migration, node_key, node_log, provisional, succession
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
@@ -112,7 +112,9 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         succession.settle(config)
         if (ended := migration.import_restored(config, environment)) is not None:
             return ended
-        data = DataDir.open(config)
+        if isinstance(prepared := initial_backup.prepare(config, environment), int):
+            return prepared
+        data = DataDir.open(prepared)
     except UnusableDataDir as unusable:
         log.error(str(unusable))
         return unusable.code

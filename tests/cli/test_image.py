@@ -29,7 +29,7 @@ def _paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def settings(*, standalone: bool = True, flags: dict[str, str] | None = None, **variables: str) -> dict[str, str]:
-    return image._settings(variables, standalone, False, flags or {}, {}, print)
+    return image._settings(variables, standalone, flags or {}, {}, print)
 
 
 def write(path: str, text: str = "") -> str:
@@ -149,6 +149,13 @@ def test_a_variable_that_bitnami_overrides_does_not_hide_the_volume() -> None:
     write(f"{VOLUME}/member/snap/db")
     with pytest.raises(ConfigError, match="Remove that variable"):
         settings(ETCD_DATA_DIR="elsewhere")
+
+
+def test_bitnamis_snapshot_is_an_initial_backup_that_keeps_its_revisions() -> None:
+    variables = {"ETCD_INIT_SNAPSHOTS_DIR": "saved", "ETCD_INIT_SNAPSHOT_FILENAME": "s.db"}
+    path = write("saved/s.db")
+    config = node.resolve(settings(standalone=True, flags={}, ETCD_START_FROM_SNAPSHOT="yes", **variables))
+    assert (config.initial_backup, config.initial_backup_bump_revision) == (path, 0)
 
 
 def test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot() -> None:

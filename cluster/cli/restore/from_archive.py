@@ -104,6 +104,20 @@ def opened(location: str, identities: Sequence[str]) -> Iterator[Archive]:
 
 
 def _restore_from(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
+    found, exact = restore_reading(config, options, base, reading)
+    history = choice.name(reading.catalogue, reading.chain.snapshot.history)
+    return (
+        f"{restore.summary(found)}\nRestored revision {exact.revision} of {point.show_time(reading.time)}, from "
+        f"history {history} of cluster {reading.chain.snapshot.cluster_id:x}. "
+        f"Restore the other members with --to-point {exact}"
+    )
+
+
+def restore_reading(
+    config: NodeConfig, options: Options, base: int | None, reading: Reading
+) -> tuple[from_snapshot.Found, ExactPoint]:
+    """Fill the data directory. `base` is the revision to which the bump is added, by default the archive's highest."""
+
     def inspect(snapshot: Database) -> None:
         restore.check_members(config, snapshot, options)
         for key, _ in snapshot.entries(b"alarm"):
@@ -112,7 +126,7 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
 
     base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
     store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
-    with target_dirs.restoring(config, 0):
+    with target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
         found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
         bump = found.revision - reading.point.revision
         fingerprint += restore.lease_salt(config, options)
@@ -121,12 +135,7 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
             restore.replace_lease_ids(config, checksum)
         data_dir.begin_restored(config, layout.restored_id(history, int.from_bytes(checksum[:8], "big")))
         restore.create_log(config)
-    exact = reading.point._replace(bump_base=base)
-    return (
-        f"{restore.summary(found)}\nRestored revision {exact.revision} of {point.show_time(reading.time)}, from "
-        f"history {choice.name(reading.catalogue, history)} of cluster {reading.chain.snapshot.cluster_id:x}. "
-        f"Restore the other members with --to-point {exact}"
-    )
+    return found, reading.point._replace(bump_base=base)
 
 
 def _bump_base(highest: int, given: int | None, bump: int) -> int | None:

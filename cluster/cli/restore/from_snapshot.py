@@ -56,6 +56,8 @@ class Options(NamedTuple):
     """--initial-cluster is not given, so the members come from the node's settings (initial_members.py)."""
     cluster_id: int = 0
     new_lease_ids: bool = False
+    is_automatic: bool = False
+    """A node restores its --initial-backup (first_start.py)."""
 
 
 class Refused(Exception):
@@ -66,9 +68,13 @@ class Refused(Exception):
         self.code = code
 
 
+ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Damaged, OSError)
+"""What a restore raises."""
+
+
 def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
     """Returns the exit code. Raises ConfigError for invalid settings."""
-    return run(settings, snapshot, options, partial(_restore_file, snapshot, options))
+    return run(settings, snapshot, options, partial(restore_file, snapshot, options))
 
 
 def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Callable[[NodeConfig], str]) -> int:
@@ -79,16 +85,10 @@ def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Ca
     try:
         _check(config, options)
         created = create(config)
-    except (Refused, UnusableDataDir) as refused:
-        return _failed(str(refused), refused.code)
-    except (target_dirs.Occupied, etcd_files.Refused) as refused:
-        return _failed(str(refused), Exit.USAGE)
-    except Damaged as damage:
-        return _failed(f"{snapshot} is damaged: {damage}", Exit.DAMAGED)
-    except (FileNotFoundError, IsADirectoryError) as missing:
-        return _failed(f"cannot open {missing.filename}: {missing.strerror}", Exit.USAGE)
-    except OSError as error:
-        return _failed(f"cannot restore {snapshot} to {config.data_dir}: {error}", exit_for(error))
+    except ERRORS as error:
+        code, cause = explain(error, snapshot, config)
+        print(f"kvorum: {cause}", file=sys.stderr)
+        return code
     print(f"{config.data_dir}: member {config.member_id:x} of cluster {config.cluster_id:x}, {created}")
     return 0
 
@@ -97,9 +97,17 @@ def summary(found: restore.Found) -> str:
     return f"revision {found.revision}, {found.changes} changes, {found.leases} leases"
 
 
-def _failed(text: str, code: Exit) -> int:
-    print(f"kvorum: {text}", file=sys.stderr)
-    return code
+def explain(error: Exception, snapshot: str, config: NodeConfig) -> tuple[Exit, str]:
+    """The exit code and the message for one of ERRORS."""
+    if isinstance(error, Refused | UnusableDataDir):
+        return error.code, str(error)
+    if isinstance(error, Damaged):
+        return Exit.DAMAGED, f"{snapshot} is damaged: {error}"
+    if isinstance(error, FileNotFoundError | IsADirectoryError):
+        return Exit.USAGE, f"cannot open {error.filename}: {error.strerror}"
+    if isinstance(error, OSError):
+        return exit_for(error), f"cannot restore {snapshot} to {config.data_dir}: {error}"
+    return Exit.USAGE, str(error)
 
 
 def _check(config: NodeConfig, options: Options) -> None:
@@ -111,7 +119,8 @@ def _check(config: NodeConfig, options: Options) -> None:
         raise Refused(config.initial_cluster_error)
 
 
-def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
+def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
+    """Returns a summary. Raises one of ERRORS."""
     with open(snapshot, "rb") as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
         digest = _checksum(file.fileno(), options.skip_hash_check)
         database = snapshot_file.database(file.fileno())
@@ -120,7 +129,7 @@ def _restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         if DELETIONS in database.buckets and not options.mark_compacted:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
         checksum = hashlib.sha256(digest + changed.encode() + lease_salt(config, options)).digest()
-        with target_dirs.restoring(config, int.from_bytes(checksum[:8], "big")):
+        with target_dirs.restoring(config, int.from_bytes(checksum[:8], "big"), is_automatic=options.is_automatic):
             found = fill(Path(config.store_dir), database, options)
             if options.new_lease_ids:
                 replace_lease_ids(config, checksum)

@@ -9,6 +9,9 @@ marker and removes what the interrupted one has left; the marker goes last, so t
 
 The marker names the WAL directory. Another member may have begun to use that one since, so a WAL that is locked or has
 entries is never removed. A restore writes no entries.
+
+The restore of --initial-backup first marks the member as provisional (cluster/startup/provisional.py), and any other
+restore first removes that mark. So an operator's restore is never mistaken for an automatic one.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.startup import data_dir, etcd_files, etcd_receipt
+from cluster.startup import data_dir, etcd_files, etcd_receipt, provisional
 from cluster.startup.data_dir import MEMBER_RESTORING
 from native import segments
 from storage.failpoint import hit
@@ -47,7 +50,9 @@ def check(config: NodeConfig) -> None:
 
 
 @contextmanager
-def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> Iterator[None]:
+def restoring(
+    config: NodeConfig, snapshot_id: int, *, adopts: bool = False, is_automatic: bool = False
+) -> Iterator[None]:
     """The `with` block fills the store and the WAL. On success they are durably committed as a member's data; after an
     exception they are removed.
 
@@ -55,14 +60,12 @@ def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> 
     """
     data, wal, store = Path(config.data_dir), Path(config.wal_dir), Path(config.store_dir)
     created = _create(data)
-    try:
-        lock = data_dir.lock(str(data / "LOCK"))
-    except BlockingIOError:
-        raise Occupied(f"{data} is in use by a node or by another restore") from None
+    lock = _lock(data)
     try:
         _undo(config)
         check(config)
         try:
+            _mark_automatic(data, is_automatic)
             data_dir.begin_restored(config, snapshot_id, adopts=adopts)
             created += _create(store) + _create(wal)
             yield
@@ -73,6 +76,7 @@ def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> 
         except BaseException:
             with suppress(OSError):  # report the original error; a failed cleanup leaves the marker
                 _undo(config)
+                _mark_automatic(data, False)
                 (data / "LOCK").unlink()
                 for directory in reversed(created):
                     directory.rmdir()
@@ -81,6 +85,36 @@ def restoring(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> 
         hit("restore.after_rename")
     finally:
         os.close(lock)
+
+
+def discard_interrupted(config: NodeConfig) -> None:
+    """Remove the files of an interrupted restore, if there is one. Raises Occupied or OSError."""
+    data = Path(config.data_dir)
+    if not any((data / name).exists() for name in (MEMBER_RESTORING, provisional.MARKER)):
+        return
+    lock = _lock(data)
+    try:
+        _undo(config)
+        if not data_dir.has_member(config.data_dir):
+            _mark_automatic(data, False)
+    finally:
+        os.close(lock)
+
+
+def _lock(data: Path) -> int:
+    try:
+        return data_dir.lock(str(data / "LOCK"))
+    except BlockingIOError:
+        raise Occupied(f"{data} is in use by a node or by another restore") from None
+
+
+def _mark_automatic(data: Path, is_automatic: bool) -> None:
+    if is_automatic:
+        provisional.mark(str(data))
+        sync(data)
+        hit("restore.after_automatic")
+    else:
+        provisional.unmark(str(data))
 
 
 def _create(directory: Path) -> list[Path]:

@@ -87,7 +87,7 @@ class Applicant:
         approved, reason = None, ""
         if newest is None:
             reason = self._without_cluster(silent)
-        elif len({response.cluster_id for response in responses}) > 1:
+        elif len({(response.cluster_id, response.snapshot_id) for response in responses}) > 1:
             reason = "the members in --initial-cluster belong to different clusters"
         elif self._new_id in newest.membership.learners:
             self._accept(newest)

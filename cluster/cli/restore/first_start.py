@@ -1,0 +1,139 @@
+"""The process that restores --initial-backup at a node's first start (cluster/startup/initial_backup.py has the rule).
+
+The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/cli/restore/target_dirs.py). If a
+cluster is running, the process also exits with 0, and leaves the data directory without a member or without data.
+
+The members cannot exchange a point, as an operator does between machines, and yet must restore the same one. A file or
+a given point is the same for all. The newest state of an archive is the same only if no agent writes to it, so such an
+archive is refused. The base of the bump would also move with an agent, so it is rounded up to a multiple of the bump.
+Members that differ nevertheless ignore each other, because their `snapshot_id` differs.
+
+A cluster from an archive keeps the ID that the archive records, because running clients and backup agents refuse
+another one. The derived ID would differ for every cluster that has grown since its first start.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from functools import partial
+
+from native import compile
+
+if __name__ == "__main__":
+    compile.prefer()  # before the imports that it applies to
+
+from cluster.cli.restore import from_archive, from_snapshot, target_dirs
+from cluster.cli.restore.from_snapshot import Options, Refused
+from cluster.config.node import NodeConfig
+from cluster.runtime import log, memory_limit
+from cluster.runtime.child import die_with_parent
+from cluster.runtime.exits import Exit
+from cluster.startup import data_dir, join
+from kvorum.backup import point
+from kvorum.backup.archive import Archive
+from kvorum.backup.layout import Point
+from kvorum.backup.point import ExactPoint, Reading, Target
+
+QUIET_SECONDS = 12.0
+"""An agent records its progress every 5 seconds, also for an idle cluster."""
+_CHOOSE = "Name the point to restore with --initial-backup-point HISTORY:REVISION"
+
+
+def restore_or_join(config: NodeConfig) -> None:
+    """Raises one of from_snapshot.ERRORS."""
+    target_dirs.discard_interrupted(config)
+    data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
+    source, bump = config.initial_backup, config.initial_backup_bump_revision
+    if cluster := join.running_cluster(config):
+        log.info(f"{source} is not restored: a member in --initial-cluster runs a cluster, which this one joins")
+        _adopt_if_founder(config, cluster)
+        return
+    log.info(f"restoring {source}. The member starts when this is done")
+    options = Options(bump_revision=bump, mark_compacted=bump > 0, new_lease_ids=bump > 0, is_automatic=True)
+    if "://" in source or os.path.isdir(source):
+        summary = _restore_archive(config, options)
+    elif config.initial_backup_point and os.path.exists(source):
+        raise Refused(f"--initial-backup-point needs a backup archive, but {source} is a file")
+    else:
+        summary = from_snapshot.restore_file(source, options, config)
+    log.info(f"restored {source}: {summary}")
+
+
+def _adopt_if_founder(config: NodeConfig, cluster: join.JoinResponse) -> None:
+    """Record the identity of a first member that starts late. It cannot join as an added one does, because that learns
+    the members from a change of the membership, and there has been none. With --auto-join no member is late, and an
+    empty founder might help to begin an empty cluster."""
+    roster = cluster.roster
+    if not config.auto_join and not roster.removed and {one.ID for one in roster.members} == {one.id for one in config.members}:
+        data_dir.DataDir.open(config._replace(cluster_id=cluster.cluster_id, snapshot_id=cluster.snapshot_id)).close()
+
+
+def _restore_archive(config: NodeConfig, options: Options) -> str:
+    try:
+        exact = ExactPoint.parse(config.initial_backup_point) if config.initial_backup_point else None
+    except ValueError as error:
+        raise Refused(f"--initial-backup-point: {error}") from error
+    identities = [config.initial_backup_key_file] if config.initial_backup_key_file else []
+    with from_archive.opened(config.initial_backup, identities) as archive:
+        if archive.encrypted and not identities:
+            raise Refused("the archive is encrypted: give its private key with --initial-backup-key-file")
+        if exact is None and config.peers and _is_being_written(archive):
+            raise Refused(
+                "a backup agent is still writing to the archive, so the members would restore different points. "
+                f"{_CHOOSE}, or stop that agent",
+                Exit.UNAVAILABLE,
+            )
+        restore = partial(_restore_reading, config, options, exact.bump_base if exact else None)
+        try:
+            return point.read(archive, Target.at(exact) if exact else Target(), restore, log.warn)
+        except point.Ambiguous as ambiguous:
+            raise Refused(f"{ambiguous}\n{_CHOOSE}") from ambiguous
+        except point.Broken as broken:
+            offer = f" To restore it, use --initial-backup-point {broken.last_good}" if broken.last_good else ""
+            raise Refused(f"{broken}{offer}", Exit.DAMAGED) from broken
+
+
+def _is_being_written(archive: Archive) -> bool:
+    """Waits until the newest point is QUIET_SECONDS old, but no longer than that."""
+    before = _ends(archive)
+    wait = min(QUIET_SECONDS, max((end.time for end in before), default=0) + QUIET_SECONDS - time.time())
+    if wait <= 0:
+        return False
+    time.sleep(wait)
+    return _ends(archive) != before
+
+
+def _ends(archive: Archive) -> list[Point]:
+    return [chain.end for chain in archive.catalogue(Target()).chains]
+
+
+def _restore_reading(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
+    bump = options.bump_revision
+    if not bump:
+        base = None
+    elif base is None:
+        base = -(-reading.catalogue.highest_revision // bump) * bump
+    config = config._replace(cluster_id=reading.chain.snapshot.cluster_id)
+    found, exact = from_archive.restore_reading(config, options, base, reading)
+    return f"{from_snapshot.summary(found)}, from point {exact} of {point.show_time(reading.time)}"
+
+
+def main(argv: list[str]) -> int:
+    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    die_with_parent()
+    memory_limit.fit()
+    config = NodeConfig.load(argv[0])
+    log.inherit(f"{config.name}/restore")
+    try:
+        restore_or_join(config)
+    except from_snapshot.ERRORS as error:
+        code, cause = from_snapshot.explain(error, config.initial_backup, config)
+        log.final_error(f"cannot start from --initial-backup {config.initial_backup}: {cause}")
+        return code
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,146 @@
+"""--initial-backup on real members. The choice of an archive's point: tests/backup/test_first_start.py."""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from cluster.runtime.exits import Exit
+from cluster.startup import provisional
+from cluster.startup.data_dir import MEMBER_RESTORING
+from kvorum import errors
+from kvorum.backup.archive import Archive
+from kvorum.backup.store import open_store
+from tests.backup.archived import Archived
+from tests.support.backup_agents import agent, await_backup
+from tests.system.harness.cluster import Cluster, eventually
+
+BUMP = 10**9
+KILLED = 1
+"""The node's exit code after its restore has crashed."""
+
+
+@pytest.fixture
+def snapshot(tmp_path: Path) -> Path:
+    original = Archived(tmp_path / "original")
+    original.put(b"a", b"saved")
+    original.snapshot()
+    archive, path = original.archive(), tmp_path / "snapshot.db"
+    with path.open("wb") as file:
+        archive.copy_snapshot(archive.catalogue().chains[0].snapshot, file)
+    return path
+
+
+def value(cluster: Cluster, node: int) -> bytes | None:
+    with kvorum.client(cluster.endpoint(node)) as client:
+        return client.get("a")[0]
+
+
+def _added(client: kvorum.Client, urls: list[str]) -> bool:
+    """The cluster refuses a new member until the others have been connected for a while."""
+    try:
+        client.add_member(urls)
+    except errors.KvorumError as error:
+        assert "unhealthy cluster" in str(error)
+        return False
+    return True
+
+
+@pytest.mark.soak
+def test_a_late_member_joins_the_restored_cluster_without_the_backup(tmp_path: Path, snapshot: Path) -> None:
+    with closing(Cluster(tmp_path / "cluster", 3, {"initial-backup": str(snapshot)})) as cluster:
+        cluster.start(2, wait=False, KVORUM_FAILPOINT="restore.before_rename:panic")
+        cluster.start(0, wait=False)
+        cluster.start(1, wait=False)
+        assert cluster.wait(2) == KILLED
+        cluster.await_ready()
+        assert value(cluster, 0) == b"saved"
+        with kvorum.client(cluster.endpoint(0)) as client:
+            assert client.put("a", "later").header.revision == 2 + BUMP + 1
+        snapshot.unlink()
+        cluster.start(2)
+        assert value(cluster, 2) == b"later"
+        assert [f"restored {snapshot}:" in cluster.log(node) for node in range(3)] == [True, True, False]
+
+        cluster.stop(2)
+        shutil.rmtree(cluster.data_dir(2))
+        cluster.start(2, wait=False)
+        assert cluster.wait(2) == Exit.DAMAGED
+        assert "has already been bootstrapped" in cluster.log(2)
+
+        shutil.rmtree(cluster.data_dir(2))
+        with kvorum.client(cluster.endpoint(0)) as client:
+            (lost,) = (member for member in client.members if member.name == cluster.places[2].name)
+            client.remove_member(lost.id)
+            eventually(lambda: _added(client, lost.peer_urls))
+        cluster.start(2)
+        assert value(cluster, 2) == b"later"
+
+
+@pytest.mark.soak(except_for=["restore.before_rename"])
+@pytest.mark.parametrize(
+    "failpoint",
+    [
+        "restore.after_automatic",
+        f"datadir.{MEMBER_RESTORING}.after_rename",
+        "restore.before_rename",
+        "restore.after_rename",
+    ],
+)
+def test_an_interrupted_restore_is_repeated_and_a_complete_one_is_not(
+    tmp_path: Path, snapshot: Path, failpoint: str
+) -> None:
+    with closing(Cluster(tmp_path / "cluster", 1, {"initial-backup": str(snapshot)})) as cluster:
+        cluster.start(0, wait=False, KVORUM_FAILPOINT=f"{failpoint}:panic")
+        assert cluster.wait(0) == KILLED
+        assert (cluster.data_dir(0) / provisional.MARKER).read_bytes() == b""
+        cluster.start(0)
+        assert value(cluster, 0) == b"saved"
+        with kvorum.client(cluster.endpoint(0)) as client:
+            client.put("a", "later")
+        cluster.stop(0)
+        snapshot.unlink()
+        cluster.start(0)
+        assert value(cluster, 0) == b"later"
+
+
+def test_a_missing_backup_starts_no_cluster(tmp_path: Path) -> None:
+    with closing(Cluster(tmp_path / "cluster", 1, {"initial-backup": str(tmp_path / "missing.db")})) as cluster:
+        cluster.start(0, wait=False)
+        assert cluster.wait(0) == Exit.USAGE
+        assert "missing.db: No such file" in cluster.log(0).splitlines()[-1]
+        assert not cluster.data_dir(0).exists()
+
+
+@pytest.mark.soak
+def test_a_client_and_the_agent_outlive_two_restores_from_their_archive(tmp_path: Path) -> None:
+    """The token changes, as the derived cluster ID does when a cluster has grown."""
+    archive = tmp_path / "archive"
+    with (
+        Cluster(tmp_path / "cluster", 3) as cluster,
+        kvorum.client(endpoints=cluster.endpoints) as client,
+        agent(cluster.endpoint(0), archive),
+    ):
+        for token in ("second", "third"):
+            lease = client.lease(600)
+            seen = client.put("a", token, lease=lease).header.revision
+            await_backup(archive, seen)
+            for node in range(3):
+                cluster.destroy(node)
+                shutil.rmtree(cluster.data_dir(node))
+            settings = {"initial-backup": str(archive), "initial-cluster-token": token}
+            for node in range(3):
+                cluster.start(node, wait=False, settings=settings)
+            cluster.await_ready(60)
+            found, metadata = client.get("a")
+            assert (found, metadata.mod_revision) == (token.encode(), seen)
+            assert metadata.lease_id not in (0, lease.id)
+            assert client.put("b", "new").header.revision > seen + BUMP
+            with pytest.raises(errors.Compacted):
+                next(client.watch("a", start_revision=seen + 1)[0])
+        await_backup(archive, client.put("b", "last").header.revision)
+    assert len(Archive(open_store(str(archive))).catalogue().histories) == 3
