@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from cluster.ipc import messages
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc.message_types import (
+    ApplicationRequest,
     Attached,
     Committed,
     FromOutsider,
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
 
 
 _HISTORY_ID = 1
+APPLICATION, RESPONSE = b"application", b"response"
+"""The prefixes of the frames on an applicant's own connections (hosts.py)."""
 
 
 class RaftLink:
@@ -57,6 +60,9 @@ class RaftLink:
                 continue
             if port == "lost":
                 yield PeerLost(int(source), int(frame))
+                continue
+            if port == "applications":
+                yield ApplicationRequest(source, frame)
                 continue
             item = self._from_peer(frame)
             if item.sender in self._removed:
@@ -123,6 +129,9 @@ class RaftLink:
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:
         raise AssertionError("simulated nodes know their cluster when they begin")
+
+    def send_application_response(self, identity: bytes, data: bytes) -> None:
+        self.node.network.send(self.node.id, int(identity), RESPONSE + data)
 
     def send_snapshot_needed(self, to: int, index: int, sources: bytes) -> None:
         self._send(to, encode_control(protocol.SNAPSHOT_NEEDED, index, sources))

@@ -28,6 +28,8 @@ from cluster.ipc.message_types import Status
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
+from cluster.replica.auto_join.applicant import Applicant
+from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import Listening
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import LogLost
@@ -221,6 +223,8 @@ class Node:
         self._reachable_at = 0
         self.new_ids: random.Random | None = None
         """Draws the ids of new members (admin.py)."""
+        self.new_applicant: Callable[[], Applicant | None] = lambda: None
+        """Called at each start of the raft process (hosts.py)."""
 
     @property
     def term(self) -> int:
@@ -307,6 +311,8 @@ class Node:
             session=epoch << 32,
             members_unknown=applied < found.prev[0],
             listening=Listening(ELECTION_TICKS, ELECTION_TICKS, lambda: 0),  # the network has no connections
+            auto_join=Policy(self.config.auto_join, self.config.max_learners, cluster_id=self.config.cluster_id),
+            applicant=self.new_applicant(),
         )
         actor.start()
         self.world.tell(lambda: f"{actor.name} starts at {found.hard_state} log {found.prev}..{found.last_index}")

@@ -23,6 +23,8 @@ import cluster.apply.space.sweeper
 import cluster.apply.writes.client_sessions
 import cluster.apply.writes.entries
 import cluster.replica.apply_feed
+import cluster.replica.auto_join.applicant
+import cluster.replica.auto_join.sponsor
 import cluster.replica.raftd
 import cluster.watch.broadcast
 import cluster.watch.catch_up
@@ -190,6 +192,8 @@ class Knobs:
             (SIZES, "entry_window", self.window_bytes),
             (cluster.replica.apply_feed, "SLICE_BYTES", self.slice_bytes),
             (cluster.replica.raftd, "hit", hit),
+            (cluster.replica.auto_join.applicant, "hit", hit),
+            (cluster.replica.auto_join.sponsor, "hit", hit),
             (cluster.apply.leases.lease_timer, "EXPIRE_WORK", self.expire_leases),
             (cluster.apply.leases.lease_timer, "SLICE", self.lessor_slice),
             (cluster.apply.leases.lease_timer, "CHECKPOINT_SECONDS", self.checkpoint_seconds),

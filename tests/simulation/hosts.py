@@ -1,0 +1,162 @@
+"""Hosts with --auto-join: each has one peer URL, and a sequence of disks.
+
+    a member ──its disk is lost or not mounted──▶ an empty founder ──accepted──▶ a learner with a new id ──▶ a voter
+
+Every identity on every disk is a Node of its own, and only a host's current one runs. So an old disk can return, and
+the checks of safety.py see all disks that ever acknowledged anything. An empty founder has the id of the host's first
+member. It is outside those checks, because it must never participate at all.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+from itertools import count
+
+from cluster.config.node import NodeConfig
+from cluster.replica.auto_join.applicant import Applicant
+from cluster.replica.auto_join.messages import Application, Response, unpack_response
+from tests.simulation.links import APPLICATION, RESPONSE
+from tests.simulation.node import Node, Observer, Shells
+from tests.simulation.run import Run
+from tests.simulation.world import MILLISECOND, SECOND
+
+
+class Directory:
+    """A node's records and its applicant's connections: `Records`, `Calls` and `Logger` of an Applicant."""
+
+    def __init__(self, hosts: Hosts, host: Host, node: Node) -> None:
+        self._hosts, self._host, self.node = hosts, host, node
+        self.is_provisional, self.is_refused = True, False
+        self.inbox: list[Response] = []
+        self.lines: list[str] = []
+        node.new_applicant = self._new_applicant
+
+    def _new_applicant(self) -> Applicant | None:
+        self.inbox.clear()
+        if not self.is_provisional or not self.node.config.peers:
+            return None
+        return Applicant(self.node.config, self, self, self, new_id=self.node.disk.log_id, is_barred=self.is_refused)
+
+    def record_refusal(self, reason: str) -> None:
+        self.is_refused = True
+
+    def record_successor(self, successor: NodeConfig) -> None:
+        world = self.node.world
+        world.after(world.between(10 * MILLISECOND, SECOND), partial(self._succeed, successor))
+
+    def _succeed(self, successor: NodeConfig) -> None:
+        """The supervisor's part."""
+        if self._host.current is self and successor.member_id not in self._hosts.run.nodes:
+            self._hosts.run.safety.check(self.is_provisional, "a member that has participated is discarded")
+            self._hosts.mount(self._host, self._hosts.new_directory(self._host, successor))
+
+    def ask(self, addresses: Sequence[str], application: Application) -> None:
+        for host in self._hosts.all:
+            if host.address in addresses:
+                self.node.network.send(self.node.id, host.node.id, APPLICATION + application.pack())
+
+    def responses(self) -> Iterable[Response]:
+        taken, self.inbox = self.inbox, []
+        return taken
+
+    def warn(self, text: str) -> None:
+        self.lines.append(text)
+
+    info = error = warn
+
+
+class Host:
+    def __init__(self, settings: NodeConfig) -> None:
+        self.settings = settings
+        self.address = next(member.address for member in settings.members if member.id == settings.member_id)
+        self.current: Directory
+
+    @property
+    def node(self) -> Node:
+        return self.current.node
+
+
+class Hosts(Observer):
+    """Turns the founders of a run that has not begun into hosts. It is the observer of the empty founders."""
+
+    def __init__(self, run: Run, shells: Shells | None = None) -> None:
+        self.run, self._shells, self._log_ids = run, shells or Shells(), count(1000, 100)
+        self.all: list[Host] = []
+        for node in run.nodes.values():
+            node.config = node.config._replace(auto_join=True)
+            node.disk.log_id = next(self._log_ids)
+            host = Host(node.config)
+            host.current = Directory(self, host, node)
+            self.all.append(host)
+        run.network.deliver = self._deliver
+        run.safety.on_raft_turn = self._record_admission
+
+    def new_directory(self, host: Host, config: NodeConfig) -> Directory:
+        run, id = self.run, config.member_id
+        node = Node(
+            run.world,
+            config,
+            run.network,
+            run.safety if config.joined else self,
+            self._shells,
+            run.plan.sizes,
+            died=run._died,
+            reply=partial(run._reply, id) if config.joined else lambda name, frame: None,
+            publish=partial(run._publish, id),
+        )
+        node.others, node.disk.log_id, node.disk.entries_max = run.nodes, next(self._log_ids), run.plan.log_entries
+        if config.joined:
+            run.world.seen["applicant accepted"] += 1
+            run.nodes[id] = node
+            for client in (*run.clients, *run.stream_watchers, run.operator):
+                client.members.append(id)
+        return Directory(self, host, node)
+
+    def mount(self, host: Host, directory: Directory) -> None:
+        """Cut the host's power, and start it with this directory."""
+        host.node.refused = True
+        host.node.lose_power()
+        host.current = directory
+        host.node.refused = False
+        self.run.world.tell(lambda: f"-- {host.address} starts as {host.node.id}")
+        for actor in host.node.actors:
+            host.node.start(actor)
+
+    def empty(self, host: Host) -> Directory:
+        """Start the host with an empty directory. Returns its previous one."""
+        before = host.current
+        self.mount(host, self.new_directory(host, host.settings))
+        return before
+
+    def is_voter(self, host: Host) -> bool:
+        is_admitted = not host.current.is_provisional and not host.node.refused
+        return is_admitted and host.node.id in self.run.admin.membership.configuration.voters
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether each host runs a voter, and there is no other member."""
+        return all(map(self.is_voter, self.all)) and len(self.run.admin.membership.members) == len(self.all)
+
+    def raft_turned(self, node: Node) -> None:
+        assert node.raftd is not None
+        self.run.safety.check(not node.raftd.participates, f"the empty founder {node.id} begins a second history")
+
+    def _record_admission(self, node: Node) -> None:
+        for host in self.all:
+            if host.node is node and node.raftd is not None and node.raftd.participates:
+                host.current.is_provisional = False
+
+    def _deliver(self, to: int, sender: int, frame: bytes) -> None:
+        """A real member drops what is addressed to another id at its URL."""
+        for host in self.all:
+            if host.node.id != to:
+                continue
+            if frame.startswith(APPLICATION):
+                host.node.raft.receive("applications", b"%d" % sender, frame[len(APPLICATION) :])
+            elif frame.startswith(RESPONSE):
+                response = unpack_response(frame[len(RESPONSE) :])
+                assert response is not None
+                host.current.inbox.append(response)
+            else:
+                host.node.from_peer(frame)
