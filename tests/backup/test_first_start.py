@@ -14,7 +14,7 @@ from cluster.cli.restore import first_start, from_snapshot
 from cluster.config import node
 from cluster.config.node import NodeConfig
 from cluster.runtime.exits import Exit
-from cluster.startup import provisional, data_dir, initial_backup
+from cluster.startup import data_dir, initial_backup, provisional
 from kvorum.backup import encryption
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
@@ -26,7 +26,7 @@ URLS = {"n1": "http://127.0.0.1:1", "n2": "http://127.0.0.1:2"}
 
 @pytest.fixture(autouse=True)
 def _no_cluster_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(first_start, "_running_cluster", lambda config: None)
+    monkeypatch.setattr(first_start.join, "running_cluster", lambda config: None)
 
 
 def archived(directory: Path, *recipients: str, start: int = 1_000_000_000) -> Archived:

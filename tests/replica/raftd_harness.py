@@ -15,6 +15,7 @@ from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType
+from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import Listening
 from cluster.replica.raftd import Raftd
 from cluster.runtime.metrics import RaftMetrics
@@ -98,6 +99,7 @@ class RaftdHarness:
         *,
         joins: bool = False,
         listens: bool = False,
+        auto_join: Policy | None = None,
     ) -> None:
         self.connections = 0
         self.wal = Wal(terms, hard_state)
@@ -138,6 +140,7 @@ class RaftdHarness:
             catch_up_entries=CATCH_UP,
             session=7 << 32,
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
+            auto_join=auto_join,
         )
 
     # cluster.replica.raftd.Link
@@ -194,6 +197,9 @@ class RaftdHarness:
         self.connected = {*urls}
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:
+        self.joining.append((identity, data))
+
+    def send_application_response(self, identity: bytes, data: bytes) -> None:
         self.joining.append((identity, data))
 
     def share_status(self, status) -> None:

@@ -66,7 +66,11 @@ def _adopt_if_founder(config: NodeConfig, cluster: join.JoinResponse) -> None:
     the members from a change of the membership, and there has been none. With --auto-join no member is late, and an
     empty founder might help to begin an empty cluster."""
     roster = cluster.roster
-    if not config.auto_join and not roster.removed and {one.ID for one in roster.members} == {one.id for one in config.members}:
+    if (
+        not config.auto_join
+        and not roster.removed
+        and {one.ID for one in roster.members} == {one.id for one in config.members}
+    ):
         data_dir.DataDir.open(config._replace(cluster_id=cluster.cluster_id, snapshot_id=cluster.snapshot_id)).close()
 
 

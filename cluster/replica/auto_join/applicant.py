@@ -1,4 +1,4 @@
-"""An empty member's side of --auto-join: it asks the members, counts their consent, and says why it waits. Pure."""
+"""An empty member's side of --auto-join: it asks the members, counts their consent, and says why it waits."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """A running member's side of --auto-join: it judges applications and, as the leader, makes the changes. As a learner,
-it asks for its own promotion. Pure."""
+it asks for its own promotion."""
 
 from __future__ import annotations
 

@@ -144,3 +144,33 @@ def test_a_client_and_the_agent_outlive_two_restores_from_their_archive(tmp_path
                 next(client.watch("a", start_revision=seen + 1)[0])
         await_backup(archive, client.put("b", "last").header.revision)
     assert len(Archive(open_store(str(archive))).catalogue().histories) == 3
+
+
+@pytest.mark.soak
+def test_with_auto_join_the_setting_can_stay_and_serves_after_a_lost_majority(tmp_path: Path, snapshot: Path) -> None:
+    with Cluster(tmp_path / "cluster", 3, {"initial-backup": str(snapshot), "auto-join": "true"}) as cluster:
+        with kvorum.client(cluster.endpoint(0)) as client:
+            client.put("a", "later")
+        for node in range(3):
+            cluster.stop(node)
+        shutil.rmtree(cluster.data_dir(2))
+        cluster.start(2, wait=False)  # it finds no cluster, and restores the backup
+        eventually(lambda: "this member is empty and waits" in cluster.log(2))
+        cluster.start(0, wait=False)
+        cluster.start(1, wait=False)
+        cluster.await_ready()
+        assert value(cluster, 2) == b"later"
+
+        for node in (0, 1):
+            cluster.destroy(node)
+            shutil.rmtree(cluster.data_dir(node))
+        for node in (0, 1):
+            cluster.start(node, wait=False)
+        eventually(lambda: all("has no quorum" in cluster.log(node) for node in (0, 1)))
+        for node in range(3):
+            cluster.destroy(node)
+        shutil.rmtree(cluster.data_dir(2))
+        for node in range(3):
+            cluster.start(node, wait=False)
+        cluster.await_ready()
+        assert [value(cluster, node) for node in range(3)] == [b"saved"] * 3
