@@ -25,7 +25,8 @@ TLS_SOURCES = ("tls_files.c", "tls_periods.c", "tls_trust.c")
 ZMTP_SOURCES = (
     *TLS_SOURCES,
     *("zmtp.c", "zmtp_chunks.c", "zmtp_curve.c", "zmtp_dial.c", "zmtp_handshake.c", "zmtp_heartbeat.c"),
-    *("zmtp_http.c", "zmtp_origin.c", "zmtp_passing.c", "zmtp_queue.c", "zmtp_read.c", "zmtp_tls.c", "zmtp_write.c"),
+    *("zmtp_http.c", "zmtp_names.c", "zmtp_origin.c", "zmtp_passing.c", "zmtp_queue.c", "zmtp_read.c", "zmtp_tls.c"),
+    "zmtp_write.c",
 )
 EDGE_SOURCES = (*sorted(path.name for path in HERE.glob("src/edge/edge*.c")), *TLS_SOURCES)
 FLAGS = ["-std=gnu11", "-O2", "-g", "-fwrapv", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-pthread"]
@@ -94,21 +95,21 @@ def poller_ffi() -> FFI:
         ["poller.c", "poller_python.c", *ZMTP_SOURCES],
         inside=[
             *("tls_periods.h", "tls_trust.h"),
-            *(f"zmtp_{part}.h" for part in ("curve", "dial", "inside", "origin", "queue", "tls")),
+            *(f"zmtp_{part}.h" for part in ("curve", "dial", "inside", "names", "origin", "queue", "tls")),
         ],
-        libraries=["ssl", "crypto"],
+        libraries=["ssl", "crypto", "resolv"],
         prelude="#define PyInit__poller poller_cffi_module\n",  # poller_python.c adds to the module
     )
 
 
 def edge_ffi() -> FFI:
     """The builder of `native._edge`: HTTP/2, gRPC and TLS, over the system's nghttp2 and OpenSSL."""
-    libraries = ["nghttp2", "ssl", "crypto", "z"]
+    libraries = ["nghttp2", "ssl", "crypto", "resolv", "z"]
     return _module(
         "edge",
         ["tls_files.h", "edge.h", "relay.h", "tls_socket.h"],
-        [*EDGE_SOURCES, "relay.c", "tls_socket.c", "zmtp_origin.c"],
-        inside=["edge_inside.h", "poller.h", "tls_periods.h", "tls_trust.h", "zmtp_origin.h"],
+        [*EDGE_SOURCES, "relay.c", "tls_socket.c", "zmtp_names.c", "zmtp_origin.c"],
+        inside=["edge_inside.h", "poller.h", "tls_periods.h", "tls_trust.h", "zmtp_names.h", "zmtp_origin.h"],
         libraries=libraries,
     )
 

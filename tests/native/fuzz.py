@@ -118,7 +118,7 @@ TARGETS = {
     "wal": Target(("fuzz_wal.c", "wal_read.c", "crc32c.c"), write_segments),
     "scanner": Target(("fuzz_scanner.c", "scanner.c"), write_batches),
     "edge": Target(("fuzz_edge.c", *EDGE_SOURCES), write_connections, ("nghttp2", "ssl", "crypto", "z")),
-    "zmtp": Target(("fuzz_zmtp.c", *ZMTP_SOURCES), write_openings, ("ssl", "crypto")),
+    "zmtp": Target(("fuzz_zmtp.c", *ZMTP_SOURCES), write_openings, ("ssl", "crypto", "resolv")),
 }
 
 

@@ -43,7 +43,7 @@ def test_the_c_tests_pass_under_sanitizers(tmp_path: Path, build: str) -> None:
 
 
 SUITES = {
-    "edge": ("edge", ["test_edge*.py", "test_relay.py", "test_tls_trust.py"]),
+    "edge": ("edge", ["test_edge*.py", "test_origin.py", "test_relay.py", "test_tls_trust.py"]),
     "zmtp": ("poller", ["test_zmtp*.py", "test_poller.py", "test_tls_trust.py"]),
     "fast path": ("fast_path", ["test_fast_path.py", "test_scanner.py", "test_call_*.py"]),
 }

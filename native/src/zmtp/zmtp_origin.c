@@ -14,6 +14,8 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
+#include "zmtp_names.h"
+
 enum {
     THREADS_MAX = 16, /* DNS may take long, and each holds a thread so long */
     NAME_BYTES = 256,
@@ -29,7 +31,8 @@ struct question {
 static atomic_int threads;
 
 /* Whether one of the certificate's names is this one, or *.example.com covers it. */
-static bool is_named(const struct question *q, const char *host) {
+static bool is_named(const void *question, const char *host) {
+    const struct question *q = question;
     for (int i = 0; i < q->count; i++) {
         const char *name = q->names[i];
         size_t host_size = strlen(host), size = strlen(name) - 1;
@@ -39,7 +42,7 @@ static bool is_named(const struct question *q, const char *host) {
     return false;
 }
 
-/* Whether this name has the caller's address. */
+/* Whether this name has the caller's address. An IPv4 address can be in an AAAA record, in its mapped form. */
 static bool leads_to(const char *name, const char *address) {
     struct addrinfo wish = {.ai_socktype = SOCK_STREAM}, *found;
     bool same = false;
@@ -47,23 +50,28 @@ static bool leads_to(const char *name, const char *address) {
     for (struct addrinfo *a = found; a && !same; a = a->ai_next) {
         char text[NAME_BYTES];
         same = !getnameinfo(a->ai_addr, a->ai_addrlen, text, sizeof text, NULL, 0, NI_NUMERICHOST) &&
-               !strcmp(text, address);
+               (!strcmp(text, address) || (!strncmp(text, "::ffff:", 7) && !strcmp(text + 7, address)));
     }
     freeaddrinfo(found);
     return same;
 }
 
-static bool ask_dns(const struct question *q) {
+/* Whether the certificate covers the name that the system gives the caller. It can be from a service that
+ * zmtp_names.h does not ask, such as LDAP or mDNS. */
+static bool has_system_name(const struct question *q) {
     struct addrinfo wish = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM}, *own;
     char host[NI_MAXHOST];
-    if (!getaddrinfo(q->address, NULL, &wish, &own)) {
-        int error = getnameinfo(own->ai_addr, own->ai_addrlen, host, sizeof host, NULL, 0, NI_NAMEREQD);
-        freeaddrinfo(own);
-        if (!error && is_named(q, host)) return true;
-    }
+    if (getaddrinfo(q->address, NULL, &wish, &own)) return false;
+    int error = getnameinfo(own->ai_addr, own->ai_addrlen, host, sizeof host, NULL, 0, NI_NAMEREQD);
+    freeaddrinfo(own);
+    return !error && is_named(q, host);
+}
+
+static bool ask_dns(const struct question *q) {
+    if (address_has_name(q->address, is_named, q)) return true;
     for (int i = 0; i < q->count; i++)
         if (q->names[i][0] != '*' && leads_to(q->names[i], q->address)) return true;
-    return false;
+    return has_system_name(q);
 }
 
 static void *run(void *argument) {
