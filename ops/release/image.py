@@ -39,6 +39,7 @@ _BITNAMI = {
 _TEXTS = {
     "etc/passwd": f"root:x:0:0::/{_DATA}:/sbin/nologin\nnonroot:x:65532:65532::/{_DATA}:/sbin/nologin\n",
     "etc/group": "root:x:0:\nnonroot:x:65532:\n",
+    "etc/host.conf": "multi on\n",  # otherwise a name has only the address of its first line in /etc/hosts
     "etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\n",
 }
 _MEDIA = "application/vnd.oci.image"
