@@ -19,6 +19,8 @@ from kvorum.backup import encryption
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import Archived, State, state_of
+from tests.backup.fake_s3 import BUCKET, Blob, FakeS3
+from tests.backup.s3 import fake_s3  # noqa: F401
 
 BUMP = 10**9
 URLS = {"n1": "http://127.0.0.1:1", "n2": "http://127.0.0.1:2"}
@@ -118,6 +120,15 @@ def test_a_wrong_source_is_refused(tmp_path: Path, source: str, point: str, code
     found, text = refusal(member(tmp_path, source=source, point=point))
     assert found == code, text
     assert cause in text
+
+
+@pytest.mark.integration
+def test_the_archive_can_be_in_a_bucket(tmp_path: Path, fake_s3: FakeS3) -> None:  # noqa: F811
+    original = archived(tmp_path)
+    for path in filter(Path.is_file, original.directory.rglob("*")):
+        fake_s3.objects[str(path.relative_to(tmp_path))] = Blob(path.read_bytes())
+    assert "has no backup" in refusal(member(tmp_path, source=f"s3://{BUCKET}/other"))[1]
+    assert restored(member(tmp_path, source=f"s3://{BUCKET}/archive"))[0].kvs == original.by_revision[2].kvs
 
 
 def test_the_backup_can_be_in_the_data_directory(tmp_path: Path) -> None:

@@ -13,8 +13,6 @@ from cluster.runtime.exits import Exit
 from cluster.startup import provisional
 from cluster.startup.data_dir import MEMBER_RESTORING
 from kvorum import errors
-from kvorum.backup.archive import Archive
-from kvorum.backup.store import open_store
 from tests.backup.archived import Archived
 from tests.support.backup_agents import agent, await_backup
 from tests.system.harness.cluster import Cluster, eventually
@@ -45,7 +43,8 @@ def _added(client: kvorum.Client, urls: list[str]) -> bool:
     try:
         client.add_member(urls)
     except errors.KvorumError as error:
-        assert "unhealthy cluster" in str(error)
+        if "unhealthy cluster" not in str(error):
+            raise
         return False
     return True
 
@@ -125,10 +124,10 @@ def test_a_client_and_the_agent_outlive_two_restores_from_their_archive(tmp_path
         kvorum.client(endpoints=cluster.endpoints) as client,
         agent(cluster.endpoint(0), archive),
     ):
-        for token in ("second", "third"):
+        for generation, token in enumerate(("second", "third"), 1):
             lease = client.lease(600)
             seen = client.put("a", token, lease=lease).header.revision
-            await_backup(archive, seen)
+            await_backup(archive, seen, generation)
             for node in range(3):
                 cluster.destroy(node)
                 shutil.rmtree(cluster.data_dir(node))
@@ -142,8 +141,7 @@ def test_a_client_and_the_agent_outlive_two_restores_from_their_archive(tmp_path
             assert client.put("b", "new").header.revision > seen + BUMP
             with pytest.raises(errors.Compacted):
                 next(client.watch("a", start_revision=seen + 1)[0])
-        await_backup(archive, client.put("b", "last").header.revision)
-    assert len(Archive(open_store(str(archive))).catalogue().histories) == 3
+        await_backup(archive, client.put("b", "last").header.revision, 3)
 
 
 @pytest.mark.soak
