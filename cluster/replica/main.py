@@ -67,6 +67,7 @@ def build(
     epoch: int,
     listened_seconds: float,
     applicant: Applicant | None = None,
+    may_found: bool = True,
 ) -> Raftd:
     """Build Raftd from the recovered log and the attached store. The peer port has been open for `listened_seconds`.
     Raises LogLost."""
@@ -120,6 +121,7 @@ def build(
             node.snapshot_id,
         ),
         applicant=applicant,
+        may_found=may_found,
     )
     raftd.handle(attach)
     return raftd
@@ -170,7 +172,8 @@ def main(argv: Sequence[str]) -> int:
     metrics = RaftMetrics()
     metrics.open(f"{metrics_directory(node.run_dir)}/raft")
     try:
-        may_apply = node.auto_join and bool(node.peers) and provisional.is_provisional(node.data_dir, node.wal_dir)
+        is_provisional = provisional.is_provisional(node.data_dir, node.wal_dir)
+        may_apply = is_provisional and node.auto_join and bool(node.peers)
         peer_logs = PeerLogs(node.data_dir)
         wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
         own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=may_apply)
@@ -197,7 +200,10 @@ def main(argv: Sequence[str]) -> int:
         if attach is None:
             return 0
         _check_data_dir(node, found, attach, own_log, peer_logs)
-        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, time.monotonic() - opened, applicant)
+        # A restored member has data, and ignores --initial-cluster-state like every other such member.
+        may_found = node.initial_cluster_state == "new" or not is_provisional or not _is_new(found)
+        listened = time.monotonic() - opened
+        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, listened, applicant, may_found)
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
     process.freeze_heap()

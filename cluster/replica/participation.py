@@ -82,7 +82,8 @@ class PeerLogIds(Protocol):
 
 class Participation:
     """`log_id`: the id of this member's log. `listening`: None if a new cluster may begin without listening.
-    `applicant`: None unless the member is provisional and has --auto-join."""
+    `applicant`: None unless the member is provisional and has --auto-join. `may_found`: it may help to begin a
+    cluster, which --initial-cluster-state existing forbids."""
 
     def __init__(
         self,
@@ -96,10 +97,11 @@ class Participation:
         election_ticks: int,
         listening: Listening | None,
         applicant: Applicant | None = None,
+        may_found: bool = True,
     ) -> None:
         self._core, self._link, self._peer_logs, self._logger = core, link, peer_logs, logger
         self._log_id, self._election_ticks = log_id, election_ticks
-        self._peers, self._listening = peers, listening
+        self._peers, self._listening, self._may_found = peers, listening, may_found
         self._outsider_ticks = 0  # for this many more ticks, an unknown member counts as active
         self.unconfirmed: set[int] = set()
         """Peers that the store does not know and that have not responded. The core must not get their messages."""
@@ -226,7 +228,8 @@ class Participation:
         """Whether this member has finished listening without a sign of an existing cluster."""
         bootstrap, listening = self._bootstrap, self._listening
         responded = len(bootstrap.peers) - len(bootstrap.silent)
-        return not self._outsider_ticks and (listening is None or listening.is_over(bootstrap.ticks, responded))
+        has_listened = listening is None or listening.is_over(bootstrap.ticks, responded)
+        return self._may_found and has_listened and not self._outsider_ticks
 
     def _begin(self) -> None:
         """Start to participate, unless this member's log may have been lost."""

@@ -174,6 +174,7 @@ class Raftd:
         second_cluster: SecondCluster | None = None,
         auto_join: Policy | None = None,
         applicant: Applicant | None = None,
+        may_found: bool = True,
     ) -> None:
         self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
@@ -198,6 +199,7 @@ class Raftd:
             election_ticks=election_ticks,
             listening=listening,
             applicant=applicant,
+            may_found=may_found,
         )
         self._changes = MemberChanges(
             core, link, self._peers, logger, strict=strict_reconfig, election_ticks=election_ticks

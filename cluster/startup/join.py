@@ -195,8 +195,10 @@ def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
     matched = _match(config, members)
     named = tuple(sorted(Member.at(id, entry.name, members[id]) for id, entry in matched.items()))
     own = next(member.id for member in named if member.name == config.name)
+    # An added member learns the voters from a change of the membership. If there was none, this one is a late founder.
+    joined = bool(response.roster.proposer or response.roster.removed)
     return config._replace(
-        cluster_id=response.cluster_id, member_id=own, members=named, joined=True, snapshot_id=response.snapshot_id
+        cluster_id=response.cluster_id, member_id=own, members=named, joined=joined, snapshot_id=response.snapshot_id
     )
 
 

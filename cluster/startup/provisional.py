@@ -43,6 +43,11 @@ def is_provisional(data_dir: str, wal_dir: str) -> bool:
     return is_marked(data_dir) and _is_unused(Path(wal_dir))
 
 
+def is_restored(wal_dir: str) -> bool:
+    """Whether the log of a provisional member begins after a backup. Raises OSError."""
+    return RESTORED in (end[:2] for end in _ends(Path(wal_dir)))
+
+
 def mark(data_dir: str) -> None:
     """The next sync of the directory makes the mark durable. Raises OSError."""
     Path(data_dir, MARKER).touch(0o600)
@@ -94,12 +99,15 @@ def discard(data_dir: str, wal_dir: str, store: str) -> None:
 
 def _is_unused(wal: Path) -> bool:
     """Whether the member has neither voted nor received an entry. Either would have raised its term."""
+    return all(end in ((0, 0, 0, 0), (*RESTORED, RESTORED[1], 0)) for end in _ends(wal))
+
+
+def _ends(wal: Path) -> list[tuple[int, ...]]:
+    """For each segment: the last entry's index and term, the current term and the vote; () if it is damaged."""
     from native.segments import Segment, walk  # an ordinary start does not need the C library
 
-    return not wal.is_dir() or all(
-        isinstance(segment, Segment) and segment.last in ((0, 0), RESTORED) and segment.hard[:2] == (segment.last[1], 0)
-        for segment in walk(wal)
-    )
+    segments = walk(wal) if wal.is_dir() else ()
+    return [(*one.last, *one.hard[:2]) if isinstance(one, Segment) else () for one in segments]
 
 
 def _delete_wal(wal: Path) -> None:

@@ -54,7 +54,7 @@ def _assigned(config: NodeConfig) -> NodeConfig | None:
 
 def _is_outdated(recorded: NodeConfig, config: NodeConfig) -> bool:
     """Whether a first start with these settings would begin differently."""
-    if recorded.snapshot_id and not recorded.joined:  # without the setting, the backup could not be restored again
+    if provisional.is_restored(config.wal_dir):  # without the setting, the backup could not be restored again
         return bool(config.initial_backup) and _addresses(recorded) != _addresses(config)
     return bool(config.initial_backup) or (not recorded.joined and recorded.cluster_id != config.cluster_id)
 

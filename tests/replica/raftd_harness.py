@@ -100,6 +100,7 @@ class RaftdHarness:
         joins: bool = False,
         listens: bool = False,
         auto_join: Policy | None = None,
+        may_found: bool = True,
     ) -> None:
         self.connections = 0
         self.wal = Wal(terms, hard_state)
@@ -141,6 +142,7 @@ class RaftdHarness:
             session=7 << 32,
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
             auto_join=auto_join,
+            may_found=may_found,
         )
 
     # cluster.replica.raftd.Link

@@ -121,6 +121,15 @@ def test_an_answer_about_an_earlier_log_is_ignored() -> None:
     assert harness.sent_to_peers() == []
 
 
+def test_a_founder_that_expects_an_existing_cluster_begins_none() -> None:
+    harness = RaftdHarness(may_found=False)
+    harness.attach(verdict=Verdict.EMPTY)
+    harness.tick(2 * PATIENCE_ELECTIONS * ELECTION)
+    assert not harness.raft.participates
+    harness.introduced(2, verdict=Verdict.STARTED)
+    assert harness.raft.participates
+
+
 def test_a_member_without_an_earlier_log_joins_a_running_cluster() -> None:
     harness = RaftdHarness()
     harness.attach(verdict=Verdict.STARTED)

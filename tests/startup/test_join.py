@@ -57,7 +57,7 @@ def member(ports: PortBlock, request: pytest.FixtureRequest) -> Iterator[NodeCon
 
 def answer(urls: list[str]) -> bytes:
     members = [pb.Member(ID=id, peerURLs=[url]) for id, url in zip((0xA, NEW_ID), urls, strict=False)]
-    return HEAD.pack(VERSION, JOIN, CLUSTER, 0xA, 0) + pb.Membership(members=members).SerializeToString()
+    return HEAD.pack(VERSION, JOIN, CLUSTER, 0xA, 0) + pb.Membership(proposer=1, members=members).SerializeToString()
 
 
 @pytest.mark.parametrize("member", [[2], [1, 1, 2], [0, 2]], indirect=True, ids=["at once", "behind", "rubbish"])
@@ -71,7 +71,7 @@ def test_members_are_matched_by_all_their_urls_and_after_name_resolution(ports: 
     dead, live, own, second = (f"http://127.0.0.1:{ports.base + i}" for i in range(4))
     members = [pb.Member(ID=0xA, peerURLs=[dead, live]), pb.Member(ID=NEW_ID, peerURLs=[own, second])]
     head = HEAD.pack(VERSION, JOIN, CLUSTER, 0xA, 0)
-    fake = FakeMember(ports.base + 1, [head + pb.Membership(members=members).SerializeToString()])
+    fake = FakeMember(ports.base + 1, [head + pb.Membership(proposer=1, members=members).SerializeToString()])
     listed = f"old={live},new={second},old={dead},new={own.replace('127.0.0.1', 'localhost')},"
     try:
         joined = join(resolve({"name": "new", "initial-cluster": listed, "initial-cluster-state": "existing"}))

@@ -1,7 +1,7 @@
 """The process that restores --initial-backup at a node's first start (cluster/startup/initial_backup.py has the rule).
 
 The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/cli/restore/target_dirs.py). If a
-cluster is running, the process also exits with 0, and leaves the data directory without a member or without data.
+cluster is running, the process also exits with 0, and leaves the data directory without a member.
 
 The members cannot exchange a point, as an operator does between machines, and yet must restore the same one. A file or
 a given point is the same for all. The newest state of an archive is the same only if no agent writes to it, so such an
@@ -46,9 +46,8 @@ def restore_or_join(config: NodeConfig) -> None:
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source, bump = config.initial_backup, config.initial_backup_bump_revision
-    if cluster := join.running_cluster(config):
+    if join.running_cluster(config):
         log.info(f"{source} is not restored: a member in --initial-cluster runs a cluster, which this one joins")
-        _adopt_if_founder(config, cluster)
         return
     log.info(f"restoring {source}. The member starts when this is done")
     options = Options(bump_revision=bump, mark_compacted=bump > 0, new_lease_ids=bump > 0, is_automatic=True)
@@ -59,19 +58,6 @@ def restore_or_join(config: NodeConfig) -> None:
     else:
         summary = from_snapshot.restore_file(source, options, config)
     log.info(f"restored {source}: {summary}")
-
-
-def _adopt_if_founder(config: NodeConfig, cluster: join.JoinResponse) -> None:
-    """Record the identity of a first member that starts late. It cannot join as an added one does, because that learns
-    the members from a change of the membership, and there has been none. With --auto-join no member is late, and an
-    empty founder might help to begin an empty cluster."""
-    roster = cluster.roster
-    if (
-        not config.auto_join
-        and not roster.removed
-        and {one.ID for one in roster.members} == {one.id for one in config.members}
-    ):
-        data_dir.DataDir.open(config._replace(cluster_id=cluster.cluster_id, snapshot_id=cluster.snapshot_id)).close()
 
 
 def _restore_archive(config: NodeConfig, options: Options) -> str:

@@ -102,6 +102,7 @@ class Sponsor:
         members, removed = [one for one in before.members if one.ID != member.ID], [*before.removed]
         (removed if kind is ChangeKind.REMOVED else members).append(member)
         roster = pb.Membership(members=_by_id(members), removed=_by_id(removed), forced=before.forced)
+        roster.proposer = self._core.id
         return ChangeRequest(membership.base, kind, member.ID, roster.SerializeToString())
 
 

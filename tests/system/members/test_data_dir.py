@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+import kvorum
 from cluster.runtime.exits import Exit
 from tests.system.harness.cluster import Cluster
 from tests.system.members.keys import get, put
@@ -54,15 +55,19 @@ def test_a_member_that_lost_its_log_is_refused(tmp_path: Path, lost: str) -> Non
 
 
 @pytest.mark.soak
-def test_a_member_may_start_for_the_first_time_in_a_running_cluster(tmp_path: Path) -> None:
+@pytest.mark.parametrize("state", ["new", "existing"])
+def test_a_member_may_start_for_the_first_time_in_a_running_cluster(tmp_path: Path, state: str) -> None:
     cluster = Cluster(tmp_path)
     try:
         cluster.start(0, wait=False)
         cluster.start(2, wait=False)
         cluster.await_ready()
         put(cluster, 0, "a", "1")
-        cluster.start(1)
+        cluster.start(1, settings={"initial-cluster-state": state})
         assert get(cluster, 1, "a") == "1"
+        with kvorum.client(cluster.endpoint(cluster.leader()), discover=False) as client:
+            client.move_leader(next(one.id for one in client.members if one.name == cluster.places[1].name))
+        assert cluster.leader() == 1
         cluster.destroy(0)
         put(cluster, 2, "a", "2")
         assert get(cluster, 1, "a") == "2"
