@@ -48,6 +48,12 @@ APPLICATION_HEAD: Final = HEAD.pack(VERSION, APPLICATION, 0, 0, 0)
 
 WANTS_CLOCKS: Final = 1 << 63
 """Releases before 0.3.0 never set this bit, and return it without a body."""
+PROBE: Final = 1 << 62
+"""The number of this PING is random instead of a time (cluster/replica/peer_probe.py)."""
+OFFERS_RETURN: Final = 1 << 61
+"""The sender of this PING reads the connection that carries it (cluster/replica/return_path.py)."""
+ASKS_INTRODUCTION: Final = 1 << 60
+"""This PING responds to such an offer, and asks for an INTRODUCTION instead of a PONG."""
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

@@ -10,20 +10,27 @@ The express connection is closed when either connection stalls or the main one i
 main one has worked for PROBATION_SECONDS. Otherwise heartbeats would keep a leader in office whose entries never
 arrive, for example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that
 has not joined a cluster yet sees one connection of each member, as cluster/replica/listening.py expects.
+
+Each connection resolves the member's name by itself, and DNS servers can disagree. So the express connection carries
+messages only after its own probe has confirmed it (cluster/replica/peer_probe.py).
 """
 
 from __future__ import annotations
 
 from typing import Final
 
+from cluster.ipc.peer_protocol import OFFERS_RETURN
 from cluster.ipc.transport import Sockets
 from cluster.raft.message import MessageType
+from cluster.replica.peer_probe import Probe
 from native.poller import Dealer
 
 STALLED_TIMEOUTS: Final = 3
 """A connection stalls with so many of TCP's retransmission timeouts in a row: after 1.4 s on a LAN."""
 PROBATION_SECONDS: Final = 1.0
 """Long enough for a new connection to carry entries, and to retransmit them if they are lost."""
+UNCONFIRMED_SECONDS: Final = 20.0
+"""A connection whose probes get no response is replaced after this time. A slow link can delay one by many seconds."""
 EXPRESS_TYPES: Final = frozenset(
     {
         MessageType.HEARTBEAT,
@@ -37,10 +44,14 @@ _NONE: Final = -1
 
 
 class PeerConnections:
-    """`dealer` describes the main connection. Times are seconds of a monotonic clock."""
+    """`dealer` describes the main connection, which is offered as a return path unless it discards its input.
+    `ping_head` is the header of a PING to the member. Times are seconds of a monotonic clock."""
 
-    def __init__(self, sockets: Sockets, dealer: Dealer) -> None:
+    def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes) -> None:
         self._sockets, self._dealer = sockets, dealer
+        self.probe = Probe(sockets, ping_head, 0 if dealer.discard_input else OFFERS_RETURN)
+        """The probe of the main connection. The owner sends it."""
+        self._express_probe = Probe(sockets, ping_head)
         self.main = sockets.add(dealer)
         """The socket that reports failures."""
         self.wants_express = False
@@ -50,9 +61,18 @@ class PeerConnections:
 
     def send(self, head: bytes, body: bytes, express: bool) -> bool:
         """Returns False if the message was not sent: the queue is full, or there is no connection."""
-        if express and self._express != _NONE and self._sockets.send(self._express, head, body):
+        if express and self._express_probe.confirmed and self._sockets.send(self._express, head, body):
             return True
         return self._sockets.send(self.main, head, body)
+
+    def on_pong(self, number: int) -> None:
+        self.probe.on_pong(number)
+        self._express_probe.on_pong(number)
+
+    def doubt(self) -> None:
+        """Require a new confirmation of both connections."""
+        self.probe.reset()
+        self._express_probe.reset()
 
     def tick(self, now: float) -> None:
         if not self.wants_express:
@@ -60,18 +80,31 @@ class PeerConnections:
         poller = self._sockets.poller
         main = poller.retransmissions(self.main)
         express = None if self._express == _NONE else poller.retransmissions(self._express)
-        if main is None or max(main, express or 0) >= STALLED_TIMEOUTS:
-            self.failed(now)
-        elif self._express == _NONE and not main and now >= self._probation_until:
-            self._express = self._sockets.add(self._dealer._replace(notify_disconnect=False, notify_closed_port=False))
+        is_astray = self._express_probe.unanswered_seconds(now) >= UNCONFIRMED_SECONDS
+        if main is None or max(main, express or 0) >= STALLED_TIMEOUTS or is_astray:
+            self._suspend_express(now)
+        elif self._express == _NONE:
+            if self.probe.confirmed and not main and now >= self._probation_until:
+                quiet = self._dealer._replace(discard_input=True, notify_disconnect=False, notify_closed_port=False)
+                self._express = self._sockets.add(quiet)
+        elif poller.disconnected(self._express):
+            self._express_probe.reset()
+        elif not self._express_probe.confirmed:
+            self._express_probe.tick(self._express, now)
 
-    def failed(self, now: float) -> None:
+    def lost(self, now: float) -> None:
+        """The main connection has ended, or was refused."""
+        self.probe.reset()
+        self._suspend_express(now)
+
+    def _suspend_express(self, now: float) -> None:
         self.close_express()
         self._probation_until = now + PROBATION_SECONDS
 
     def close_express(self) -> None:
         if self._express != _NONE:
             self._sockets.remove(self._express)
+            self._express_probe.reset()
         self._express, self.wants_express = _NONE, False
 
     def close(self) -> None:

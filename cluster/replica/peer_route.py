@@ -31,10 +31,13 @@ class PeerRoute:
         elif self._failing_since is None:
             self._failing_since = now if failed else None
         elif failed and now - self._failing_since >= self._patience_seconds():
-            self._index = (self._index + 1) % len(self._addresses)
+            self.advance()
             self._failing_since, self._switches = now, self._switches + 1
             return True
         return False
+
+    def advance(self) -> None:
+        self._index = (self._index + 1) % len(self._addresses)
 
     def _patience_seconds(self) -> float:
         rounds = min(self._switches // len(self._addresses), 8)

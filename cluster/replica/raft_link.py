@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from cluster.config.node import NodeConfig
-from cluster.config.urls import for_clients
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
 from cluster.ipc.message_types import (
@@ -16,6 +15,7 @@ from cluster.ipc.message_types import (
     Attached,
     FromOutsider,
     FromRemoved,
+    Introduction,
     JoinRequest,
     Members,
     Message,
@@ -34,12 +34,13 @@ from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_codec as codec
 from cluster.replica.cluster_clock import AGREEMENT, ClusterClock
 from cluster.replica.links import FromPeer, Input
+from cluster.replica.member_link import MemberLink
 from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
-from cluster.replica.peer_connections import EXPRESS_TYPES, PeerConnections
-from cluster.replica.peer_failures import PeerFailures
+from cluster.replica.peer_connections import EXPRESS_TYPES
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
 from cluster.replica.peers import LINKS_MAX
+from cluster.replica.return_path import reply_briefly
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
 from cluster.runtime import log
@@ -84,19 +85,6 @@ def _in_range(time_ns: int) -> int:
     return min(max(time_ns, 0), (1 << 63) - 1)
 
 
-class _Peer:
-    """The connections to a member, and the bytes sent and received since the last tick."""
-
-    def __init__(self, route: PeerRoute, connections: PeerConnections, head: bytes, failures: PeerFailures) -> None:
-        self.route, self.address, self.connections = route, route.address, connections
-        self.head = head  # the header of the core's messages to this member
-        self.failures = failures
-        self.identity = b""  # of the connection at the peer port that brought its last message
-        self.sent = self.received = 0
-        self.send_failed = False
-        self.has_ponged = False
-
-
 class RaftLink:
     """Links the raft process to its peers and to this node's apply process.
 
@@ -116,12 +104,14 @@ class RaftLink:
         )
         self._version_page = VersionPage(own.poller, self._listener, node.run_dir)
         self._apply = own.add(sockets.local_listener(node.ipc("raft")))
-        self._peers: dict[int, _Peer] = {}
+        self._peers: dict[int, MemberLink] = {}
         self._has_express = False
         self._removed: dict[int, str] = {}  # addresses of removed members
         self._removed_sockets: dict[
             int, int
         ] = {}  # sockets to removed members that still send, most recently used last
+        self._removed_callers: dict[int, bytes] = {}  # the connections that brought their last messages
+        self._log_id: int | None = None  # of this member, once it has introduced itself
         self._disk = own.add(wal_fd)
         self._attached = self._sender = b""
         self._malformed = log.RateLimited()
@@ -149,34 +139,18 @@ class RaftLink:
                 other.connections.close_express()
         for id, text in urls.items():
             if id not in self._peers:
-                route = PeerRoute(text)
-                self._peers[id] = _Peer(
-                    route, self._add_peer(route.address), self._head(self._raft_type, id), PeerFailures(id)
-                )
+                self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text, self._raft_type)
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
         self._clock.set_peers(urls)
 
     def require_sessions(self) -> None:
         if self._raft_type == RAFT:
             self._raft_type = RAFT_WITH_SESSIONS
-            for id, other in self._peers.items():
-                other.head = self._head(RAFT_WITH_SESSIONS, id)
-
-    def _switch_addresses(self) -> None:
-        """Try the next URL of each member whose current one keeps failing."""
-        now = time.monotonic()
-        for other in self._peers.values():
-            if other.route.switch(now, sent=other.sent > 0, failed=other.send_failed):
-                other.connections.close()
-                other.address = other.route.address
-                other.connections = self._add_peer(other.address)
-            other.send_failed = False
+            for other in self._peers.values():
+                other.raft_head = other.head(RAFT_WITH_SESSIONS)
 
     def _head(self, kind: int, to: int) -> bytes:
         return _pack_head(VERSION, kind, self._history, self._id, to)
-
-    def _add_peer(self, address: str) -> PeerConnections:
-        return PeerConnections(self._sockets, sockets.peer_dealer(address, self._node.peer_tls, notify=True))
 
     def wait(self, *, idle: bool, disk: bool) -> None:
         """Wait until a message arrives, the next tick is due, or, with `disk`, the WAL reports progress."""
@@ -188,7 +162,14 @@ class RaftLink:
         return self._sockets.readable(self._disk)
 
     def receive(self) -> Iterator[Input]:
-        for frames in self._sockets.receive(self._listener):
+        arrived = self._sockets.receive(self._listener)
+        losses: list[PeerLost] = []
+        for other in self._peers.values():
+            if self._sockets.readable(other.connections.main):
+                arrived += other.receive()
+                if loss := other.loss(time.monotonic()):
+                    losses.append(loss)
+        for frames in arrived:
             if len(frames) == 2 and frames[1] == _JOIN_REQUEST:
                 yield JoinRequest(frames[0])
                 continue
@@ -212,22 +193,23 @@ class RaftLink:
             else:
                 self._count(item.sender, frames)
                 if isinstance(item, LinkMessage):
-                    self._handle_link_message(item)
+                    self._handle_link_message(item, frames[0])
                 else:
+                    if isinstance(item, Introduction):
+                        self._peers[item.sender].on_introduction(frames[0], item.log_id)
                     yield item
-        for id, other in self._peers.items():
-            if self._sockets.readable(other.connections.main):
-                yield self._lost(id, other)
+        for lost in losses:
+            if lost.member in self._peers:  # a closed port does not count while the member is connected: it has moved
+                yield lost._replace(refusals=0) if self._peers[lost.member].is_at_port() else lost
         for frames in self._sockets.receive(self._apply):
             self._sender = frames[0]
             yield message_of(frames, 1)
         if self._snapshots.fetchers:
             self._forward_snapshot_chunks()
         if self._ticker.due():
-            self._log_connection_failures()
-            self._switch_addresses()
+            self._sockets.report_refusals(self._listener, "peer port", self._refusals)
             for other in self._peers.values():
-                other.connections.tick(time.monotonic())
+                other.tick(time.monotonic())
             self._tls_watch.check()
             self._version_page.tick()
             self._ping()
@@ -240,17 +222,10 @@ class RaftLink:
                 self._send_challenge(challenge)
             yield Tick()
 
-    def _lost(self, id: int, other: _Peer) -> PeerLost:
-        """Take the news of a peer's socket. It discards its input, so it is readable only after a failure."""
-        other.connections.failed(time.monotonic())
-        poller = self._sockets.poller
-        poller.disconnected(other.connections.main)
-        refusals = poller.closed_ports(other.connections.main)
-        return PeerLost(id, refusals if poller.address(self._listener, other.identity) is None else 0)
-
     def connections(self) -> int:
-        """The number of connections at the peer port."""
-        return self._sockets.poller.connections(self._listener)
+        """The number of connections at the peer port, and of members that are heard without one."""
+        returning = sum(other.is_only_on_return_path() for other in self._peers.values())
+        return self._sockets.poller.connections(self._listener) + returning
 
     def _report_version(self, frames: list[bytes]) -> bool:
         """Log a dropped message that is for this member and has another version. Returns whether it is one."""
@@ -260,8 +235,8 @@ class RaftLink:
         if version in (0, VERSION) or to != self._id:
             return False
         other = self._peers.get(sender)
-        address = other.address if other else self._sockets.address(self._listener, frames[0]) or "an unknown address"
-        self._versions.other_version(version, sender, address, is_peer=other is not None)
+        address = other.route.address if other else self._sockets.address(self._listener, frames[0])
+        self._versions.other_version(version, sender, address or "an unknown address", is_peer=other is not None)
         return True
 
     def _outsider(self, frames: list[bytes]) -> int:
@@ -280,7 +255,7 @@ class RaftLink:
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
         other = self._peers[sender]
-        other.identity = frames[0]
+        other.identity = frames[0] or other.identity
         other.received += sum(len(frame) for frame in frames) - len(frames[0])
 
     def _report_bytes(self) -> None:
@@ -288,7 +263,7 @@ class RaftLink:
             if other.sent or other.received:
                 self._metrics.peer_sent_bytes[id].add(other.sent)
                 self._metrics.peer_received_bytes[id].add(other.received)
-                self._versions.traffic(id, other.address, other.received)
+                self._versions.traffic(id, other.route.address, other.received)
                 other.sent = other.received = 0
 
     def _forward_snapshot_chunks(self) -> None:
@@ -298,15 +273,6 @@ class RaftLink:
                 if frame and self._sockets.reply(self._listener, identity, head, frame) is None:
                     self._snapshots.end(identity)
                     break
-
-    def _log_connection_failures(self) -> None:
-        """Log the reasons for failed peer connections."""
-        self._sockets.report_refusals(self._listener, "peer port", self._refusals)
-        for other in self._peers.values():
-            if reason := self._sockets.poller.refusal(other.connections.main):
-                other.failures.failed(for_clients(other.address), reason)
-            elif other.sent:
-                other.failures.connected()
 
     def _ping(self) -> None:
         """Ping all peers periodically, and when this machine's clock steps: after a suspension, the readings of theirs
@@ -331,9 +297,9 @@ class RaftLink:
                 challenge.member, encode_control(protocol.VERIFY_TICKET, challenge.number, challenge.ticket)
             )
 
-    def _handle_link_message(self, item: LinkMessage) -> None:
+    def _handle_link_message(self, item: LinkMessage, identity: bytes) -> None:
         if isinstance(item, Ping):
-            self._on_ping(item)
+            self._on_ping(item, identity)
         elif isinstance(item, Pong):
             self._on_pong(item)
         elif isinstance(item, TicketVerified):
@@ -345,12 +311,21 @@ class RaftLink:
                 f"member {item.sender:x} refused a snapshot to an unauthenticated client that claimed to be this member"
             )
 
-    def _on_ping(self, ping: Ping) -> None:
+    def _on_ping(self, ping: Ping, identity: bytes) -> None:
+        if ping.number & protocol.ASKS_INTRODUCTION and not identity:
+            if self._log_id is not None:
+                self.send_introduction(ping.sender, self._log_id)
+            return
+        if ping.number & protocol.OFFERS_RETURN and identity:
+            self._peers[ping.sender].on_offer(identity)
         now, chosen = time.monotonic_ns(), self._clock.chosen
         cluster = 0 if chosen is None else now + chosen
         self._send_control(ping.sender, codec.encode_pong(ping, _in_range(now + _own_offset()), _in_range(cluster)))
 
     def _on_pong(self, pong: Pong) -> None:
+        if pong.sent & protocol.PROBE:
+            self._peers[pong.sender].connections.on_pong(pong.sent)
+            return
         now = time.monotonic_ns()
         seconds = (now - pong.sent) / 1e9
         if 0 <= seconds < ECHO_SECONDS_MAX:  # not from before a restart of this machine
@@ -374,6 +349,7 @@ class RaftLink:
                 )
             return None
         if sender in self._removed:
+            self._removed_callers[sender] = frames[0]
             return FromRemoved(sender)
         if sender not in self._peers and kind not in (
             protocol.REMOVED,
@@ -381,7 +357,7 @@ class RaftLink:
         ):  # these two types can come from members that were added recently
             return None
         body = frames[2] if len(frames) == 3 else b""
-        if kind == FETCH and is_snapshot_call(body):
+        if kind == FETCH and frames[0] and is_snapshot_call(body):
             return SnapshotCall(sender, frames[0], frames[1][_HEAD_BYTES:], body)
         item = codec.decode(kind, sender, to, frames[1][_HEAD_BYTES:], body)
         if item is None:
@@ -390,7 +366,7 @@ class RaftLink:
             self.require_sessions()  # this member's store may be behind
             self._versions.with_sessions(sender)
         elif kind == RAFT and self._raft_type != RAFT:
-            self._versions.without_sessions(sender, self._peers[sender].address)
+            self._versions.without_sessions(sender, self._peers[sender].route.address)
         return item
 
     def send(self, messages: Sequence[peer.Message]) -> None:
@@ -413,10 +389,14 @@ class RaftLink:
         self._send_control(to, encode_control(protocol.RESPONSE, number, body))
 
     def send_introduction(self, to: int, log_id: int) -> None:
+        self._log_id = log_id
         self._send_control(to, encode_control(protocol.INTRODUCTION, log_id))
 
     def send_introduced(self, to: int, log_id: int, verdict: Verdict, held: int) -> None:
-        self._send_control(to, codec.encode_introduced(log_id, verdict, held))
+        kind, head, body = encoded = codec.encode_introduced(log_id, verdict, held)
+        if other := self._peers.get(to):
+            other.on_verdict(log_id, other.head(kind) + head, body, is_recorded=verdict is not Verdict.REPLACED)
+        self._send_control(to, encoded)
 
     def send_members(self, base: int, data: bytes) -> None:
         for id in self._peers:
@@ -435,14 +415,16 @@ class RaftLink:
         self._notify_removed(to, protocol.REMOVED, base)
 
     def _notify_removed(self, to: int, kind: int, number: int) -> None:
+        """Send the notice both ways: the member's URL may no longer lead to it, and earlier releases read only that."""
+        notice = self._head(kind, to) + encode_control(kind, number)[1]
+        reply_briefly(self._sockets, self._listener, self._removed_callers.get(to, b""), notice)
         socket = self._removed_sockets.pop(to, None)
         if socket is None:  # this first notice is lost, but the member's next message causes another
             if len(self._removed_sockets) == REMOVED_LINKS_MAX:
                 self._sockets.remove(self._removed_sockets.pop(next(iter(self._removed_sockets))))
             socket = self._sockets.add(sockets.peer_dealer(self._removed[to], self._node.peer_tls))
         self._removed_sockets[to] = socket
-        _, head, _ = encode_control(kind, number)
-        self._sockets.send(socket, self._head(kind, to) + head)
+        self._sockets.send(socket, notice)
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:
         head = _pack_head(VERSION, JOIN, self._node.cluster_id, self._id, self._node.snapshot_id)
@@ -462,11 +444,10 @@ class RaftLink:
         other = self._peers.get(to)
         if other is None:
             return  # a new member, whose address is not known yet
-        head = (other.head if kind == RAFT else self._head(kind, to)) + head
-        if other.connections.send(head, body, express):
+        head = (other.raft_head if kind == RAFT else other.head(kind)) + head
+        if other.send(head, body, express):
             other.sent += len(head) + len(body)
         else:  # not connected, or the queue is full: Raft repeats the message
-            other.send_failed = True
             self._metrics.peer_send_failures[to].add()
 
     def share_status(self, status: Status) -> None:

@@ -8,11 +8,12 @@ import threading
 
 
 class Relay:
-    """Passes connections on, and keeps every byte."""
+    """Passes connections on, and keeps every byte. A change of `to` affects new connections."""
 
     def __init__(self, port: int, to: int) -> None:
         self.seen = bytearray()
-        self._to = to
+        self.to = to
+        self._frozen: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", port))
         self._open: list[socket.socket] = []
         threading.Thread(target=self._accept, daemon=True).start()
@@ -22,7 +23,7 @@ class Relay:
             while True:
                 came, _ = self._listener.accept()
                 try:
-                    made = socket.create_connection(("127.0.0.1", self._to))
+                    made = socket.create_connection(("127.0.0.1", self.to))
                 except OSError:  # the node is down
                     came.close()
                     continue
@@ -33,11 +34,18 @@ class Relay:
     def _pass(self, one: socket.socket, other: socket.socket) -> None:
         with contextlib.suppress(OSError):
             while data := one.recv(1 << 16):
-                self.seen += data
-                other.sendall(data)
+                if one not in self._frozen:
+                    self.seen += data
+                    other.sendall(data)
+        if one in self._frozen:
+            return
         for end in (one, other):
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
+
+    def freeze(self) -> None:
+        """The open connections stay open, and pass nothing on, not even their end."""
+        self._frozen.update(self._open)
 
     def cut(self) -> None:
         """End all connections; new ones are passed on."""

@@ -1,0 +1,155 @@
+"""The link to one other member. Two members communicate if either can dial the other.
+
+    the dialled connection is confirmed (peer_probe.py) ────▶ send on it or its express one (peer_connections.py)
+    it is not, and there is a return path (return_path.py) ─▶ send on the connection that the member has dialled
+    neither ────────────────────────────────────────────────▶ try the dialled connection
+
+Dialling and probing continue meanwhile, so messages return to the member's URL once it is right again. An open
+connection that stays unconfirmed is dialled again, which resolves the name again. Each message takes one connection,
+and Raft tolerates the reordering at a switch. A return path has no express connection.
+
+A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
+of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.config.listeners import encrypted
+from cluster.config.node import NodeConfig
+from cluster.config.urls import for_clients
+from cluster.ipc import peer_protocol as protocol
+from cluster.ipc import sockets
+from cluster.ipc.message_types import PeerLost
+from cluster.ipc.peer_protocol import HEAD, VERSION
+from cluster.ipc.transport import Sockets
+from cluster.replica.peer_codec import encode_control
+from cluster.replica.peer_connections import UNCONFIRMED_SECONDS, PeerConnections
+from cluster.replica.peer_failures import PeerFailures
+from cluster.replica.peer_route import PeerRoute
+from cluster.replica.return_path import ReturnPath
+
+REDIAL_SECONDS: Final = 2.0
+"""How long an open connection may stay unconfirmed while the member is silent, or is reached on the return path.
+Otherwise the probe or its response may only be queued behind entries, and UNCONFIRMED_SECONDS apply."""
+_IDS: Final = slice(2, HEAD.size)
+
+
+class MemberLink:
+    """`urls`: the peer URLs of member `id`, separated by commas. `listener`: the peer port. `raft_type`: the type of
+    the core's messages. Times are seconds of a monotonic clock."""
+
+    def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str, raft_type: int) -> None:
+        self._node, self._sockets, self._listener, self._id = node, own, listener, id
+        self.route = PeerRoute(urls)
+        self._failures = PeerFailures(id)
+        self._return = ReturnPath(own, listener)
+        self._incoming_ids = HEAD.pack(VERSION, 0, node.history_id, id, node.member_id)[_IDS]
+        self.raft_head = self.head(raft_type)
+        self.identity = b""
+        """The connection at the peer port that last brought a message of this member."""
+        self.sent = self.received = 0
+        """Bytes since the last tick."""
+        self.has_ponged = False
+        self._has_used_return = False  # the member has sent on the connection that this one has dialled
+        self._dialled_sent = self._dialled_failed = False  # since the last tick
+        self._heard_at = 0.0
+        self.connections = self._dial()
+
+    def head(self, kind: int) -> bytes:
+        return HEAD.pack(VERSION, kind, self._node.history_id, self._node.member_id, self._id)
+
+    def _is_two_way(self) -> bool:
+        return {encrypted(url) for url in self._node.listen_peers} == {encrypted(self.route.address)}
+
+    def _dial(self) -> PeerConnections:
+        dealer = sockets.peer_dealer(self.route.address, self._node.peer_tls, notify=True)
+        dealer = dealer._replace(discard_input=not self._is_two_way())
+        return PeerConnections(self._sockets, dealer, self.head(protocol.PING))
+
+    def send(self, head: bytes, body: bytes, express: bool) -> bool:
+        """Returns False if the message was not sent: the queue is full, or there is no connection."""
+        if self._return.is_proven and not self.connections.probe.confirmed:
+            if self._return.send(head, body):
+                return True
+            if self._return.is_proven:
+                return False
+        if self.connections.send(head, body, express):
+            self._dialled_sent = True
+            return True
+        self._dialled_failed = True
+        return False
+
+    def receive(self) -> list[list[bytes]]:
+        """The member's messages on the dialled connection, with an empty identity as their first frame. Whoever is at
+        that address cannot speak for other members."""
+        arrived = self._sockets.receive(self.connections.main)
+        found = [[b"", *frames] for frames in arrived if frames[0][_IDS] == self._incoming_ids]
+        self._has_used_return |= bool(found)
+        return found
+
+    def loss(self, now: float) -> PeerLost | None:
+        """The failure of the dialled connection since the last call, if any."""
+        poller, main = self._sockets.poller, self.connections.main
+        has_ended, refusals = poller.disconnected(main), poller.closed_ports(main)
+        if not has_ended and not refusals:
+            return None
+        self.connections.lost(now)
+        self._has_used_return = False
+        return PeerLost(self._id, refusals)
+
+    def is_at_port(self) -> bool:
+        """Whether the member has a connection at the peer port."""
+        return self._sockets.address(self._listener, self.identity) is not None
+
+    def is_only_on_return_path(self) -> bool:
+        """Whether the member is heard without a connection at the peer port."""
+        return self._has_used_return and not self.is_at_port()
+
+    def on_offer(self, identity: bytes) -> None:
+        """A new connection of the member may come from a new address, while the old one still looks open."""
+        if self._is_two_way() and self._return.on_offer(identity):
+            self.connections.doubt()
+
+    def on_introduction(self, identity: bytes, log_id: int) -> None:
+        if identity:
+            self._return.on_introduction(identity, log_id)
+
+    def on_verdict(self, log_id: int, head: bytes, body: bytes, *, is_recorded: bool) -> None:
+        """Call this before the INTRODUCED message `head` and `body` is sent."""
+        is_claimed = self._return.on_verdict(log_id, is_recorded=is_recorded)
+        if is_claimed and not is_recorded and not self.connections.probe.confirmed:
+            self._return.send_verdict(head, body)
+
+    def tick(self, now: float) -> None:
+        """Call this before `received` is cleared."""
+        if self.received:
+            self._heard_at = now
+        probe = self.connections.probe
+        if reason := self._sockets.poller.refusal(self.connections.main):
+            self._failures.failed(for_clients(self.route.address), reason)
+        elif probe.confirmed:
+            self._failures.connected()
+        probed = probe.tick(self.connections.main, now)
+        is_first_probe = bool(probed) and not probe.unanswered_seconds(now)
+        if not probe.confirmed and not is_first_probe:
+            self._return.ask(self.head(protocol.PING) + encode_control(protocol.PING, protocol.ASKS_INTRODUCTION)[1])
+        sent, failed = self._dialled_sent or bool(probed), self._dialled_failed or probed is False
+        self._dialled_sent = self._dialled_failed = False
+        if self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now):
+            self.connections.close()
+            self.connections = self._dial()
+            if not self._is_two_way():
+                self._return = ReturnPath(self._sockets, self._listener)
+        self.connections.tick(now)
+
+    def _give_up_address(self, now: float) -> bool:
+        """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long."""
+        is_idle = self._return.is_proven or now - self._heard_at >= REDIAL_SECONDS
+        if self.connections.probe.unanswered_seconds(now) < (REDIAL_SECONDS if is_idle else UNCONFIRMED_SECONDS):
+            return False
+        if self._return.is_proven:
+            self._failures.failed(for_clients(self.route.address), "the member is no longer at that address")
+        self.route.advance()
+        return True
