@@ -191,6 +191,7 @@ def main(argv: Sequence[str]) -> int:
     except OSError as error:
         return process.fatal(exit_for_setting(error), str(error))
     opened = time.monotonic()
+    link.is_applying = may_apply
     calls = PeerCalls(node.peer_tls) if may_apply else None
     applicant = None
     if calls is not None:
@@ -215,6 +216,7 @@ def main(argv: Sequence[str]) -> int:
                 own_log.record_admission()
                 if calls is not None:
                     calls.close()
+                    link.is_applying = False
             link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
             raftd.turn()
             metrics.last_turn.set_to_current_time()

@@ -139,7 +139,7 @@ class Participation:
             raise already_bootstrapped(self._core.id, evidence, has_served=False)
         if self.participates:
             return
-        if not self._outsider_ticks:
+        if not self._outsider_ticks and self._applicant is None:
             self._logger.warn(f"the log is empty, and {evidence}: no new cluster begins while that member runs")
         self._outsider_ticks = PATIENCE_ELECTIONS * self._election_ticks
 

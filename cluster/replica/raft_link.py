@@ -114,6 +114,8 @@ class RaftLink:
         self._log_id: int | None = None  # of this member, once it has introduced itself
         self._disk = own.add(wal_fd)
         self._attached = self._sender = b""
+        self.is_applying = False
+        """This member may be replacing itself, so silent peers and messages for another member are no surprise."""
         self._malformed = log.RateLimited()
         self._foreign = log.RateLimited()
         self._bad_tickets = log.RateLimited()
@@ -182,7 +184,7 @@ class RaftLink:
                 yield ApplicationRequest(frames[0], frames[1][_HEAD_BYTES:])
             elif item is None:
                 self._metrics.malformed_frames.add()
-                if not self._report_version(frames):
+                if not self._report_version(frames) and not self.is_applying:
                     self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
                 if outsider := self._outsider(frames):
                     yield FromOutsider(outsider)
@@ -263,7 +265,8 @@ class RaftLink:
             if other.sent or other.received:
                 self._metrics.peer_sent_bytes[id].add(other.sent)
                 self._metrics.peer_received_bytes[id].add(other.received)
-                self._versions.traffic(id, other.route.address, other.received)
+                if not self.is_applying:
+                    self._versions.traffic(id, other.route.address, other.received)
                 other.sent = other.received = 0
 
     def _forward_snapshot_chunks(self) -> None:
