@@ -57,6 +57,7 @@ class Settings:
     curve_client_key: str
     debug: bool
     auth_jwt_token: str = ""
+    password_file: str = ""
     has_command_timeout: bool = False
     """The user has set it, by the flag or a variable."""
     protocols: Protocols = field(default_factory=Protocols)
@@ -71,6 +72,8 @@ class Settings:
             if not re.fullmatch("[!-~]+", token := self.auth_jwt_token.strip()):
                 raise Failure(Exit.BAD_ARGS, "--auth-jwt-token has characters that no token has")
             return passwords.User("the token's user", Token(token))
+        if self.password_file and self.user and ":" not in self.user and not self.password:
+            return passwords.User(self.user, passwords.from_file(self.password_file))
         return passwords.user(self.user, self.password)
 
     @cached_property
@@ -329,6 +332,9 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             help="Log in as this user. Prompts for the password if none is given.",
         ),
         option("--password", default="", help="The password for --user, which is then only a name."),
+        option(
+            "--password-file", default="", metavar="FILE", help="Read the password of --user here, if none is given."
+        ),
         option("--auth-jwt-token", default="", metavar="TOKEN", help="Use this auth token instead of logging in."),
         option("--cacert", default="", metavar="FILE", help="Verify the server's certificate with this CA bundle."),
         option("--cert", default="", metavar="FILE", help="Authenticate with this TLS client certificate."),

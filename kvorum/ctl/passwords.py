@@ -6,6 +6,7 @@ removed from the process title soon after startup.
 
 from __future__ import annotations
 
+import codecs
 import getpass
 import re
 import sys
@@ -17,6 +18,7 @@ from kvorum.ctl.errors import Exit, Failure, warn
 
 _PASSWORDS = {"--password", "--new-user-password", "--dest-password", "--auth-jwt-token"}
 _USERS = {"--user", "--dest-user"}
+_FILE_BYTES_MAX = 1 << 16
 
 
 class User(NamedTuple):
@@ -37,6 +39,22 @@ def user(name: str, password: str, prompt: str = "Password: ") -> User | None:
             if not password:
                 warn(f"the password of {name} on standard input is empty")
     return User(name, password)
+
+
+def from_file(path: str) -> str:
+    """The password in a file, without a byte order mark and final line breaks, as a node reads --root-password-file."""
+    try:
+        with open(path, "rb") as file:
+            content = file.read(_FILE_BYTES_MAX)
+        is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        password = content.decode("utf-16" if is_utf16 else "utf-8-sig").rstrip("\r\n")
+    except OSError as error:
+        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: {error.strerror}") from None
+    except UnicodeError:
+        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: expected text in UTF-8") from None
+    if not password:
+        raise Failure(Exit.BAD_ARGS, f"--password-file {path}: the password is empty")
+    return password
 
 
 def confirmed(name: str) -> str:
