@@ -13,7 +13,7 @@ import click
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._cli import progress
-from kvorum.ctl import go_format
+from kvorum.ctl import go_format, statefulset
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
@@ -189,6 +189,9 @@ def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
     answer, text = quorum.can_stop(survey, found[0].id)
     print(go_format.dumps({"answer": answer.name.lower(), "text": text}) if settings.write_out == "json" else text)
     raise click.exceptions.Exit(answer)
+
+
+member.add_command(statefulset.can_scale)
 
 
 @member.command("replace", cls=Command, short_help="Replaces a member with a new one")
