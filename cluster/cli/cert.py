@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from cluster.certificates import files, issuing, reading
 from cluster.certificates.issuing import Pair
 from cluster.certificates.reading import Certificate, CertificateError
+from cluster.cli import cert_secret
 from cluster.runtime.exits import Exit
 from cluster.startup import service
 from kvorum._printable import printable
@@ -30,6 +31,7 @@ _EXTENSIONS = (".pem", ".crt", ".cer")
 def main(given: argparse.Namespace) -> int:
     """Run the subcommand `given.act`. Returns the exit code."""
     actions = {"create-ca": _create_ca, "issue": _issue, "renew": _renew, "show": _show}
+    actions |= {"secret": cert_secret.create, "renew-secret": cert_secret.renew}
     try:
         (actions | {"trust": _trust, "distrust": _distrust})[given.act](given)
     except CertificateError as error:

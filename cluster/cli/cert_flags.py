@@ -61,6 +61,27 @@ def add(commands: Any) -> None:
         parser.add_argument("ca", metavar="CA", help="the CA's certificate")
     distrust.add_argument("--force", action="store_true", help="even if a certificate beside FILE depends on the CA")
 
+    secret = command(
+        "secret",
+        "print a Kubernetes Secret with a certificate and a new CA",
+        "It has the keys tls.crt, tls.key, ca.crt and ca.key. Pipe it into `kubectl create -f -`.",
+    )
+    secret.add_argument("name", metavar="NAME", help="the name of the Secret")
+    secret.add_argument(
+        "--host",
+        action="append",
+        required=True,
+        metavar="HOST,...",
+        help="names of the members, such as *.kvorum-peers.default.svc.cluster.local; can be repeated",
+    )
+    renew_secret = command(
+        "renew-secret",
+        "renew the certificate in such a Secret",
+        "Reads the Secret as JSON from standard input, and prints it. The CA, the names and the key stay.",
+    )
+    for parser in (secret, renew_secret):
+        _add_days(parser, 1825)
+
 
 def _add_ca(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--ca", required=True, metavar="CA", help="the CA's certificate; the extension may be omitted")
