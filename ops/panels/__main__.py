@@ -10,10 +10,15 @@ from ops.panels import manual, node, overview, rules
 
 ROOT = Path(__file__).resolve().parents[2]
 _MANUAL = ROOT / "docs/monitoring.md"
-FILES = {
+_MONITORING = {
     ROOT / "ops/grafana/overview.json": json.dumps(overview.DASHBOARD, indent=2) + "\n",
     ROOT / "ops/grafana/node.json": json.dumps(node.DASHBOARD, indent=2) + "\n",
     ROOT / "ops/prometheus/rules.yml": rules.RULES,
+}
+FILES = {
+    **_MONITORING,
+    # A chart cannot read files outside its folder.
+    **{ROOT / "ops/helm/kvorum/files" / path.name: text for path, text in _MONITORING.items()},
     _MANUAL: manual.with_table(_MANUAL.read_text(encoding="utf-8")),
 }
 

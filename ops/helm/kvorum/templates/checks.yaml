@@ -1,0 +1,33 @@
+{{- /* Refuses values that contradict each other. A schema could too, but its errors would not name the cause. */ -}}
+{{- with .Values -}}
+{{- if and (not .peerTLS.enabled) (or .peerTLS.secret .peerTLS.issuerRef) -}}
+{{- fail "peerTLS.secret and peerTLS.issuerRef need peerTLS.enabled" -}}
+{{- end -}}
+{{- if and .peerTLS.issuerRef (not .peerTLS.issuerRef.name) -}}
+{{- fail "peerTLS.issuerRef needs the name of the issuer" -}}
+{{- end -}}
+{{- if and .clientTLS.requireCertificates (not .clientTLS.secret) -}}
+{{- fail "clientTLS.requireCertificates needs clientTLS.secret" -}}
+{{- end -}}
+{{- if and .native.curveSecret (not .native.enabled) -}}
+{{- fail "native.curveSecret needs native.enabled" -}}
+{{- end -}}
+{{- if and .native.enabled .clientTLS.secret (not .native.curveSecret) -}}
+{{- fail "native.enabled with clientTLS.secret needs native.curveSecret, or the native ports would bypass TLS" -}}
+{{- end -}}
+{{- range $section, $key := dict "backup" "to" "restore" "from" -}}
+{{- $values := get $.Values $section -}}
+{{- $place := get $values $key -}}
+{{- if and (not $place) (or $values.claim $values.envSecret $values.args $values.keySecret) -}}
+{{- fail (printf "%s.%s is empty, so the other values of %s would have no effect" $section $key $section) -}}
+{{- else if and (hasPrefix "s3://" $place) $values.claim -}}
+{{- fail (printf "%s.%s is a bucket, so remove %s.claim" $section $key $section) -}}
+{{- else if and $place (not (hasPrefix "s3://" $place)) (or (not $values.claim) (contains "://" $place)) -}}
+{{- fail (printf "%s.%s must be s3://BUCKET/PREFIX, or a path in the volume that %s.claim names" $section $key $section) -}}
+{{- end -}}
+{{- end -}}
+{{- $name := include "kvorum.name" $ -}}
+{{- if and .forceNewCluster (not (regexMatch (printf "^%s-[0-%d]$" $name (sub .replicas 1)) .forceNewCluster)) -}}
+{{- fail (printf "forceNewCluster must be one of the pods %s-0 to %s-%d" $name $name (sub .replicas 1)) -}}
+{{- end -}}
+{{- end -}}

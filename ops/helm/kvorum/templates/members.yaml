@@ -1,0 +1,23 @@
+{{- /*
+What may change without a restart of the pods. The list is read at each start of a container, as a variable: a mounted
+file could lag behind, and an empty member with a shorter list could found a second cluster.
+*/ -}}
+{{- $members := list -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvorum.metadata" (list . "-members" "member") | nindent 2 }}
+data:
+  {{- range until (int .Values.replicas) }}
+  {{- $pod := printf "%s-%d" (include "kvorum.name" $) . }}
+  {{- $url := printf "%s://%s.%s:2380" (include "kvorum.peerScheme" $) $pod (include "kvorum.domain" $) }}
+  {{- $members = append $members (printf "%s=%s" $pod $url) }}
+  {{- if eq $pod $.Values.forceNewCluster }}
+  {{ $pod }}.toml: |
+    force-new-cluster = true
+    force-new-cluster-bump-revision = 1000000000
+  {{- else }}
+  {{ $pod }}.toml: ""
+  {{- end }}
+  {{- end }}
+  initial-cluster: {{ join "," $members | quote }}
