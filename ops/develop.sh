@@ -12,7 +12,8 @@
 #   ops/develop.sh integration             also ansible-lint, Go, Prometheus, curl, ip, etcdctl 3.4 and systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
-#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, HAProxy, nft and Atheris
+#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
+#                                          its network plugins, iptables, HAProxy, nft and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -208,6 +209,9 @@ soak)
     has ssh || optional openssh-client
     has debootstrap || optional debootstrap
     has podman || optional podman runc
+    has containerd || optional containerd runc
+    has iptables || optional iptables
+    [ -x /usr/lib/cni/bridge ] || [ -x /opt/cni/bin/bridge ] || optional containernetworking-plugins
     has haproxy || optional haproxy
     has nft || optional nftables
     has clang || optional clang libclang-rt-dev
