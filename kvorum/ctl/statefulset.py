@@ -3,7 +3,8 @@
 The Helm chart runs it before each upgrade and rollback. A deleted pod's member would still count toward the quorum.
 
 It reads the member list from the pods' metrics ports, which need neither credentials nor a quorum. So it does not hold
-up an installation, or an upgrade that repairs a broken cluster.
+up an installation, or an upgrade that repairs a broken cluster. It finds the pods through their Service: a query for
+the name of a pod that is about to be created would leave a negative answer in the DNS cache, and delay that member.
 """
 
 from __future__ import annotations
@@ -18,68 +19,75 @@ from typing import NamedTuple
 
 import click
 
+from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings
 from kvorum.overview.quorum import Answer, Verdict
 
-REPLICAS_MAX = 9
-"""The chart's limit. Higher ordinals are not asked."""
+_NO_ADDRESS = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
 _APPLIED = re.compile(r"^etcd_server_proposals_applied_total (\S+)$", re.MULTILINE)
 _MEMBER = re.compile(r"^kvorum_cluster_member\{(.*)\} ", re.MULTILINE)
 
 
-class Pod(NamedTuple):
-    exists: bool
-    """DNS has its name."""
-    applied: float = 0
-    members: Sequence[tuple[str, str]] = ()
-    """The names and IDs in its member list; empty if it reported none."""
+class Report(NamedTuple):
+    """A pod's member list, as names and IDs, and the index that it has applied."""
+
+    applied: float
+    members: list[tuple[str, str]]
 
 
 @click.command("can-scale", cls=Command, short_help="Checks whether a StatefulSet would keep the pods of all members")
 @click.argument("name", metavar="STATEFULSET")
-@click.argument("domain")
-@click.argument("replicas", type=click.IntRange(1, REPLICAS_MAX))
+@click.argument("service")
+@click.argument("replicas", type=click.IntRange(min=1))
 @click.option("--metrics-port", default=2384, type=click.IntRange(1, 65535), help="The pods' port.  [default: 2384]")
 @with_settings
-def can_scale(settings: Settings, name: str, domain: str, replicas: int, metrics_port: int) -> None:
+def can_scale(settings: Settings, name: str, service: str, replicas: int, metrics_port: int) -> None:
     """Checks that no member loses its pod if STATEFULSET has REPLICAS replicas, and otherwise prints the steps to
-    remove those members. It asks the metrics ports of STATEFULSET-0.DOMAIN and the following pods, over plain HTTP.
+    remove those members. SERVICE is the host name of its headless Service. The pods are asked over plain HTTP.
 
     Exits with 0 if all members keep their pods, with 10 if one would not, and with 1 if that is unknown.
     """
     settings.ignore_format()
-    hosts = [f"{name}-{ordinal}.{domain}" for ordinal in range(REPLICAS_MAX)]
-    with ThreadPoolExecutor(len(hosts)) as pool:
-        pods = list(pool.map(lambda host: _ask(host, metrics_port, settings.command_timeout), hosts))
-    answer, text = _decide(name, replicas, pods)
+    addresses = _addresses(service)
+    with ThreadPoolExecutor(16) as pool:
+        reports = list(pool.map(lambda address: _ask(address, metrics_port, settings.command_timeout), addresses))
+    ipv6 = sum(":" in address for address in addresses)  # a pod can have an address of each family
+    answer, text = _decide(name, replicas, max(ipv6, len(addresses) - ipv6), list(filter(None, reports)))
     print(text)
     raise click.exceptions.Exit(answer)
 
 
-def _ask(host: str, port: int, seconds: float) -> Pod:
+def _addresses(service: str) -> set[str]:
+    """Empty if the Service does not exist or has no pods."""
     try:
-        with closing(http.client.HTTPConnection(host, port, timeout=seconds)) as connection:
+        return {str(found[4][0]) for found in socket.getaddrinfo(service, None, type=socket.SOCK_STREAM)}
+    except (socket.gaierror, UnicodeError) as error:
+        if getattr(error, "errno", None) in _NO_ADDRESS:
+            return set()
+        raise Failure(Exit.ERROR, f"cannot resolve {service}: {error}") from None
+
+
+def _ask(address: str, port: int, seconds: float) -> Report | None:
+    try:
+        with closing(http.client.HTTPConnection(address, port, timeout=seconds)) as connection:
             connection.request("GET", "/metrics")
             page = connection.getresponse().read().decode(errors="replace")
-    except socket.gaierror as error:
-        return Pod(exists=error.errno == socket.EAI_AGAIN)  # DNS is down, so the pod may exist
     except (OSError, http.client.HTTPException):
-        return Pod(exists=True)
+        return None
     labels = [dict(re.findall(r'(\w+)="([^"]*)"', text)) for text in _MEMBER.findall(page)]
     applied = max(map(float, _APPLIED.findall(page)), default=0)
-    return Pod(True, applied, [(one["name"], one["server_id"]) for one in labels])
+    return Report(applied, [(one["name"], one["server_id"]) for one in labels]) if labels else None
 
 
-def _decide(name: str, replicas: int, pods: Sequence[Pod]) -> Verdict:
-    """`pods` are in the order of their ordinals. The list of the pod that has applied the most is the newest."""
-    newest = max((pod for pod in pods if pod.members), key=lambda pod: pod.applied, default=None)
+def _decide(name: str, replicas: int, pods: int, reports: Sequence[Report]) -> Verdict:
+    newest = max(reports, key=lambda report: report.applied, default=None)
     if newest is None:
-        if not any(pod.exists for pod in pods[replicas:]):
+        if pods <= replicas:
             return Verdict(Answer.YES, f"No member responds, and {name} has no pod that would be deleted.")
         return Verdict(
             Answer.UNKNOWN,
             f"It is unknown whether {name} can have {replicas} replicas: no pod reports the members. Keep the number "
-            "of replicas until the cluster runs, and allow this pod to reach DNS and the members' metrics ports.",
+            "of replicas until the cluster runs, and allow this pod to reach the members' metrics ports.",
         )
     dropped = [
         (member, id)
