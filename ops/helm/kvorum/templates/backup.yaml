@@ -32,12 +32,8 @@ spec:
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            {{- $endpoints := list }}
-            {{- range until (int .Values.replicas) }}
-            {{- $host := printf "%s-%d.%s" (include "kvorum.name" $) . (include "kvorum.domain" $) }}
-            {{- $endpoints = append $endpoints (printf "%s://%s:2379" (include "kvorum.clientScheme" $) $host) }}
-            {{- end }}
-            - {name: KVORUMCTL_ENDPOINTS, value: {{ join "," $endpoints | quote }}}
+            - name: KVORUMCTL_ENDPOINTS
+              value: {{ include "kvorum.clientScheme" . }}://{{ include "kvorum.clientHost" . }}:2379
             {{- include "kvorum.clientEnv" . | trim | nindent 12 }}
           {{- with .Values.backup.envSecret }}
           envFrom: [{secretRef: {name: {{ quote . }}}}]

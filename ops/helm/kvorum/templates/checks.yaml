@@ -27,7 +27,11 @@
 {{- end -}}
 {{- end -}}
 {{- $name := include "kvorum.name" $ -}}
-{{- if and .forceNewCluster (not (regexMatch (printf "^%s-[0-%d]$" $name (sub .replicas 1)) .forceNewCluster)) -}}
+{{- $pods := list "" -}}
+{{- range until (int .replicas) -}}
+{{- $pods = append $pods (printf "%s-%d" $name .) -}}
+{{- end -}}
+{{- if not (has .forceNewCluster $pods) -}}
 {{- fail (printf "forceNewCluster must be one of the pods %s-0 to %s-%d" $name $name (sub .replicas 1)) -}}
 {{- end -}}
 {{- end -}}
