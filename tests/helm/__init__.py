@@ -1,0 +1,1 @@
+"""The Helm chart and its commands, without a Kubernetes cluster."""
