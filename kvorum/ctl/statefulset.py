@@ -52,7 +52,9 @@ def can_scale(settings: Settings, name: str, service: str, replicas: int, metric
     with ThreadPoolExecutor(16) as pool:
         reports = list(pool.map(lambda address: _ask(address, metrics_port, settings.command_timeout), addresses))
     ipv6 = sum(":" in address for address in addresses)  # a pod can have an address of each family
-    answer, text = _decide(name, replicas, max(ipv6, len(addresses) - ipv6), list(filter(None, reports)))
+    namespace = re.match(r"[^.]+\.([^.]+)\.svc\b", service)
+    kubectl = f"kubectl -n {namespace[1]}" if namespace else "kubectl"
+    answer, text = _decide(name, replicas, max(ipv6, len(addresses) - ipv6), list(filter(None, reports)), kubectl)
     print(text)
     raise click.exceptions.Exit(answer)
 
@@ -79,7 +81,7 @@ def _ask(address: str, port: int, seconds: float) -> Report | None:
     return Report(applied, [(one["name"], one["server_id"]) for one in labels]) if labels else None
 
 
-def _decide(name: str, replicas: int, pods: int, reports: Sequence[Report]) -> Verdict:
+def _decide(name: str, replicas: int, pods: int, reports: Sequence[Report], kubectl: str) -> Verdict:
     newest = max(reports, key=lambda report: report.applied, default=None)
     if newest is None:
         if pods <= replicas:
@@ -99,9 +101,9 @@ def _decide(name: str, replicas: int, pods: int, reports: Sequence[Report]) -> V
     lines = [
         f"With {replicas} replicas, members would lose their pods but still count toward the quorum. To shrink:",
         "1. Remove these members, one at a time:",
-        *(f"     kubectl exec {name}-0 -- kvorumctl member remove {id}  # {member}" for member, id in dropped),
+        *(f"     {kubectl} exec {name}-0 -- kvorumctl member remove {id}  # {member}" for member, id in dropped),
         "2. Repeat the upgrade or the rollback.",
         "3. Delete their volumes, which cannot be used again:",
-        f"     kubectl delete pvc {' '.join(f'data-{member}' for member, _ in dropped)}",
+        f"     {kubectl} delete pvc {' '.join(f'data-{member}' for member, _ in dropped)}",
     ]
     return Verdict(Answer.NO, "\n".join(lines))

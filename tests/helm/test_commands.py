@@ -99,10 +99,10 @@ def can_scale(monkeypatch: pytest.MonkeyPatch) -> Iterator[CanScale]:
         """The Service leads to the pods' addresses, and each of those to the one server."""
         if host == "broken" or not pages:
             raise socket.gaierror(socket.EAI_AGAIN if host == "broken" else socket.EAI_NONAME, "no address")
-        addresses = pages if host == "peers" else ["127.0.0.1"]
+        addresses = pages if host == "peers.store.svc.local" else ["127.0.0.1"]
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, port)) for address in addresses]
 
-    def run(replicas: int, pods: dict[int, str | None], service: str = "peers") -> Result:
+    def run(replicas: int, pods: dict[int, str | None], service: str = "peers.store.svc.local") -> Result:
         pages.update({f"127.0.1.{ordinal}": text for ordinal, text in pods.items()})
         pages.update({f"::ffff:127.0.1.{ordinal}": text for ordinal, text in pods.items()})
         words = ["member", "can-scale", "db", service, str(replicas), f"--metrics-port={server.server_port}"]
@@ -143,7 +143,7 @@ def test_a_failure_of_dns_is_not_taken_for_a_first_installation(can_scale: CanSc
 def test_a_refusal_has_the_steps(can_scale: CanScale) -> None:
     steps = [line.strip() for line in can_scale(3, {0: page(9, *range(5))}).output.splitlines() if "kubectl" in line]
     assert steps == [
-        "kubectl exec db-0 -- kvorumctl member remove a4  # db-4",
-        "kubectl exec db-0 -- kvorumctl member remove a3  # db-3",
-        "kubectl delete pvc data-db-4 data-db-3",
+        "kubectl -n store exec db-0 -- kvorumctl member remove a4  # db-4",
+        "kubectl -n store exec db-0 -- kvorumctl member remove a3  # db-3",
+        "kubectl -n store delete pvc data-db-4 data-db-3",
     ]
