@@ -57,7 +57,8 @@ def run(started: Started, *more: str) -> subprocess.CompletedProcess[str]:
 
 def secret_command(objects: list[Object]) -> list[str]:
     """The part that runs in the image, of the command that a pod's annotation has."""
-    words = shlex.split(pod_of(objects)["metadata"]["annotations"]["kvorum/if-the-peer-secret-is-missing"])
+    text = pod_of(objects)["metadata"]["annotations"]["kvorum/if-the-peer-secret-is-missing"]
+    words = shlex.split(text.replace("\\\n", ""))
     return words[words.index("cert") - 1 : words.index("|")]
 
 

@@ -33,8 +33,12 @@ or begin with a digit. It is then rewritten, and a hash keeps it unique.
 {{ .Values.peerTLS.secret | default (printf "%s-peer-tls" (include "kvorum.name" .)) }}
 {{- end -}}
 
+{{/* `kubectl describe` would cut off a longer line. */}}
 {{- define "kvorum.peerSecretCommand" -}}
-podman run --rm {{ include "kvorum.image" . }} kvorum cert secret {{ include "kvorum.peerSecret" . }} --host '*.{{ include "kvorum.domain" . }}' | kubectl create --namespace {{ .Release.Namespace }} --filename -
+podman run --rm {{ include "kvorum.image" . }} \
+  kvorum cert secret {{ include "kvorum.peerSecret" . }} \
+  --host '*.{{ include "kvorum.domain" . }}' \
+  | kubectl create -n {{ .Release.Namespace }} -f -
 {{- end -}}
 
 {{- define "kvorum.image" -}}
