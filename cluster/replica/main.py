@@ -173,7 +173,7 @@ def main(argv: Sequence[str]) -> int:
     metrics.open(f"{metrics_directory(node.run_dir)}/raft")
     try:
         is_provisional = provisional.is_provisional(node.data_dir, node.wal_dir)
-        may_apply = is_provisional and node.auto_join and bool(node.peers)
+        may_apply = is_provisional and node.auto_join
         peer_logs = PeerLogs(node.data_dir)
         wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
         own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=may_apply)

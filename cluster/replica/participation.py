@@ -135,11 +135,11 @@ class Participation:
         if not self._is_empty or self._bootstrap.cluster_exists:
             return
         evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
-        if not self._bootstrap.peers:
+        if not self._bootstrap.peers and self.applicant is None:
             raise already_bootstrapped(self._core.id, evidence, has_served=False)
         if self.participates:
             return
-        if not self._outsider_ticks and self._applicant is None:
+        if not self._outsider_ticks and (self._applicant is None or not self._bootstrap.peers):
             self._logger.warn(f"the log is empty, and {evidence}: no new cluster begins while that member runs")
         self._outsider_ticks = PATIENCE_ELECTIONS * self._election_ticks
 

@@ -342,7 +342,8 @@ class RaftLink:
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, kind, history, sender, to = _unpack_head(frames[1])
-        if version != VERSION or to != self._id:
+        # An applicant also takes a membership that is meant for the lost member at its URL.
+        if version != VERSION or (to != self._id and not (self.is_applying and kind == protocol.MEMBERS)):
             return None
         if history != self._history:
             if sender in self._peers:

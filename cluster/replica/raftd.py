@@ -476,7 +476,8 @@ class Raftd:
         core, peers = self.core, self._peers
         applicant = self._participation.applicant
         if applicant is not None and applicant.is_founder:
-            return  # it can be admitted only by the first members
+            applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
+            return
         if base == peers.newest.base and data == peers.newest.data:
             return
         received = read_membership(base, data)

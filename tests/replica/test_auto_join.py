@@ -37,6 +37,7 @@ def running(policy=ON):
         (ON, OF_MEMBER_3._replace(token=6), Consent.OTHER_TOKEN),
         (ON, OF_MEMBER_3._replace(urls=("no url",)), Consent.BAD_URLS),
         (ON, OF_MEMBER_3._replace(urls=("https://M1:2380",)), Consent.NOT_SILENT),
+        (ON, OF_MEMBER_3._replace(urls=("http://alias-of-m3:2380",)), Consent.VOTER_IS_MISSING),
         (ON._replace(learners_max=0), OF_MEMBER_3, Consent.TOO_MANY_LEARNERS),
         (None, OF_MEMBER_3, Consent.SETTING_IS_OFF),
     ],
@@ -108,9 +109,9 @@ def test_an_approval_needs_the_leader_and_a_majority_and_follows_the_durable_bar
     applicant = Applicant(resolve({"auto-join": "true"}), around, around, around, new_id=77, is_barred=False)
     for _ in range(QUIET_TICKS + 1):
         applicant.tick(is_refused=False, silent=[])
-    assert applicant.may_be_admitted == (reason is not None)
+    assert applicant.may_be_admitted == (reason == "different clusters")
     if reason is None:
         assert around.events[:2] == ["barred", (9, 4)]
     else:
-        assert set(around.events) == {None}
+        assert set(around.events) - {"barred"} == {None}
         assert reason in around.lines[-1]

@@ -34,7 +34,7 @@ class Directory:
 
     def _new_applicant(self) -> Applicant | None:
         self.inbox.clear()
-        if not self.is_provisional or not self.node.config.peers:
+        if not self.is_provisional:
             return None
         return Applicant(self.node.config, self, self, self, new_id=self.node.disk.log_id, is_barred=self.is_refused)
 

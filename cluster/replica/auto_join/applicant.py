@@ -10,6 +10,7 @@ from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
 from cluster.replica.auto_join.messages import Application, Consent, Response, token_digest
 from cluster.replica.links import Logger
+from cluster.replica.peers import KnownMembership
 from storage.failpoint import hit
 
 ROUND_TICKS: Final = 2
@@ -27,6 +28,9 @@ _OBJECTIONS: Final = {
     Consent.NOT_SILENT: "has recently had contact with a member at this member's peer URL",
     Consent.TOO_MANY_LEARNERS: "allows no further learner (--max-learners)",
     Consent.TOO_MANY_MEMBERS: "allows no further member",
+    Consent.VOTER_IS_MISSING: (
+        "misses a voter at another peer URL. To replace that one, use exactly its URL, or remove it first"
+    ),
 }
 
 
@@ -62,6 +66,7 @@ class Applicant:
         self._new_id, self._is_barred = new_id, is_barred
         self._own = next(member for member in config.members if member.id == config.member_id)
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
+        self._announced: KnownMembership | None = None
         self._ticks = 0
         self._is_accepted = False
         self._reason, self._reason_since = "", 0
@@ -75,6 +80,13 @@ class Applicant:
     def may_be_admitted(self) -> bool:
         """Under the present ID. With --initial-cluster-state existing, a member never founds a cluster."""
         return not self._is_barred and not (self.is_founder and self._config.initial_cluster_state == "existing")
+
+    def on_membership(self, membership: KnownMembership) -> None:
+        """Handle the membership that a running member sends to all others. It can name members that the settings lack,
+        because the cluster has grown."""
+        if membership.base > (self._announced.base if self._announced else 0):
+            self._announced = membership
+            self._bar()
 
     def tick(self, *, is_refused: bool, silent: Sequence[int]) -> None:
         """`is_refused`: a peer knows another log of this member. `silent`: the peers that have not responded to its
@@ -93,6 +105,7 @@ class Applicant:
             self._accept(newest)
             return
         elif is_refused or not self.may_be_admitted or self._is_outdated(newest):
+            self._bar()
             reason = _obstacle(newest, responses)
             approved = None if reason else self._approve(newest)
         self._report(reason)
@@ -118,16 +131,19 @@ class Applicant:
             return True
         return config.member_id not in membership.urls if config.joined else membership.base > 0
 
-    def _approve(self, newest: Response) -> tuple[int, int]:
-        """From now on the present ID may be removed at any time. A member that was admitted under it would then stop
-        for good, so the bar is durable before the approval is sent."""
+    def _bar(self) -> None:
+        """Record that a cluster with data exists, so that this member founds no other when that one falls silent. The
+        bar is also durable before an approval is sent, after which the present ID may be removed at any time."""
         if not self._is_barred:
             self._records.record_refusal(
-                f"member {self._config.member_id:x} has asked its cluster to replace it. Start it with --auto-join"
+                f"member {self._config.member_id:x} is empty, and has found its cluster running. Start it with "
+                "--auto-join, or add it with `kvorumctl member add` and use --initial-cluster-state existing"
             )
             self._is_barred = True
-            self._logger.warn(f"this member is empty, and cluster {newest.cluster_id:x} exists: asking to join it")
+            self._logger.warn("this member is empty, and its cluster exists: asking to join it")
             hit("autoJoinAfterBar")
+
+    def _approve(self, newest: Response) -> tuple[int, int]:
         while self._new_id in newest.membership.ids:  # an operator has removed the learner
             self._new_id = (self._new_id + 1) % (1 << 64) or 1
         return newest.cluster_id, newest.membership.base
@@ -153,14 +169,17 @@ class Applicant:
     def _addresses(self, newest: Response | None) -> list[str]:
         """Those of the listed members, and of the members that the cluster has got since."""
         listed = [address for member in self._config.peers for address in member.addresses]
-        present = newest.membership.urls.values() if newest else ()
+        membership = newest.membership if newest else self._announced
+        present = membership.urls.values() if membership else ()
         known = [peer_address(url) for urls in present for url in urls.split(",")]
         return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
 
     def _without_cluster(self, silent: Sequence[int]) -> str:
         reason = "no member of a running cluster responds"
         names = [member.name for member in self._config.peers if member.id in silent]
-        if not self.is_founder or not self.may_be_admitted or not names:
+        if self._is_barred or not self.is_founder:
+            return f"{reason}. One did before, so this member begins no new cluster, unless you empty its directory"
+        if not self.may_be_admitted or not names:
             return reason
         return f"{reason}. A new one begins only if all members report that they are empty, also {', '.join(names)}"
 
@@ -179,7 +198,8 @@ def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
     if len(current) < needed:
         return (
             f"cluster {newest.cluster_id:x} has no quorum: {len(current)} of its {len(voters)} voters responded, and "
-            f"{needed} must. Start the others, or recover the cluster if their data is lost"
+            f"{needed} must. Start the others, upgrade those before 0.5.0, or recover the cluster "
+            "if their data is lost"
         )
     consenting = [response for response in current if response.consent is Consent.GIVEN]
     if len(consenting) >= needed and any(response.is_leader for response in consenting):

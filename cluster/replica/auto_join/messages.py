@@ -32,6 +32,8 @@ class Consent(IntEnum):
     """A member at the applicant's URL may still be running."""
     TOO_MANY_LEARNERS = 5
     TOO_MANY_MEMBERS = 6
+    VOTER_IS_MISSING = 7
+    """The applicant's URL is new, and may be another spelling of a lost voter's, which would then stay for ever."""
 
 
 class Application(NamedTuple):

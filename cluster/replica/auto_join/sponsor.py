@@ -3,7 +3,7 @@ it asks for its own promotion."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from cluster.config.urls import peer_address
@@ -68,22 +68,20 @@ class Sponsor:
             check_urls(application.urls)
         except errors.MemberBadURLs:
             return Consent.BAD_URLS
-        replaced = self._members_at(application.urls)
+        replaced = _members_at(peers.newest.urls, application.urls)
         if not all(peers.is_silent(member, tick) for member in replaced):
             return Consent.NOT_SILENT
+        is_new = not replaced and not _members_at(peers.newest.removed, application.urls)
+        if is_new and not all(peers.reachable(voter, tick) for voter in peers.newest.voters):
+            return Consent.VOTER_IS_MISSING
         if len(peers.newest.learners.difference(replaced)) >= policy.learners_max:
             return Consent.TOO_MANY_LEARNERS
         if len(peers.newest.urls) - len(replaced) >= MEMBERS_MAX:
             return Consent.TOO_MANY_MEMBERS
         return Consent.GIVEN
 
-    def _members_at(self, urls: Iterable[str]) -> list[int]:
-        wanted = set(map(_host_and_port, urls))
-        members = self._peers.newest.urls.items()
-        return [id for id, own in members if not wanted.isdisjoint(map(_host_and_port, own.split(",")))]
-
     def _take_step(self, application: Application) -> None:
-        if replaced := self._members_at(application.urls):
+        if replaced := _members_at(self._peers.newest.urls, application.urls):
             hit("autoJoinBeforeRemove")
             member = pb.Member(ID=replaced[0], peerURLs=self._peers.newest.urls[replaced[0]].split(","))
             request, step = self._request(ChangeKind.REMOVED, member), "removing the silent member"
@@ -104,6 +102,12 @@ class Sponsor:
         roster = pb.Membership(members=_by_id(members), removed=_by_id(removed), forced=before.forced)
         roster.proposer = self._core.id
         return ChangeRequest(membership.base, kind, member.ID, roster.SerializeToString())
+
+
+def _members_at(members: Mapping[int, str], urls: Iterable[str]) -> list[int]:
+    """Those of the members, given with their peer URLs, that have one of these."""
+    wanted = set(map(_host_and_port, urls))
+    return [id for id, own in members.items() if not wanted.isdisjoint(map(_host_and_port, own.split(",")))]
 
 
 def _by_id(members: Iterable[pb.Member]) -> list[pb.Member]:

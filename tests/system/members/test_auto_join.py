@@ -184,3 +184,41 @@ def test_a_refused_member_joins_after_it_was_removed_and_added(tmp_path, state):
         cluster.members.remove(2)
         assert cluster.join(2) != lost
         assert_has(cluster, [2], ["key/first"])
+
+
+@pytest.mark.soak
+def test_a_founder_whose_list_names_only_itself_is_replaced_again_and_again(tmp_path):
+    with ChangingCluster(tmp_path, nodes=3, settings=AUTO_JOIN) as cluster:
+        with kvorum.client(cluster.endpoint(0)) as client:
+            client.put("key/first", "1")
+        for node in (1, 2):
+            cluster.begin(node, state="new", wait=False, members=[0, 1, 2])
+        await_voters(cluster, [0, 1, 2])
+        for _ in range(2):
+            wipe(cluster, 0)
+            cluster.begin(0, state="new", members=[0])
+            await_voters(cluster, [0, 1, 2])
+            assert_has(cluster, [0], ["key/first"])
+
+
+@pytest.mark.soak
+def test_empty_founders_that_have_met_a_later_member_found_nothing_while_it_restarts(tmp_path):
+    with ChangingCluster(tmp_path, nodes=3, settings=AUTO_JOIN) as cluster:
+        wipe(cluster, 0)
+        for node in (0, 1):
+            cluster.begin(node, state="new", wait=False, members=[0, 1])
+        cluster.begin(2, state="new", wait=False, members=[0, 1, 2])
+        await_voters(cluster, [0, 1, 2])
+        with kvorum.client(cluster.endpoint(2), discover=False) as client:
+            client.put("key/first", "1")
+        for node in (0, 1):
+            wipe(cluster, node)
+        for node in (0, 1):
+            cluster.begin(node, state="new", wait=False, members=[0, 1])
+        for node in (0, 1):
+            await_log(cluster, node, "has no quorum: 1 of its 3 voters")
+        cluster.stop(2)
+        await_log(cluster, 0, "One did before, so this member begins no new cluster")
+        cluster.start(2, settings={"force-new-cluster": "true"})
+        await_voters(cluster, [0, 1, 2])
+        assert_has(cluster, [0, 1, 2], ["key/first"])
