@@ -1,0 +1,294 @@
+"""The Helm chart on a real kubelet, operated as docs/kubernetes.md says, with writers and a watcher throughout.
+
+Every `step` ends with a check that no acknowledged write is lost, and that the watcher has seen each once and in order.
+After a failure, the test's temporary directory has the logs of Kubernetes and of all pods.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+import subprocess
+import sys
+import time
+import uuid
+from collections import Counter
+from collections.abc import Iterator
+
+import pytest
+import yaml
+
+from tests import skips
+from tests.backup import fake_s3
+from tests.support import manual
+from tests.system.harness.cluster import ROOT
+from tests.system.kubernetes import clients, settings
+from tests.system.kubernetes.node import Node, started
+from tests.system.kubernetes.programs import image
+from tests.system.kubernetes.release import Release, Step, page, poll
+from tests.timing import upper_bound
+
+pytestmark = [pytest.mark.soak, pytest.mark.alone]
+
+REPAIR_SECONDS = 60.0
+DNS_CACHE_SECONDS = 30.0
+UPGRADE = "helm upgrade kvorum ops/helm/kvorum --reuse-values --wait"
+PASSWORD = "a-password"
+
+S3_SERVER = f"""
+import sys
+from tests.backup.fake_s3 import FakeS3
+print(FakeS3(host="{settings.ADDRESS}").endpoint, flush=True)
+sys.stdin.read()
+"""
+NATIVE_CLIENT = """
+import sys, kvorum
+keys = {"curve_server_key": "cluster.key", "curve_client_key": "app.key_secret"}
+with kvorum.client(sys.argv[1], 2381, user="root", password=sys.argv[2], **keys) as client:
+    events, cancel = client.watch("native")
+    client.put("native", "seen")
+    print(next(events).value.decode())
+"""
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
+    skips.program("podman")
+    with started(tmp_path_factory.mktemp("kubernetes"), image()) as node:
+        yield node
+
+
+@pytest.fixture
+def release(node: Node) -> Iterator[Release]:
+    """Not yet installed."""
+    with contextlib.closing(Release(node, f"test-{uuid.uuid4().hex[:6]}", image())) as release:
+        yield release
+
+
+@pytest.fixture(scope="module")
+def three(node: Node) -> Iterator[Release]:
+    """The page's installation, under load. Each test leaves it with three healthy members."""
+    with contextlib.closing(Release(node, "kvorum", image())) as release:
+        release.install()
+        release.start_load()
+        yield release
+
+
+def lose_volume(release: Release, pod: str) -> None:
+    release.run(*(command.replace("kvorum-1", pod) for command in page("Replace a lost volume")))
+
+
+def assert_only_writes_in_flight_failed(step: Step, lost_at: float) -> None:
+    """A client may notice a broken connection only when it sends its next write."""
+    assert [write for write in step.failed if write.began > lost_at + clients.PAUSE_SECONDS] == []
+    assert max(Counter(write.writer for write in step.failed).values(), default=0) <= 1, step.failed
+
+
+def wait_for_repair(release: Release, step: Step, pod: str, before: dict[str, int]) -> None:
+    release.wait_for_members(len(before))
+    seconds, after = time.monotonic() - step.began, release.voters()
+    print(f"{pod} was replaced in {seconds:.0f} s")
+    assert [name for name in before if after[name] != before[name]] == [pod]
+    assert seconds < upper_bound(REPAIR_SECONDS)
+
+
+def pause_until_backed_up(release: Release) -> None:
+    """A backup lags by seconds, and a restore loses the writes of that time. So the writers wait for it."""
+    (agent,) = release.get("pods --selector=app.kubernetes.io/component=backup")["items"]
+    metrics = f"/api/v1/namespaces/{release.namespace}/pods/{agent['metadata']['name']}:2390/proxy/metrics"
+
+    def has(revision: int) -> bool:
+        text = release.attempt(f"kubectl get --raw={metrics}").stdout
+        return any(float(one) >= revision for one in re.findall(r"^kvorum_backup_restorable_revision (.+)", text, re.M))
+
+    poll(lambda: has(1), "the first snapshot")
+    release.load.wait_until_served()  # these writes are only in the archive's changes
+    release.load.pause()
+    newest = max(write.revision for write in release.load.acknowledged())
+    poll(lambda: has(newest), "the newest write in the backup")
+
+
+@contextlib.contextmanager
+def bucket(release: Release) -> Iterator[None]:
+    """An S3 server on the node, and the Secret `bucket` for it."""
+    command = [release.node.enter, sys.executable, "-c", S3_SERVER]
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as server:
+        assert server.stdout is not None
+        variables = {
+            "AWS_ENDPOINT_URL": server.stdout.readline().strip(),
+            "AWS_ACCESS_KEY_ID": fake_s3.ACCESS_KEY,
+            "AWS_SECRET_ACCESS_KEY": fake_s3.SECRET_KEY,
+            "AWS_REGION": "us-east-1",
+        }
+        literals = " ".join(f"--from-literal={name}={value}" for name, value in variables.items())
+        release.run(f"kubectl create secret generic bucket {literals}")
+        yield
+
+
+def test_growing_and_shrinking_fail_no_write(release: Release) -> None:
+    release.install("--set replicas=1")
+    release.start_load()
+    (grow,) = page("Grow")
+    for count in (3, 5):
+        running = release.containers()
+        with release.step(f"grow to {count}", count) as step:
+            release.run(grow.replace("replicas=5", f"replicas={count}"))
+        assert step.failed == []
+        assert running.items() <= release.containers().items(), "a member has restarted"
+
+    voters, running = release.voters(), release.containers()
+    with release.step("refused shrink", 5) as step:
+        assert release.attempt(f"{UPGRADE} --set replicas=3").returncode != 0
+        told = release.run("kubectl logs --selector=app.kubernetes.io/component=shrink-check")
+    assert [name for name, member in sorted(voters.items()) if f"member remove {member:x}" in told] == [
+        "kvorum-3",
+        "kvorum-4",
+    ]
+    assert (step.failed, release.voters(), release.containers()) == ([], voters, running)
+
+    with release.step("shrink", 3) as step:
+        for command in page("Shrink"):
+            release.run(re.sub(r"ID-OF-(\S+)", lambda found: f"{voters[found[1]]:x}", command))
+    assert step.failed == []
+    assert len(release.get("pvc")["items"]) == len(release.pods()) == 3
+
+
+def test_a_secured_cluster_replaces_a_member_and_is_restored_from_a_volume(release: Release) -> None:
+    claim = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "backups"},
+        "spec": {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}},
+    }
+    values = {
+        "image": {"repository": "localhost/kvorum"},
+        "clientTLS": {"secret": "client-tls"},
+        "rootPassword": {"secret": "root"},
+        "native": {"enabled": True, "curveSecret": "curve"},
+        "backup": {"to": "archive", "claim": "backups"},
+    }
+    (release.folder / "claim.json").write_text(json.dumps(claim))
+    (release.folder / "values.yaml").write_text(yaml.safe_dump(values))
+    hosts = re.findall(r"the hosts `(\S+)`", manual.section("Options", "kubernetes"))[0]
+    preparation = f"""
+        podman run --rm localhost/kvorum kvorum cert secret client-tls --host '{hosts}' | kubectl create -f -
+        kubectl get secret client-tls -o 'jsonpath={{.data.ca\\.crt}}' | base64 -d > ca.crt
+        kubectl create secret generic root --from-literal=password={PASSWORD}
+        for pair in cluster app; do {sys.prefix}/bin/kvorum keygen $pair; done
+        kubectl create secret generic curve --from-file=cluster.key_secret --from-file=app.key
+        kubectl create -f claim.json
+    """
+    release.install("-f values.yaml", before=preparation)
+    release.start_load(str(release.folder / "ca.crt"), PASSWORD)
+
+    def check_access() -> None:
+        put = f"etcdctl --endpoints=https://{release.host}:2379 --cacert=ca.crt put a b"
+        assert release.run(f"{put} --user=root:{PASSWORD}") == "OK\n"
+        assert "user name is empty" in release.attempt(put).stderr
+        native = (sys.executable, "-c", NATIVE_CLIENT, release.host, PASSWORD)
+        assert release.node.run(*native, cwd=release.folder) == "seen\n"
+
+    check_access()
+    voters = release.voters()
+    with release.step("lose a volume, with TLS and users", 3) as step:
+        lose_volume(release, "kvorum-1")
+        lost_at = time.monotonic()
+        wait_for_repair(release, step, "kvorum-1", voters)
+    assert_only_writes_in_flight_failed(step, lost_at)
+
+    *removal, install, _ = page("Back up and restore")
+    with release.step("restore from a volume", 3, new_history=True):
+        pause_until_backed_up(release)
+        release.run(*removal, re.sub(r"--set \S+", "--set restore.from=archive,restore.claim=backups", install))
+        release.load.resume()
+    check_access()
+
+
+def test_the_page_leads_to_a_put(three: Release) -> None:
+    three.wait_for_members(3)
+    assert three.run("kubectl exec kvorum-2 -- kvorumctl get greeting --print-value-only") == "hello\n"
+    assert [pod["status"]["containerStatuses"][0]["restartCount"] for pod in three.pods().values()] == [0] * 3
+    assert three.load.failed(since=0) == []
+    three.check_data(3)
+
+
+def test_renewing_the_certificate_and_upgrading_fail_no_write(three: Release) -> None:
+    voters, running, first = three.voters(), three.containers(), three.get("secret kvorum-peer-tls")
+    with three.step("upgrade", 3) as step:
+        three.run(*page("Renew certificates"))
+        secret = three.get("secret kvorum-peer-tls")
+        assert secret["data"]["tls.crt"] != first["data"]["tls.crt"]
+        three.run(*page("Upgrade or change a setting"))
+    assert not set(running.values()) & set(three.containers().values()), "a member has not restarted"
+    assert (step.failed, three.voters(), three.get("secret kvorum-peer-tls")) == ([], voters, secret)
+
+
+def test_the_members_return_after_all_pods_are_deleted(three: Release) -> None:
+    voters, addresses = three.voters(), {pod["status"]["podIP"] for pod in three.pods().values()}
+    with three.step("delete all pods", 3):
+        three.run("kubectl delete pods --all")
+    assert three.voters() == voters
+    assert not addresses & {pod["status"]["podIP"] for pod in three.pods().values()}
+
+
+def test_a_follower_that_loses_its_volume_replaces_itself(three: Release) -> None:
+    voters = three.voters()
+    pod = min(voters.keys() - {three.leader()})
+    with three.step("lose a follower's volume", 3) as step:
+        lose_volume(three, pod)
+        lost_at = time.monotonic()
+        wait_for_repair(three, step, pod, voters)
+    assert_only_writes_in_flight_failed(step, lost_at)
+
+
+def test_a_leader_that_crashes_and_loses_its_volume_replaces_itself(three: Release) -> None:
+    voters, pod = three.voters(), three.leader()
+    container = three.containers()[pod]
+    delete_claim, delete_pod = (command.replace("kvorum-1", pod) for command in page("Replace a lost volume"))
+    with three.step("lose the leader and its volume", 3) as step:
+        three.run(delete_claim, f"{delete_pod} --wait=false; ctr -n k8s.io tasks kill --all --signal=KILL {container}")
+        lost_at = time.monotonic()
+        wait_for_repair(three, step, pod, voters)
+    assert_only_writes_in_flight_failed(step, lost_at)
+
+
+def test_two_empty_members_found_nothing_until_the_survivor_is_forced(three: Release) -> None:
+    """The leader survives, because only it is certain to have every acknowledged write."""
+    survivor, running = three.leader(), three.containers()
+    lost = sorted(running.keys() - {survivor})
+    with three.step("lose two volumes, and continue with one member", 3, new_history=True):
+        three.run(
+            f"kubectl delete pvc --wait=false {' '.join(f'data-{pod}' for pod in lost)}",
+            f"kubectl delete pod {' '.join(lost)}",
+        )
+        lost_at = time.monotonic()
+        poll(lambda: len(three.containers()) == 3, "the start of the empty pods")
+        waiting, until = three.containers(), time.monotonic() + DNS_CACHE_SECONDS + 15
+        while time.monotonic() < until:  # by then, all pods have found each other
+            assert not three.ready() & set(lost)
+            time.sleep(1)
+        assert (three.ready(), three.containers()) == (set(), waiting)
+        assert three.load.acknowledged(since=lost_at) == []
+        for pod in lost:
+            assert "has no quorum" in three.run(f"kubectl logs {pod}")
+        three.run(*(command.replace("kvorum-2", survivor) for command in page("Recover from a lost majority")))
+
+
+def test_the_continuous_backup_restores_every_write(three: Release) -> None:
+    (values,) = manual.blocks(manual.section("Back up and restore", "kubernetes"), "yaml")
+    (three.folder / "values.yaml").write_text(three.run("helm get values kvorum --output=yaml") + values)
+    *removal, install, upgrade = page("Back up and restore")
+    volumes = {claim["spec"]["volumeName"] for claim in three.get("pvc")["items"]}
+    with bucket(three):
+        with three.step("restore from a bucket", 3, new_history=True):
+            three.run(upgrade)
+            pause_until_backed_up(three)
+            three.run(*removal, install)
+            three.load.resume()
+        assert not volumes & {claim["spec"]["volumeName"] for claim in three.get("pvc")["items"]}
+        with three.step("remove the restore's values", 3) as step:
+            three.run(upgrade)
+            pause_until_backed_up(three)
+            three.load.resume()
+        assert step.failed == []
