@@ -36,6 +36,11 @@ PARTS = (
     Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python")),
     Part("packages", ("system/operations/test_archive", "system/operations/test_image"), (ETCD, PACKAGES[1])),
     Part(
+        "kubernetes",
+        ("system/kubernetes/", "helm/"),
+        ("tests.system.kubernetes.programs:installed", "tests.system.kubernetes.programs:image"),
+    ),
+    Part(
         "hosts",
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
         PACKAGES,
