@@ -33,7 +33,8 @@ def running(policy=ON):
     ("policy", "application", "consent"),
     [
         (ON, OF_MEMBER_3, Consent.GIVEN),
-        (ON, OF_MEMBER_3._replace(token=0), Consent.GIVEN),
+        (ON._replace(token=0), OF_MEMBER_3, Consent.GIVEN),
+        (ON, OF_MEMBER_3._replace(token=0), Consent.OTHER_TOKEN),
         (ON, OF_MEMBER_3._replace(token=6), Consent.OTHER_TOKEN),
         (ON, OF_MEMBER_3._replace(urls=("no url",)), Consent.BAD_URLS),
         (ON, OF_MEMBER_3._replace(urls=("https://M1:2380",)), Consent.NOT_SILENT),

@@ -181,7 +181,10 @@ class Applicant:
             return f"{reason}. One did before, so this member begins no new cluster, unless you empty its directory"
         if not self.may_be_admitted or not names:
             return reason
-        return f"{reason}. A new one begins only if all members report that they are empty, also {', '.join(names)}"
+        return (
+            f"{reason}. A new one begins only if all members report that they are empty, also {', '.join(names)}. They "
+            "must have the same --initial-cluster and --initial-cluster-token"
+        )
 
     def _report(self, reason: str) -> None:
         if reason != self._reason:

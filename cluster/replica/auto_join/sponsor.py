@@ -62,7 +62,7 @@ class Sponsor:
         policy, peers = self.policy, self._peers
         if not policy.is_enabled:
             return Consent.SETTING_IS_OFF
-        if policy.token and application.token and policy.token != application.token:
+        if policy.token not in (0, application.token):  # a member that was added by hand often has none
             return Consent.OTHER_TOKEN
         try:
             check_urls(application.urls)
