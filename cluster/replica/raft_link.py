@@ -71,6 +71,7 @@ _HEAD_BYTES: Final = HEAD.size
 _pack_head: Final = HEAD.pack
 _unpack_head: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = HEAD.unpack_from
 _EXPRESS_KINDS: Final = (protocol.REQUEST, protocol.RESPONSE, protocol.QUORUM_SILENCE)
+_GREETINGS: Final = tuple(bytes([VERSION, kind]) for kind in (protocol.INTRODUCTION, protocol.PING))
 _JOIN_REQUEST: Final = _pack_head(VERSION, JOIN, 0, 0, 0)
 
 
@@ -183,9 +184,7 @@ class RaftLink:
             elif item is None and len(frames) == 2 and frames[1].startswith(protocol.APPLICATION_HEAD):
                 yield ApplicationRequest(frames[0], frames[1][_HEAD_BYTES:])
             elif item is None:
-                self._metrics.malformed_frames.add()
-                if not self._report_version(frames) and not self.is_applying:
-                    self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
+                self._report_dropped(frames)
                 if outsider := self._outsider(frames):
                     yield FromOutsider(outsider)
             elif isinstance(item, FromRemoved | Removed | Members):
@@ -228,6 +227,14 @@ class RaftLink:
         """The number of connections at the peer port, and of members that are heard without one."""
         returning = sum(other.is_only_on_return_path() for other in self._peers.values())
         return self._sockets.poller.connections(self._listener) + returning
+
+    def _report_dropped(self, frames: list[bytes]) -> None:
+        """With --auto-join, an empty member first greets its peers under an ID that they may not know."""
+        if self._node.auto_join and len(frames) > 1 and frames[1].startswith(_GREETINGS):
+            return
+        self._metrics.malformed_frames.add()
+        if not self._report_version(frames) and not self.is_applying:
+            self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
 
     def _report_version(self, frames: list[bytes]) -> bool:
         """Log a dropped message that is for this member and has another version. Returns whether it is one."""

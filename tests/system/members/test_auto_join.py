@@ -77,6 +77,7 @@ def test_a_cluster_grows_by_a_longer_list(tmp_path):
                 for node in new:
                     cluster.begin(node, state="new", wait=False, members=listed)
                 await_voters(cluster, listed)
+            assert "dropped a message" not in cluster.log(0)
             wipe(cluster, 1)
             cluster.begin(1, state="new", members=[0, 1, 2])  # it needs members that its list lacks
             await_voters(cluster, [0, 1, 2, 3, 4])
