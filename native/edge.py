@@ -62,7 +62,6 @@ USER_BYTES_MAX: int = lib.EDGE_USER_BYTES_MAX
 
 BOUNDS_MS: list[int] = list(lib.edge_bounds_ms)
 
-_PEM_BYTES_MAX = 8192
 _VERSION_TEXT_BYTES, _METHODS_MAX = 32, 256  # the sizes of the arrays that edge_version_stats fills
 
 _RECORD = struct.Struct("<IBBHQ")
@@ -139,17 +138,6 @@ class TlsError(Exception):
 def record(kind: int, call: int, payload: bytes = b"", *, status: int = 0, method: int = 0) -> bytes:
     """One record for deliver(): edge.h lists the kinds."""
     return _RECORD.pack(len(payload), method, kind, status, call) + payload
-
-
-def self_signed(hosts: str, days: int) -> tuple[bytes, bytes]:
-    """A new self-signed certificate, and its key, as PEM. Raises TlsError.
-
-    hosts: alternative names in OpenSSL's form, "IP:127.0.0.1,DNS:localhost".
-    """
-    certificate, key = ffi.new("char[]", _PEM_BYTES_MAX), ffi.new("char[]", _PEM_BYTES_MAX)
-    if lib.edge_tls_self_signed(hosts.encode(), days, certificate, key, _PEM_BYTES_MAX):
-        raise TlsError(f"OpenSSL cannot make a certificate for {hosts}")
-    return ffi.string(certificate), ffi.string(key)
 
 
 def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, int]:

@@ -67,6 +67,27 @@ def extend(ca: Pair, chain: bytes, *, now: float, days: int = DAYS) -> bytes:
     return _again(ca, old, now, days, old.parsed.public_key())
 
 
+def make_self_signed(hosts: Iterable[str], *, now: float, days: int) -> Pair:
+    """A server's certificate for auto-TLS: it protects against eavesdropping, but proves no identity. `hosts` need not
+    be valid host names, because the name of a socket file is among them. Raises CertificateError."""
+    pem, subject = _new_key(), x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvorum")])
+    key = _key(pem)
+    builder = (
+        x509.CertificateBuilder()
+        .subject_name(subject)
+        .issuer_name(subject)
+        .public_key(key.public_key())
+        .serial_number(x509.random_serial_number())
+        .not_valid_before(_time(now))
+        .not_valid_after(_time(_end(now, days)))
+        .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
+        .add_extension(_key_usage(enciphers=True, is_ca=False), critical=True)
+        .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
+        .add_extension(x509.SubjectAlternativeName(map(_alternative_name, hosts)), critical=False)
+    )
+    return Pair(_sign(builder, key), pem)
+
+
 def extend_self_signed(pair: Pair, *, now: float, days: int) -> bytes:
     """The same self-signed certificate with a new end. Its beginning does not move forward, so it is also valid if
     `now` is wrongly in the future. Raises CertificateError."""
@@ -136,17 +157,7 @@ def _issue(
 
 
 def _builder(subject: x509.Name, key: PublicKey, now: float, end: float, *, is_ca: bool) -> x509.CertificateBuilder:
-    usage = x509.KeyUsage(
-        digital_signature=True,
-        content_commitment=False,
-        key_encipherment=isinstance(key, rsa.RSAPublicKey),
-        data_encipherment=False,
-        key_agreement=False,
-        key_cert_sign=is_ca,
-        crl_sign=is_ca,
-        encipher_only=False,
-        decipher_only=False,
-    )
+    usage = _key_usage(enciphers=isinstance(key, rsa.RSAPublicKey), is_ca=is_ca)
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -157,6 +168,20 @@ def _builder(subject: x509.Name, key: PublicKey, now: float, end: float, *, is_c
         .add_extension(x509.BasicConstraints(ca=is_ca, path_length=None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+    )
+
+
+def _key_usage(*, enciphers: bool, is_ca: bool) -> x509.KeyUsage:
+    return x509.KeyUsage(
+        digital_signature=True,
+        content_commitment=False,
+        key_encipherment=enciphers,
+        data_encipherment=False,
+        key_agreement=False,
+        key_cert_sign=is_ca,
+        crl_sign=is_ca,
+        encipher_only=False,
+        decipher_only=False,
     )
 
 
@@ -188,7 +213,7 @@ def _alternative_name(host: str) -> x509.GeneralName:
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
-        return x509.DNSName(host)
+        return x509.DNSName(host if host.isascii() else reading.normal_host(host))
 
 
 def _end(now: float, days: int) -> float:

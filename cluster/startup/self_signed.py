@@ -27,7 +27,6 @@ from cluster.config.tls import Tls
 from cluster.runtime import log
 from cluster.runtime.child import die_with_parent
 from kvorum._files import sync_dir
-from native import edge
 from native.edge import TlsError
 
 RENEWAL_DAYS = 45
@@ -52,11 +51,11 @@ def _maintain(tls: Tls | PeerTls, urls: Sequence[str], now: float) -> None:
         if not old.has_key(reading.private_key(pair.key)):
             raise CertificateError(f"it does not belong to {tls.key}")
     except FileNotFoundError:
-        _create(tls, urls, days)
+        _create(tls, urls, now, days)
         return
     except CertificateError as error:
         log.warn(f"TLS: replacing the self-signed certificate {tls.certificate} and its key: {error}")
-        _create(tls, urls, days)
+        _create(tls, urls, now, days)
         return
     if old.ends - now < RENEWAL_DAYS * issuing.DAY:
         try:
@@ -67,29 +66,33 @@ def _maintain(tls: Tls | PeerTls, urls: Sequence[str], now: float) -> None:
             log.info(f"TLS: renewed the self-signed certificate {tls.certificate} for {days} days")
 
 
-def _create(tls: Tls | PeerTls, urls: Sequence[str], days: int) -> None:
-    certificate, key = edge.self_signed(_alternative_names(urls), days)
+def _create(tls: Tls | PeerTls, urls: Sequence[str], now: float, days: int) -> None:
+    try:
+        pair = issuing.make_self_signed(_hosts(urls), now=now, days=days)
+    except CertificateError as error:
+        raise TlsError(f"cannot make the self-signed certificate {tls.certificate}: {error}") from error
     folder = Path(tls.key).parent
     os.makedirs(folder, mode=0o700, exist_ok=True)
     Path(tls.certificate).unlink(missing_ok=True)
     sync_dir(folder)
-    files.write(tls.key, key, 0o600)
-    files.write(tls.certificate, certificate, 0o600)
+    files.write(tls.key, pair.key, 0o600)
+    files.write(tls.certificate, pair.certificate, 0o600)
 
 
-def _alternative_names(urls: Sequence[str]) -> str:
-    names: dict[str, None] = {}
+def _hosts(urls: Sequence[str]) -> list[str]:
+    """The names and addresses for the certificate, each once."""
+    hosts = []
     for url in urls:
         if path := listeners.path(url):  # etcd's clients expect the file's name in the certificate
             if re.fullmatch(r"[A-Za-z0-9._-]+", os.path.basename(path)):
-                names[f"DNS:{os.path.basename(path)}"] = None
+                hosts.append(os.path.basename(path))
             continue
         host = url.partition("://")[2].rpartition(":")[0].strip("[]")
         try:
-            names[f"IP:{ipaddress.ip_address(host)}"] = None
+            hosts.append(str(ipaddress.ip_address(host)))
         except ValueError:
-            names[f"DNS:{host}"] = None
-    return ",".join(names) or "DNS:localhost"
+            hosts.append(host)
+    return list(dict.fromkeys(hosts)) or ["localhost"]
 
 
 def main(argv: Sequence[str]) -> int:

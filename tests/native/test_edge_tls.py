@@ -13,13 +13,12 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import grpc
 import pytest
-from cryptography import x509
 
+from cluster.certificates import issuing
 from native import edge
 from native.edge import Edge, Limits, TlsError, record
 from tests import skips
@@ -305,20 +304,15 @@ def test_a_revocation_counts_from_the_next_connection_on(files: TlsFiles) -> Non
 
 
 def test_a_certificate_that_signs_itself(tmp_path: Path) -> None:
-    certificate, key = edge.self_signed("IP:127.0.0.1,DNS:localhost", 365)
+    pair = issuing.make_self_signed(["127.0.0.1", "localhost"], now=time.time(), days=365)
     files = tmp_path / "own.pem", tmp_path / "own.key"
-    for file, text in zip(files, (certificate, key), strict=True):
+    for file, text in zip(files, (pair.certificate, pair.key), strict=True):
         file.write_bytes(text)
     with service(prepare=lambda e: e.tls(*map(str, files)) is None) as own:
         context = ssl.create_default_context(cafile=str(files[0]))
         for name in ("127.0.0.1", "localhost"):
             raw = socket.create_connection(("127.0.0.1", own.port), timeout=WAIT)
             context.wrap_socket(raw, server_hostname=name).close()
-    found = x509.load_pem_x509_certificate(certificate)
-    assert timedelta(364) < found.not_valid_after_utc - datetime.now(UTC) <= timedelta(365)
-    assert edge.self_signed("IP:127.0.0.1", 1) != edge.self_signed("IP:127.0.0.1", 1)
-    with pytest.raises(TlsError, match="nonsense"):
-        edge.self_signed("nonsense", 1)
 
 
 def test_versions_and_ciphers_are_as_told(files: TlsFiles) -> None:

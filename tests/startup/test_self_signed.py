@@ -1,4 +1,4 @@
-"""The certificates of auto-TLS are renewed (cluster/startup/self_signed.py and renewal.py)."""
+"""The certificates of auto-TLS are created and renewed (cluster/startup/self_signed.py and renewal.py)."""
 
 import errno
 import itertools
@@ -9,12 +9,13 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from cryptography import x509
 
 from cluster.certificates import reading
 from cluster.certificates.issuing import DAY
 from cluster.config import node
 from cluster.startup import certificates, renewal, self_signed
-from native.edge import Edge
+from native.edge import Edge, TlsError
 
 SETTINGS = {
     "listen-client-urls": "https://127.0.0.1:2379",
@@ -38,6 +39,38 @@ def loaded(config):
         with closing(Edge([])) as front:
             certificates.load(front, tls)
     return [reading.certificates(Path(tls.certificate).read_bytes())[0] for tls in (config.tls, config.peer_tls)]
+
+
+def test_a_new_certificate_is_for_a_server_and_has_its_own_key(config):
+    client, peer = loaded(config)
+    for one in (client, peer):
+        assert (one.subject, one.issuer, one.ends - one.starts) == ("O=kvorum", "O=kvorum", 730 * DAY)
+        assert (one.is_ca, one.serves, one.connects, one.signed(one)) == (False, True, False, True)
+        assert one.starts <= time.time()
+    assert client.parsed.public_key() != peer.parsed.public_key()
+
+
+@pytest.mark.parametrize(
+    ("url", "name"),
+    [
+        ("https://[0:0::1]:2379", "::1"),
+        ("https://Etcd_1.example.:2379", "Etcd_1.example."),
+        ("https://bücher.example:2379", "xn--bcher-kva.example"),
+        ("unixs:///run/etcd.sock", "etcd.sock"),
+    ],
+)
+def test_a_new_certificate_names_each_host_once(tmp_path, url, name):
+    config = node.resolve(SETTINGS | {"data-dir": str(tmp_path)}, str(tmp_path))
+    config = config._replace(advertise_client_urls=(url, "https://127.0.0.1:1", url))
+    self_signed.maintain(config, time.time())
+    names = reading.extension(loaded(config)[0].parsed, x509.SubjectAlternativeName)
+    assert [str(one.value) for one in names] == ["127.0.0.1", name]
+
+
+def test_a_name_that_no_certificate_can_hold_is_reported(tmp_path):
+    config = node.resolve(SETTINGS | {"data-dir": str(tmp_path)}, str(tmp_path))
+    with pytest.raises(TlsError, match=r"ü\.\.example"):
+        self_signed.maintain(config._replace(advertise_client_urls=("https://ü..example:2379",)), time.time())
 
 
 @pytest.mark.parametrize(("days", "is_due"), [(-20000, False), (680, False), (690, True), (5000, True)])

@@ -34,9 +34,9 @@
  * behind the last stream of a GOAWAY is passed on, and none whose deadline has passed. No deadline is reported early.
  *
  * For one thread. Only edge_poll() blocks, if it is given a timeout. Files: edge.c (the functions below), edge_conn.c
- * (sockets and connections), edge_write.c, edge_tls.c, edge_selfsigned.c, edge_http2.c (sessions), edge_grpc.c (calls
- * and messages), edge_headers.c, edge_flow.c, edge_dispatch.c, edge_gzip.c, edge_answer.c, edge_json.c,
- * edge_util.c (memory, time, the batch). */
+ * (sockets and connections), edge_write.c, edge_tls.c, edge_http2.c (sessions), edge_grpc.c (calls and messages),
+ * edge_headers.c, edge_flow.c, edge_dispatch.c, edge_gzip.c, edge_answer.c, edge_json.c, edge_util.c (memory, time,
+ * the batch). */
 #ifndef KVORUM_EDGE_H
 #define KVORUM_EDGE_H
 
@@ -247,10 +247,6 @@ const char *edge_tls_error(const struct edge *e);
 
 /* The address of the last client with which there was no TLS, and why: "10.0.0.1:5000: certificate has expired". */
 const char *edge_tls_refusal(const struct edge *e);
-
-/* Make a key and a self-signed certificate, valid for `days` from now. `hosts` are alternative names in OpenSSL's form:
- * "IP:127.0.0.1,DNS:localhost". Writes both as PEM text into `room` bytes each. Returns 0, or -1 if that fails. */
-int edge_tls_self_signed(const char *hosts, int days, char *certificate, char *key, size_t room);
 
 /* Write the JSON of the adjacent records of one protobuf field that begin at data[*at] and hold KeyValues, with commas
  * between them. Stops at `end`, at a record that is unusual, and at one whose text might not fit into `room` bytes.
