@@ -185,7 +185,7 @@ MODULES = {
         "cluster.apply.corruption",
         "cluster.apply.shutdown",
         "cluster.apply.proposer.features",
-        "cluster.apply.feed",
+        "cluster.apply.watch_feed",
         "cluster.apply.space.flushes",
         "cluster.apply.proposer.high_water",
         "cluster.apply.leases.keepalives",

@@ -37,7 +37,6 @@ from cluster.apply.calls.builder import CallOptions, build_calls
 from cluster.apply.change_feed import ChangeFeedCalls
 from cluster.apply.corruption import CorruptionCheck
 from cluster.apply.damaged_history import DamagedHistory
-from cluster.apply.feed import Feed
 from cluster.apply.leases.lessor import Lessor
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.membership import MembershipChanges
@@ -49,6 +48,7 @@ from cluster.apply.reporter import Reporter
 from cluster.apply.shutdown import Shutdown
 from cluster.apply.snapshots.builder import SnapshotOptions, build_snapshots
 from cluster.apply.space.builder import SpaceOptions, build_space
+from cluster.apply.watch_feed import WatchFeed
 from cluster.apply.writes.admission import Admission
 from cluster.apply.writes.client_sessions import ClientSessions
 from cluster.apply.writes.entries import COST_SECONDS
@@ -174,7 +174,7 @@ class Applyd:
         self._calls, self._auth, self._reads, self.space = calls, auth, reads, space
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
-        self.feed = Feed(keyspace, link.to_watch, first_session=raft.epoch << 32)
+        self.feed = WatchFeed(keyspace, link.to_watch, first_session=raft.epoch << 32)
         self._history = DamagedHistory(self.feed, health, link.to_watch, raft.election_ticks)
         self.shutdown = Shutdown(keyspace, raft, self._has_requests, calls.outbox)
         self._corruption = CorruptionCheck(keyspace, raft, health, *member.corruption_check, clock)

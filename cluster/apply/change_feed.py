@@ -5,8 +5,6 @@ Both are linearizable reads, so a member that lags or is cut off gives no respon
 A compaction at the current revision would take the newest events from a backup that is a moment behind. So the sweep
 stops before the events that a recent client has not fetched, but for at most HOLD_SECONDS after the compaction. No
 replicated result depends on the progress of the sweep.
-
-cluster/apply/feed.py is unrelated: it sends events to the watch process.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster.apply.feed import Feed
 from cluster.apply.proposer.store_health import StoreHealth
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.message_types import History, HistoryRequest, Message, RevisionPart, RevisionRequest
 from storage.engine.rocks_errors import StoreDamaged
 
@@ -20,7 +20,9 @@ WAIT_ELECTIONS = 5
 
 
 class DamagedHistory:
-    def __init__(self, feed: Feed, health: StoreHealth, send: Callable[[Message], None], election_ticks: int) -> None:
+    def __init__(
+        self, feed: WatchFeed, health: StoreHealth, send: Callable[[Message], None], election_ticks: int
+    ) -> None:
         self._feed, self._health, self._send = feed, health, send
         self._wait_ticks, self._waited = WAIT_ELECTIONS * election_ticks, 0
         self._held: dict[type, Message] = {}  # the watch process has one request of each type in flight

@@ -37,7 +37,7 @@ DELIVERY_BYTES: Final = 1 << 18
 """Changes that arrive in one turn are delivered together, in batches of about this size."""
 ACKNOWLEDGE_BYTES: Final = 1 << 18
 """Changes are acknowledged after this many bytes, and at every tick. More frequent acknowledgements would only wake
-apply: its flow-control window is far larger (cluster/apply/feed.py)."""
+apply: its flow-control window is far larger (cluster/apply/watch_feed.py)."""
 PARTS_AHEAD = 2
 """The number of parts of a large revision that are requested ahead, for each plain slice that a pass would read."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections import deque
 
-from cluster.apply.feed import Feed
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.subscribers import Subscription
 from cluster.ipc.transport import ClientFrame
 from cluster.watch.watchd import Watchd
@@ -55,7 +55,9 @@ class BroadcastWorld(World):
         """The session between apply and watch ends, and a new one begins."""
         self.to_apply.clear()
         self.to_watch = deque(item for item in self.to_watch if isinstance(item, ClientFrame | Subscription))
-        self.feed = Feed(self.keyspace, lambda message: self.to_watch.append(message), self.dice.getrandbits(40) << 20)
+        self.feed = WatchFeed(
+            self.keyspace, lambda message: self.to_watch.append(message), self.dice.getrandbits(40) << 20
+        )
         self.feed.recovered(1)
 
     def published(self, frame: bytes) -> None:

@@ -1,6 +1,6 @@
-"""The watch process with apply's Feed.
+"""The watch process with apply's WatchFeed.
 
-A real keyspace and Feed on one side, Watchd on the other, queues between them that the test may cut, and clients whose
+A real keyspace and feed on one side, Watchd on the other, queues between them that the test may cut, and clients whose
 connections take messages only when the test lets them. No sockets, no clock.
 """
 
@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Container
 
-from cluster.apply.feed import Feed
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.message_types import HistoryRequest, Message, RevisionRequest, Tick, WatchAck, WatchAttach, WatchDetach
 from cluster.ipc.transport import ClientFrame
 from cluster.runtime.metrics import WatchMetrics
@@ -87,7 +87,7 @@ class World:
         self.keyspace = Keyspace(MemoryEngine())
         self.to_watch: deque[object] = deque()
         self.to_apply: deque[Message] = deque()
-        self.feed = Feed(self.keyspace, self.to_watch.append, first_session=0)
+        self.feed = WatchFeed(self.keyspace, self.to_watch.append, first_session=0)
         if caught_up:
             self.feed.recovered(1)
         self.response_bytes_max = response_bytes_max

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.apply.feed import HOLD_TICKS
+from cluster.apply.watch_feed import HOLD_TICKS
 from cluster.watch.broadcast import GAP_TICKS
 from cluster.watch.clients import PATIENCE_TICKS
 from kvorum.core.watch import State, Watch

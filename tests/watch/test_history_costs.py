@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from cluster.apply import feed
+from cluster.apply import watch_feed
 from cluster.ipc.message_types import ROW_BYTES, History, HistoryRequest, WatchAttach, WatchAttached
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -179,7 +179,7 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
     monkeypatch.setattr(range_tombstones, "KEYS_MAX", 2)
     for name, value in ("FIRST_ROWS", 4), ("STEP_ROWS", 6), ("SKIPPED_MAX", 2), ("POSITIONS_MAX", 3):
         monkeypatch.setattr(selected_history, name, value)
-    monkeypatch.setattr(feed, "READ_BYTES", 300)
+    monkeypatch.setattr(watch_feed, "READ_BYTES", 300)
     rng, world, reached = random.Random(seed), World(), Counter[str]()
     store, names, step = world.keyspace, [b"a", b"a\0", b"a\0\0", b"b", b"c", b"cc", b"d", b"e"], SelectedHistory.step
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 import storage.mvcc.range_tombstones
-from cluster.apply.feed import Feed
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.message_types import Progress, Rules, Tick, WatchAttach, WatchLost
 from cluster.ipc.subscribers import Subscription
 from cluster.serving import budget, connection, intake, outbox
@@ -55,7 +55,7 @@ def test_headers_do_not_fall_while_a_restarted_apply_process_replays(world: Worl
         world.put(b"k", value)
     world.settle(1)
     world.keyspace, world.number = Keyspace(MemoryEngine()), 0
-    world.feed = Feed(world.keyspace, world.to_watch.append, first_session=1 << 32)
+    world.feed = WatchFeed(world.keyspace, world.to_watch.append, first_session=1 << 32)
     world.put(b"k", b"1")
     world.settle(3)
     world.stalled.clear()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.feed import Feed
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.message_types import Tick
 from cluster.watch.clients import PATIENCE_TICKS
 from kvorum import etcd_pb2 as pb
@@ -72,7 +72,7 @@ class OlderStore:
         world.keyspace = self.keyspace
         world.to_apply.clear()
         world.to_watch.clear()
-        world.feed = Feed(self.keyspace, world.to_watch.append, first_session=1 << 32)
+        world.feed = WatchFeed(self.keyspace, world.to_watch.append, first_session=1 << 32)
 
     def replay(self, count: int) -> None:
         self.world.feed.changed(self._apply(count))

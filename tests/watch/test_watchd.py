@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.apply.feed import Feed
+from cluster.apply.watch_feed import WatchFeed
 from cluster.ipc.message_types import Changes, Tick, WatchAck
 from cluster.ipc.shared_records import ACCEPTS_SHARED, SHARED_HEAD
 from cluster.watch.session import ACKNOWLEDGE_BYTES
@@ -493,7 +493,7 @@ def test_requests_wait_in_order_for_changes_that_their_client_may_know(world: Wo
     world.ask(b"c", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, cancel.SerializeToString()))
     assert (world.responses(b"c"), world.watchd.awaits_changes) == ([], True)
     if lost:
-        world.feed = Feed(world.keyspace, world.to_watch.append, first_session=1 << 32)
+        world.feed = WatchFeed(world.keyspace, world.to_watch.append, first_session=1 << 32)
         world.feed.recovered(1)
         world.settle(3)
     else:

@@ -57,7 +57,7 @@ SELECTED_READS_MAX = 8
 _READER: Final = "watch"
 
 
-class Feed:
+class WatchFeed:
     """Has at most one session: with the watch process that attached last."""
 
     def __init__(self, keyspace: Keyspace, send: Callable[[Message], None], first_session: int) -> None:
