@@ -20,6 +20,7 @@ from cluster.deploy.keyring import Source
 from cluster.deploy.settings import Value
 from cluster.deploy.steps import Refusal
 from kvorum.backup.store import is_bucket
+from storage.log.configuration import MEMBERS_MAX
 
 MEMBERS, MONITORING, ETCD = "kvorum", "kvorum_monitoring", "kvorum_etcd"
 """The groups."""
@@ -32,7 +33,6 @@ SKIPPED = "skipped"
 PEER_CA, CLIENTS_CA = "peer-ca", "clients-ca"
 PROMETHEUS = "prometheus"
 """The name of the monitoring host's client certificate."""
-MEMBERS_MAX = 40
 
 _CERTIFICATES = {
     PEER_CA: ("kvorum_peer_ca", "kvorum_peer_cert", "kvorum_peer_key"),

@@ -54,6 +54,7 @@ from cluster.runtime.exits import exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
 from cluster.runtime.process import Process
+from cluster.runtime.stop_times import DRAIN_SECONDS
 from cluster.scheduler import Scheduler
 from cluster.startup import certificates
 from kvorum import wire
@@ -79,7 +80,6 @@ WATCH_HANG_SECONDS = 10.0
 """Watch is treated as disconnected after this long without a tick."""
 REFUSING_WAIT_MS: Final = 20
 """While clients are refused, every turn checks whether the member is back, because they come as soon as it is ready."""
-GRACE_SECONDS = 2.0
 
 
 class Link(outgoing.Sender, Protocol):
@@ -445,8 +445,8 @@ def main(argv: Sequence[str]) -> int:
         heap.turn()
     gateway.drain()
     gateway.dispatcher.stop()
-    deadline = time.monotonic() + GRACE_SECONDS
-    while front.drain(GRACE_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
+    deadline = time.monotonic() + DRAIN_SECONDS
+    while front.drain(DRAIN_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
         link.wait(ms_max=min(gateway.wait_ms, RETRY_MS), relayed=False)
         gateway.turn()
     front.close()

@@ -15,15 +15,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.ipc.token_limits import PINNED_MAX, SLOTS_MAX, TOKEN_BYTES_MAX
 from kvorum import wire
 from kvorum.wire import Kind
 
-SLOTS_MAX = 4096
-PINNED_MAX = 16384
-"""The maximum number of pinned slots. They are numbered from SLOTS_MAX + 1."""
-TOKEN_BYTES_MAX = 2048
-"""Longer tokens are invalid (cluster/apply/auth/logins.py). They are truncated to one byte more, so they stay
-invalid."""
 _BEARER = b"bearer "
 
 

@@ -18,11 +18,9 @@ from typing import NamedTuple
 
 from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.membership import ChangeKind
+from cluster.replica.link_limits import LINKS_MAX
 from kvorum import etcd_pb2 as pb
-from storage.log.configuration import MEMBERS_MAX, decode
-
-LINKS_MAX = MEMBERS_MAX + 8
-"""The limit on members that the raft process connects to. They include all members of the newest membership."""
+from storage.log.configuration import decode
 
 
 class KnownMembership(NamedTuple):

@@ -33,13 +33,13 @@ from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_codec as codec
 from cluster.replica.cluster_clock import AGREEMENT, ClusterClock
+from cluster.replica.link_limits import EXPRESS_PEERS_MAX, REMOVED_LINKS_MAX
 from cluster.replica.links import FromPeer, Input
 from cluster.replica.member_link import MemberLink
 from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
 from cluster.replica.peer_connections import EXPRESS_TYPES
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.peer_versions import PeerVersions
-from cluster.replica.peers import LINKS_MAX
 from cluster.replica.return_path import reply_briefly
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
@@ -51,11 +51,6 @@ from storage.log.configuration import decode
 PING_SECONDS = 5.0
 """How often the round trip to each peer and its clock are measured."""
 ECHO_SECONDS_MAX = 600.0
-REMOVED_LINKS_MAX = 8
-"""The limit on connections to removed members. Together with LINKS_MAX peer connections, the snapshot relay's
-FETCHERS_MAX, and three sources of the process itself, they fit into a Poller."""
-EXPRESS_PEERS_MAX = LINKS_MAX // 2
-"""With more peers, the Poller has no room for express connections."""
 
 
 class SnapshotCall(NamedTuple):

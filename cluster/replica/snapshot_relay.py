@@ -23,15 +23,13 @@ from typing import NamedTuple, Protocol
 
 from cluster.ipc import sockets
 from cluster.ipc.tickets import TICKET_BYTES
+from cluster.replica.link_limits import FETCHERS_MAX
 from cluster.runtime import log
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from native.poller import Dealer
 
 _SLOT = 1
-FETCHERS_MAX = 4
-"""More than MEMBER_SNAPSHOTS_MAX (cluster/apply/snapshots/sender.py). A further fetcher evicts the one that has been
-idle longest."""
 WAITING_MAX = 16
 """The limit on fetchers whose tickets are not verified yet."""
 CALL_BYTES_MAX = 1 << 20

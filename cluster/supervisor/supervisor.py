@@ -42,6 +42,7 @@ from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
+from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
 from cluster.startup import initial_backup, lost_member, migration, node_key, node_log, provisional, succession
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
@@ -61,8 +62,6 @@ CHILDREN = {
 }
 """The processes of a node and the modules they run, in the order in which they start. There may be several gateways."""
 
-GRACE_SECONDS = 5.0
-"""The time between SIGTERM and SIGKILL."""
 WATCH_SECONDS = 1.0
 """How often the run directory, the crash loops and other nodes' requests for ports are checked."""
 _PORT_USERS = {
@@ -197,10 +196,9 @@ class Supervisor:
         return code
 
     def _stop_processes(self) -> None:
-        """Stop all processes in order. This takes at most 25 s, which is less than TimeoutStopSec in
-        ops/systemd/kvorum.service."""
-        gateways = self.config.gateways  # up to 64, which may share few cores
-        self._manager.stop(gateways, grace_seconds=GRACE_SECONDS * (1 + len(gateways[1:]) / 64))
+        """Stop all processes in order. `node_stop_seconds` in cluster/runtime/stop_times.py counts these stages."""
+        gateways = self.config.gateways
+        self._manager.stop(gateways, grace_seconds=gateways_grace_seconds(len(gateways)))
         self._manager.stop(["watch"], ["apply"], ["raft"], grace_seconds=GRACE_SECONDS)
 
     def _watch(self) -> float:

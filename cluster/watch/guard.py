@@ -15,15 +15,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.ipc.token_limits import SLOTS_MAX, TOKEN_BYTES_MAX
 from cluster.watch.broadcast import Reader, WatchSpec
 from kvorum import errors
 from storage.state import auth
 from storage.state.auth import Auth
 from storage.state.permissions import Permissions
 
-TOKEN_BYTES_MAX = 2048
-SLOTS_MAX = 4096
-"""The limit for token slots per connection. A gateway uses no more (cluster/gateway/tokens.py)."""
 TOKEN_CACHE_TICKS = 10
 """How long a token lookup is cached for new requests."""
 LOOKUP_RETRY_TICKS = 50

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.gateway.tokens import PINNED_MAX, SLOTS_MAX
+from cluster.ipc.token_limits import PINNED_MAX, SLOTS_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

@@ -13,8 +13,8 @@ from cluster.gateway.gatewayd import HANG_SECONDS, STATUS_SECONDS
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.methods import methods
 from cluster.gateway.responses import INTERNAL
-from cluster.gateway.tokens import TOKEN_BYTES_MAX
 from cluster.ipc.message_types import Tick
+from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from cluster.ipc.transport import RETRY_MS
 from cluster.runtime import call_counts
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED

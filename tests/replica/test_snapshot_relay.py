@@ -8,7 +8,8 @@ import pytest
 
 from cluster.apply.snapshots.sender import HAVE_MAX
 from cluster.ipc.tickets import is_own_ticket, make_ticket
-from cluster.replica.snapshot_relay import CALL_BYTES_MAX, FETCHERS_MAX, WAITING_MAX, SnapshotRelay, is_snapshot_call
+from cluster.replica.link_limits import FETCHERS_MAX
+from cluster.replica.snapshot_relay import CALL_BYTES_MAX, WAITING_MAX, SnapshotRelay, is_snapshot_call
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method

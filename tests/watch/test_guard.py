@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.ipc.token_limits import SLOTS_MAX
 from cluster.watch.clients import WAIT_TICKS
-from cluster.watch.guard import SLOTS_MAX, Guard
+from cluster.watch.guard import Guard
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method

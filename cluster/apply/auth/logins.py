@@ -32,14 +32,12 @@ from typing import Final
 
 from cluster.apply.auth.jwt_tokens import Claims, JwtTokens
 from cluster.apply.proposer.callers import Principal
+from cluster.ipc.token_limits import HIGHEST_SLOT, TOKEN_BYTES_MAX
 from kvorum import errors
 from storage.keyspace import Commit, Keyspace
 from storage.state import auth
 from storage.state.auth import Auth
 
-TOKEN_BYTES_MAX = 2048
-SLOT_MAX = 65535
-"""The highest slot that fits into the `status` of a record."""
 PURGE_TICKS = 100
 CHECKED_MAX: Final = 16
 """The limit of JWT checks in a turn. A check takes 0.1 to 0.2 ms, and any client can send forged tokens."""
@@ -111,7 +109,7 @@ class Logins:
 
     def bind(self, identity: bytes, slot: int, token: bytes) -> None:
         """Put a token into a slot of a client's connection. An invalid one frees the slot."""
-        if slot > SLOT_MAX:
+        if slot > HIGHEST_SLOT:
             return
         login = self._find(token)
         if login is not None:

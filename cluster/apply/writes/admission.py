@@ -22,7 +22,6 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.apply.auth.builder import Auth
-from cluster.apply.auth.logins import TOKEN_BYTES_MAX
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.requests import parsed
 from cluster.apply.calls.routes import Route
@@ -36,6 +35,7 @@ from cluster.apply.writes.entries import act_for
 from cluster.apply.writes.lanes import classified
 from cluster.apply.writes.transactions import Transactions
 from cluster.apply.writes.write_queue import WriteQueue
+from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -8,6 +8,7 @@ from google.protobuf.message import Message
 
 from cluster.apply.auth import logins
 from cluster.apply.writes.admission import DEFER_SECONDS
+from cluster.ipc.token_limits import HIGHEST_SLOT
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
@@ -112,8 +113,8 @@ def test_a_slot_is_of_one_connection_and_can_be_freed(member: Member) -> None:
 
 def test_a_slot_that_no_call_can_name_takes_no_memory(member: Member) -> None:
     token = member.login("ada")
-    member.send(put_in(logins.SLOT_MAX, token), *(put_in(logins.SLOT_MAX + more, token) for more in range(1, 100)))
-    assert member.apply._auth.logins._slots[b"c"].keys() == {1, logins.SLOT_MAX}
+    member.send(put_in(HIGHEST_SLOT, token), *(put_in(HIGHEST_SLOT + more, token) for more in range(1, 100)))
+    assert member.apply._auth.logins._slots[b"c"].keys() == {1, HIGHEST_SLOT}
 
 
 def test_a_frame_may_have_calls_of_several_users(member: Member) -> None:

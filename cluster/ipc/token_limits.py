@@ -1,0 +1,24 @@
+"""The limits on auth tokens and their slots, on which the gateway, apply and watch must agree.
+
+A connection sends a token once, and then refers to it by a slot number (cluster/gateway/tokens.py):
+
+    1 ........ SLOTS_MAX | ........ SLOTS_MAX + PINNED_MAX | ........ HIGHEST_SLOT
+    reassigned when full | pinned, for certificates' users | not used by a gateway
+
+Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+TOKEN_BYTES_MAX: Final = 2048
+"""Longer tokens are invalid. A gateway truncates them to one byte more, so they stay invalid."""
+SLOTS_MAX: Final = 4096
+"""The slots that a gateway reassigns. The watch process keeps as many for each connection."""
+PINNED_MAX: Final = 16384
+"""The slots that a gateway never reassigns."""
+HIGHEST_SLOT: Final = 65535
+"""The highest slot that fits into the `status` of a record."""
+
+assert SLOTS_MAX + PINNED_MAX <= HIGHEST_SLOT

@@ -1,0 +1,27 @@
+"""How long a node and its processes may take to stop. Each period must end before the one around it does:
+
+    a gateway's drain  <  SIGTERM to SIGKILL for one process  <  the whole node  <  the service manager's timeout
+
+The last one is in ops/systemd/kvorum.service and in the Helm chart. tests/test_related_limits.py checks it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+DRAIN_SECONDS: Final = 2.0
+"""How long a gateway lets the calls in progress finish."""
+GRACE_SECONDS: Final = 5.0
+"""The time between the supervisor's SIGTERM and its SIGKILL."""
+
+assert DRAIN_SECONDS < GRACE_SECONDS
+
+
+def gateways_grace_seconds(gateways: int) -> float:
+    """The gateways stop together. Up to 64 of them may share few cores, so they get up to twice the time."""
+    return GRACE_SECONDS * (1 + max(gateways - 1, 0) / 64)
+
+
+def node_stop_seconds(gateways: int) -> float:
+    """The time until the last SIGKILL, if every process ignores SIGTERM: the gateways, then watch, apply and raft."""
+    return gateways_grace_seconds(gateways) + 3 * GRACE_SECONDS
