@@ -101,6 +101,8 @@ class RaftdHarness:
         listens: bool = False,
         auto_join: Policy | None = None,
         may_found: bool = True,
+        members_unknown: bool = False,
+        has_damaged_store: bool = False,
     ) -> None:
         self.connections = 0
         self.wal = Wal(terms, hard_state)
@@ -143,6 +145,8 @@ class RaftdHarness:
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
             auto_join=auto_join,
             may_found=may_found,
+            members_unknown=members_unknown,
+            has_damaged_store=has_damaged_store,
         )
 
     # cluster.replica.raftd.Link

@@ -192,9 +192,8 @@ def test_member_that_lags_adopts_a_newer_membership() -> None:
 @pytest.mark.parametrize("has_grown", [False, True])
 def test_single_founder_without_its_store_gives_up_only_if_no_peer_appears(has_grown: bool) -> None:
     """An empty store names only the first members."""
-    harness = RaftdHarness(1, [1, 1, 1], HardState(1, 1, 3), listens=True)
+    harness = RaftdHarness(1, [1, 1, 1], HardState(1, 1, 3), listens=True, members_unknown=True)
     harness.core.log.release(2)
-    harness.raft._members_unknown = True
     harness.turn(attach(harness, 0))
     harness.tick(LISTEN - 1)
     if has_grown:
@@ -208,9 +207,8 @@ def test_single_founder_without_its_store_gives_up_only_if_no_peer_appears(has_g
 
 def test_single_founder_whose_damaged_store_had_other_voters_waits_for_them() -> None:
     """After a power loss they may start much later."""
-    harness = RaftdHarness(1, [1, 1, 1], HardState(1, 1, 3), listens=True)
+    harness = RaftdHarness(1, [1, 1, 1], HardState(1, 1, 3), listens=True, members_unknown=True, has_damaged_store=True)
     harness.core.log.release(2)
-    harness.raft._members_unknown = harness.raft._has_damaged_store = True
     harness.turn(attach(harness, 0))
     harness.tick(3 * LISTEN_MAX)
     harness.turn(Members(2, 2, membership((1, 2, 3))))

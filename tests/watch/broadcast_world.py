@@ -27,8 +27,8 @@ class BroadcastLink(Link):
 class BroadcastWorld(World):
     """A node that broadcasts, and its subscribers. `loss`: the share of publications that are lost."""
 
-    def __init__(self, dice: random.Random) -> None:
-        self.dice = dice
+    def __init__(self, dice: random.Random, share_from: int = 1) -> None:
+        self.dice, self.share_from = dice, share_from
         self.subscribers: dict[bytes, Subscriber] = {}
         self.loss = 0.0
         super().__init__(response_bytes_max=200)
@@ -41,11 +41,11 @@ class BroadcastWorld(World):
             new_board(),
             epoch=self.epoch,
             response_bytes_max=self.response_bytes_max,
-            progress_ticks=10,
+            progress_ticks=self.progress_ticks,
             election_ticks=self.election_ticks,
             work_clock=self.work_clock,
             broadcast="tcp://127.0.0.1:9",
-            share_from=1,
+            share_from=self.share_from,
             new_topic=lambda: self.dice.randbytes(16),
         )
         for subscriber in list(self.subscribers.values()):

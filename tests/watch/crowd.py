@@ -40,7 +40,7 @@ class Watch:
 class Crowd(World):
     """A turn has TURN_STEPS steps. `room`: how many more frames a connection takes, if that is limited."""
 
-    def __init__(self, response_bytes_max: int = 1 << 20) -> None:
+    def __init__(self, response_bytes_max: int = 1 << 20, progress_ticks: int = 10) -> None:
         self.watches: dict[Place, dict[int, Watch]] = {}
         self.room: dict[bytes, int] = {}
         self.probes: dict[Place, list[dict[int, list[Watch]]]] = {}
@@ -49,7 +49,7 @@ class Crowd(World):
         self.seen: Counter[str] = Counter()
         self._truth: dict[int, list[pb.Event]] = {}
         self._known = 0
-        super().__init__(response_bytes_max)
+        super().__init__(response_bytes_max, progress_ticks=progress_ticks)
         self.step_seconds = TURN_SECONDS / TURN_STEPS * 1.01
         self.settle(2)
 

@@ -76,8 +76,14 @@ class Link:
 class World:
     """One node's store, feed and watch process, joined by two queues; and the clients' connections."""
 
-    def __init__(self, response_bytes_max: int = 1 << 20, caught_up: bool = True, election_ticks: int = 10) -> None:
-        self.election_ticks = election_ticks
+    def __init__(
+        self,
+        response_bytes_max: int = 1 << 20,
+        caught_up: bool = True,
+        election_ticks: int = 10,
+        progress_ticks: int = 10,
+    ) -> None:
+        self.election_ticks, self.progress_ticks = election_ticks, progress_ticks
         self.chunked: set[bytes] = set()
         self.addresses: dict[bytes, str] = {}  # of the native clients; all others are local
         self.queued: dict[bytes, int] = {}
@@ -110,7 +116,7 @@ class World:
             new_board(),
             epoch=self.epoch,
             response_bytes_max=self.response_bytes_max,
-            progress_ticks=10,
+            progress_ticks=self.progress_ticks,
             election_ticks=self.election_ticks,
             work_clock=self.work_clock,
         )

@@ -267,8 +267,7 @@ def test_a_subscriber_returns_to_its_stream_when_publications_stop() -> None:
 
 
 def test_a_topic_is_offered_from_the_second_watcher_of_the_same_keys_on() -> None:
-    world = BroadcastWorld(random.Random(1))
-    world.watchd._requests._share_from = 2
+    world = BroadcastWorld(random.Random(1), share_from=2)
     subscribers = [Subscriber(world) for _ in range(3)]
     subscribers[0].watch(Watch(b"a", b"b"))
     heal(world, subscribers, 10)

@@ -127,8 +127,7 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     scale_budget(monkeypatch, rng.choice((6000, 60_000, 1 << 30)))
     for name, values in LIMITS.items():
         monkeypatch.setattr(name, rng.choice(values))
-    world = Crowd(rng.choice([20, 150, 1 << 20]))
-    world.watchd._progress_ticks = 1
+    world = Crowd(rng.choice([20, 150, 1 << 20]), progress_ticks=1)
     places = [
         world.open(client, number, native=client > 3) for client in range(1, 6) for number in (1, 2)[: client % 3 + 1]
     ]

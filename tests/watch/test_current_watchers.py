@@ -53,8 +53,7 @@ def test_current_watchers_get_every_event_across_compactions(monkeypatch):
         monkeypatch.setattr(SIZES, "event_ring", dice.choice([0, 1 << 20]))
         monkeypatch.setattr(SIZES, "change_window", dice.choice([300, 1 << 20]))
         monkeypatch.setattr("cluster.watch.broadcast.PUBLICATION_BYTES_MAX", dice.choice([100, 1 << 20]))
-        world = BroadcastWorld(dice)
-        world.watchd._requests._share_from = 2
+        world = BroadcastWorld(dice, share_from=2)
         subscribers = [Subscriber(world) for _ in range(2)]
         watches = [Watch(b"a", b"c", prev_kv=seed % 2 == 0) for _ in subscribers]
         for subscriber, watch in zip(subscribers, watches, strict=True):

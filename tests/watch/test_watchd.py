@@ -13,6 +13,7 @@ from cluster.watch.session import ACKNOWLEDGE_BYTES
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import SIZES
 from tests.support.sizes import scale_budget
 from tests.watch.harness import World
 
@@ -77,8 +78,10 @@ def test_recent_changes_come_from_the_ring(world: World) -> None:
     assert world.asked_history == 0
 
 
-def test_changes_that_the_ring_has_dropped_come_from_apply(world: World) -> None:
-    world.watchd._delivery.ring._bytes_max = 100
+def test_changes_that_the_ring_has_dropped_come_from_apply(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(SIZES, "event_ring", 100)
+    world = World()
+    world.settle(2)
     world.watch(b"c", key=b"k")
     world.stall(b"c")
     for i in range(20):

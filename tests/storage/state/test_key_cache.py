@@ -8,9 +8,8 @@ from collections.abc import Sequence
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from native.fast_path import FastPath
-from native.key_cache import KeyCache
 from storage.keyspace import Keyspace
+from storage.sizes.memory import SIZES
 from tests.storage.random_logs import a_log
 from tests.support.memory_engine import MemoryEngine
 from tests.support.stores import Store, contents, delete_op, entry, exists, put_op, range_op
@@ -19,15 +18,16 @@ from tests.support.stores import Store, contents, delete_op, entry, exists, put_
 @pytest.mark.soak(except_every=4)
 @pytest.mark.parametrize("size", [8, 200, 5000])
 @pytest.mark.parametrize("seed", range(4))
-def test_remembering_changes_nothing_that_is_written_or_answered(seed: int, size: int) -> None:
+def test_remembering_changes_nothing_that_is_written_or_answered(
+    seed: int, size: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Puts, deletions, transactions and compactions of few keys, in turns of any length, with little to remember, some
     of them dropped and done again."""
     log, rng = a_log(seed), random.Random(seed)
-    looking, remembering = Keyspace(MemoryEngine()), Keyspace(MemoryEngine())
-    looking._cache = KeyCache(8)  # has room for none
-    remembering._cache = KeyCache(size)
-    for keyspace in (looking, remembering):
-        keyspace._fast = FastPath(keyspace._cache)
+    monkeypatch.setattr(SIZES, "key_cache", 8)  # has room for none
+    looking = Keyspace(MemoryEngine())
+    monkeypatch.setattr(SIZES, "key_cache", size)
+    remembering = Keyspace(MemoryEngine())
     at = 0
     while at < len(log):
         until = min(at + rng.choice([1, 1, 3, 20]), len(log))
