@@ -40,9 +40,12 @@ class Side:
             try:
                 revision = yield from moments.revision_at(time, flag, warn)
             except moments.UnknownTime:
-                if self._backup is None:
+                if self._backup is not None:  # it may have the keys of a cluster that this one has replaced
+                    return (yield from self.open_backup(None, time))
+                if not (yield from moments.is_before_first_write(time, self._start)):
                     raise
-                return (yield from self.open_backup(None, time))
+                warn(f"the time of {flag} is before the cluster's first write, so it stands for the empty cluster")
+                revision = moments.EMPTY_REVISION
         header = yield from newest(self._start, revision or 0)
         self.revision = revision or header.revision
         self._source = Stream(self._start, self._end, self.revision)

@@ -12,12 +12,15 @@ from kvorum import _durations, errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import changes
 from kvorum.recipes.steps import Steps
+from kvorum.undo.reading import newest
 from kvorum.undo.results import UndoError
 
 __all__: list[str] = []
 
 SKEW_SECONDS = 3.0
 """A larger difference between the cluster's clock and this machine's is reported."""
+EMPTY_REVISION = 1
+"""The revision of a cluster before its first write."""
 
 
 class UnknownTime(UndoError):
@@ -49,7 +52,26 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None]) -> Steps
             f"{found.latest_revision}. Give a revision ({flag})"
         )
     if not found.revision:
-        raise UnknownTime(f"the cluster does not know which revision it had at that time: {advice}")
+        raise UnknownTime(
+            "the cluster does not know which revision it had at that time, which is before its oldest record or its "
+            f"last restore: {advice}"
+        )
     if found.overruled:
         warn(f"a clock was wrong at other revisions, whose times were ignored: check that {found.revision} is the one")
     return int(found.revision)
+
+
+def is_before_first_write(seconds: float, key: bytes) -> Steps[bool]:
+    """Whether the cluster is known to have had no write until this time. `key` is one that the user may read.
+
+    A cluster knows the time of its first write only if it began empty. A restored one may have had keys at any time.
+    """
+    if (yield from newest(key)).revision == EMPTY_REVISION:
+        return True
+    try:
+        (first_write,) = yield changes.revision_times([EMPTY_REVISION + 1])
+    except errors.Refused as error:
+        if error.code != errors.Code.UNIMPLEMENTED:
+            raise
+        return False
+    return first_write is not None and seconds < first_write

@@ -53,6 +53,13 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
             return (yield from moments.revision_at(target.time, "--to-revision", warn)), False
     except moments.UnknownTime:
         if target.backup is None:
+            # Unlike a diff, an undo does not assume the empty cluster: a mistaken time would delete all its keys.
+            if (yield from moments.is_before_first_write(target.time, target.keys.range[0])):
+                raise moments.UnknownTime(
+                    "that time is before the cluster's first write, so the undo would delete every selected key. If "
+                    f"you want that, give --to-revision {moments.EMPTY_REVISION}. To get the keys of an earlier "
+                    "cluster, give its archive (--archive)"
+                ) from None
             raise
     with ExitStack() as stack:
         return (yield from _open(stack, target, b"\0", b"\0\0", None)).revision, True

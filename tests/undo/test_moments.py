@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from contextlib import ExitStack
+from typing import Any
 
 import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.undo import UndoError, moments
+from kvorum.core import changes
+from kvorum.undo import UndoError, moments, planning
 from kvorum.undo.comparing import Side
 from kvorum.undo.selection import Selection
 from tests.undo.world import Copy, World
@@ -54,3 +57,46 @@ def test_a_backup_continues_where_a_compaction_ends_the_reading(pages_before: in
         while page := world.run(side.page()):
             found += page
     assert found == list(world.states[target].values())
+
+
+def young(writes: int, first_write_ms: int) -> World:
+    """A cluster that knows no revision for any time. `first_write_ms` is 0 if it was restored."""
+    world, method = World(), changes.locate_time(0).method
+    for number in range(writes):
+        world.put(b"p/%d" % number)
+    answer = pb.RevisionTimeResponse(times_ms=[first_write_ms]).SerializeToString()
+
+    def intercept(step: Any, perform: Callable[[], Any]) -> Any:
+        return step.read(answer) if getattr(step, "method", None) == method else perform()
+
+    world.intercept = intercept
+    return world
+
+
+def side_at(world: World, seconds: float, warnings: list[str]) -> Side:
+    side = Side(Selection(b"p/"), None, ExitStack())
+    world.run(side.open_cluster(None, seconds, "--from", warnings.append))
+    return side
+
+
+@pytest.mark.parametrize(("writes", "first_write_ms"), [(0, 0), (3, 2000)])
+def test_before_the_first_write_a_diff_has_no_keys_and_an_undo_is_refused(writes: int, first_write_ms: int) -> None:
+    world, warnings = young(writes, first_write_ms), list[str]()
+    side = side_at(world, 1, warnings)
+    assert (side.revision, list(world.run(side.page()) or ())) == (1, [])
+    assert "before the cluster's first write" in warnings[0]
+    with pytest.raises(UndoError, match=r"would delete every selected key.*--to-revision 1"):
+        world.run(planning.revision_of(planning.Target(Selection(b"p/"), None, 1, False, None)))
+
+
+@pytest.mark.parametrize("first_write_ms", [0, 500])
+def test_an_unknown_time_that_may_have_had_keys_is_not_taken_for_the_empty_cluster(first_write_ms: int) -> None:
+    with pytest.raises(moments.UnknownTime, match="--archive"):
+        side_at(young(3, first_write_ms), 1, [])
+
+
+def test_a_diff_from_before_the_first_write_fails_after_a_compaction() -> None:
+    world = young(3, 2000)
+    world.store.compact(3)
+    with pytest.raises(errors.Compacted, match="--archive"):
+        world.run(side_at(world, 1, []).page())
