@@ -28,7 +28,7 @@ from cluster.config.tls import Tls
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import certificates, data_dir, initial_backup, service
+from cluster.startup import certificates, data_dir, initial_backup, service, setting_warnings
 from cluster.startup.data_dir import UnusableDataDir
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
@@ -38,7 +38,7 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
     """Print all findings. `file` is the configuration file, or "". Returns 0, or USAGE if there is an error."""
     config = exposure.restrict(config)
     check = _Check(config)
-    check.warnings += [*notes, *config.warnings, *exposure.warnings(config)]
+    check.warnings += [*notes, *setting_warnings.find(config)]
     if refusal := exposure.refusal(config):
         check.errors.append(refusal)
     check.addresses()
@@ -102,9 +102,11 @@ class _Check:
         errors = [self._writable(setting, path, is_directory=True) for setting, path in created.items()]
         if config.audit_log:
             errors.append(self._writable("audit-log", config.audit_log))
-        for output in config.log_outputs if config.log_rotation is None else ():
-            if output not in log.STANDARD:
+        for output in (output for output in config.log_outputs if output not in log.STANDARD):
+            if config.log_rotation is None:
                 errors.append(self._writable("log-outputs", output))
+            elif problem := self._writable("log-outputs", output, makes_parents=True):
+                self.warnings.append(f"{problem}; the log goes to stderr")
         self.errors += filter(None, errors)
         is_interrupted = initial_backup.is_due(config) and data_dir.has_member(config.data_dir)  # a start repeats it
         if not errors[0] and not _is_left_to_systemd(config.data_dir) and not is_interrupted:
@@ -124,7 +126,7 @@ class _Check:
             except OSError as error:
                 self.errors.append(f"cannot read {path} (--{setting}): {error.strerror}")
 
-    def _writable(self, setting: str, path: str, *, is_directory: bool = False) -> str:
+    def _writable(self, setting: str, path: str, *, is_directory: bool = False, makes_parents: bool = False) -> str:
         """Why the node cannot write or create `path`; "" if it can."""
         if _is_left_to_systemd(path):
             return ""
@@ -136,7 +138,7 @@ class _Check:
         if not os.access(nearest, os.W_OK | (os.X_OK if os.path.isdir(nearest) else 0), effective_ids=True):
             return f"{problem}: Permission denied at {nearest}"
         parent = os.path.dirname(path)
-        is_made_first = setting == "audit-log" and service.is_within(self._config.data_dir, parent)
+        is_made_first = makes_parents or (setting == "audit-log" and service.is_within(self._config.data_dir, parent))
         if not is_directory and nearest not in (path, parent) and not is_made_first:
             return f"{problem}: its directory does not exist"
         return ""

@@ -12,6 +12,7 @@ from cluster.certificates import issuing
 from cluster.cli import check
 from cluster.cli.main import main
 from cluster.config import curve, node
+from cluster.runtime import memory_limit
 from cluster.startup.data_dir import DataDir
 
 NOW = time.time()
@@ -127,3 +128,24 @@ def test_root_checks_with_the_rights_of_the_nodes_user(secret, capsys):
     assert checked({}) == 64
     assert "Permission denied (for the node's user, nobody)" in capsys.readouterr().err
     assert os.geteuid() == 0
+
+
+@pytest.mark.parametrize(
+    ("changes", "warning"),
+    [
+        ({"quota-backend-bytes": str(9 << 30)}, "--quota-backend-bytes=9663676416 exceeds"),
+        ({"max-request-bytes": str(11 << 20)}, "--max-request-bytes=11534336 exceeds"),
+        ({"listen-peer-urls": "http://127.0.0.1:2380"}, "the other members send to this one WITHOUT encryption"),
+        ({"bcrypt-cost": "0"}, "--bcrypt-cost 0"),
+        ({"enable-log-rotation": "true", "log-outputs": "ca.pem/log"}, "cannot write"),
+    ],
+)
+def test_the_warnings_of_a_start_are_printed(changes, warning, capsys):
+    assert checked(changes) == 0
+    assert f"kvorum: warning: {warning}" in capsys.readouterr().err
+
+
+def test_a_shortage_of_memory_is_printed(monkeypatch, capsys):
+    monkeypatch.setattr(memory_limit, "fit", lambda config: memory_limit.Limit(1 << 20, "a cgroup's"))
+    assert checked({}) == 0
+    assert "kvorum: warning: 1 MiB of memory" in capsys.readouterr().err

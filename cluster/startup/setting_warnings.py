@@ -1,0 +1,28 @@
+"""The warnings about a node's settings. A start logs them, and `kvorum node --check` prints them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from cluster.config import exposure, listeners
+from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
+from cluster.runtime import memory_limit
+from storage.sizes.measuring import disk_sizes
+
+
+def find(config: NodeConfig) -> Iterator[str]:
+    """`config` is the result of exposure.restrict(). This also fits the process's memory sizes to it."""
+    yield from config.warnings
+    if (quota := config.quota_backend_bytes) > QUOTA_BYTES_MAX:
+        yield f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes"
+    if (size := config.max_request_bytes) > REQUEST_BYTES_SUGGESTED:
+        yield f"--max-request-bytes={size} exceeds the suggested maximum of {REQUEST_BYTES_SUGGESTED} bytes"
+    has_peer_tls = config.peer_tls.certificate or config.peer_tls.unchecked
+    if has_peer_tls and not all(map(listeners.encrypted, config.listen_peers)):
+        yield (
+            "the other members send to this one WITHOUT encryption, because --listen-peer-urls has http://; "
+            "change it to https:// to use the configured certificate"
+        )
+    yield from exposure.warnings(config)
+    limit = memory_limit.fit(config)
+    yield from filter(None, (memory_limit.shortage(limit), disk_sizes(config.data_dir).shortage()))
