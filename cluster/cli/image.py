@@ -12,7 +12,6 @@ from pathlib import Path
 from cluster.cli import main
 from cluster.config import sources
 from cluster.config.bitnami import Bitnami
-from cluster.config.discovery import find_members
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
 from cluster.startup import configuration, data_dir, initial_backup
@@ -52,7 +51,7 @@ def _settings(
         values["data-dir"] = directory
     if (snapshot := bitnami.snapshot()) and not values.get("initial-backup"):
         values = {"initial-backup-bump-revision": "0", **values, "initial-backup": snapshot}  # Bitnami has no bump
-        if not os.path.isfile(snapshot) and initial_backup.is_due(configuration.configuration(find_members(values))):
+        if not os.path.isfile(snapshot) and initial_backup.is_due(configuration.configuration(values)):
             raise ConfigError(
                 f"ETCD_START_FROM_SNAPSHOT: {snapshot} is not a file. Mount the snapshot in that directory, and set "
                 "ETCD_INIT_SNAPSHOT_FILENAME to its name"

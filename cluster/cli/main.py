@@ -401,7 +401,6 @@ def _node(arguments: dict[str, object]) -> int:
     import signal
 
     try:
-        from cluster.config.discovery import find_members
         from cluster.config.initial_cluster import Unresolved
         from cluster.startup import configuration
         from cluster.supervisor import supervisor
@@ -415,7 +414,7 @@ def _node(arguments: dict[str, object]) -> int:
     notes: list[str] = []
     values = _gathered(arguments, notes.append)
     try:
-        config = configuration.configuration(find_members(values))
+        config = configuration.configuration(values)
         if config.root_password_file and not arguments["check"]:
             hashed = root_password.hashed(config.root_password_file, config.bcrypt_cost)
             config = config._replace(root_password_hash=hashed)

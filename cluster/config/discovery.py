@@ -23,9 +23,12 @@ Lookup = Callable[[str], list[tuple[str, int]]]
 
 
 def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dict[str, str]:
-    """The settings `values`, with the members from DNS if --discovery-srv is set. Raises ConfigError."""
+    """The settings `values`, with the members from DNS if --discovery-srv is set. Raises ConfigError.
+
+    "data-dir" must name the directory that the node will use (cluster/startup/configuration.py).
+    """
     domain, suffix = values.get("discovery-srv", ""), values.get("discovery-srv-name", "")
-    directory = values.get("data-dir") or f"{values.get('name', 'default')}.kvorum"
+    directory = values["data-dir"]
     has_data = any(os.path.exists(os.path.join(directory, file)) for file in ("member.json", "member/snap/db"))
     if not has_data and (values.get("discovery-endpoints") or values.get("discovery-token")):
         raise ConfigError(f"--discovery-endpoints and --discovery-token are not supported: {NO_DISCOVERY}")

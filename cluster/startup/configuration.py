@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.config import node
+from cluster.config.discovery import find_members
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
@@ -29,7 +30,7 @@ def configuration(values: Mapping[str, str]) -> NodeConfig:
     if wal:
         logs = [one for one in places.candidates(wal, name) if os.path.isdir(one) and not data_dir.is_vacant(str(one))]
         settings["wal-dir"] = str(_only(logs, "wal-dir") or places.for_new_data(wal, name))
-    config = _resolve(settings)
+    config = _resolve(find_members(settings))
     if members and (others := [one for one in candidates if one != directory]):
         try:
             data_dir.check_etcd_data(config, others)

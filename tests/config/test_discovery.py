@@ -16,6 +16,8 @@ import pytest
 from cluster.config.discovery import find_members
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
+from cluster.startup import configuration, places
+from cluster.startup.data_dir import DataDir
 
 RECORDS = {
     "_etcd-server._tcp.example.com.": ["0 0 2380 infra0.example.com.", "0 0 2380 localhost."],
@@ -106,3 +108,24 @@ def test_only_a_new_member_needs_the_discovery_service(tmp_path: Path) -> None:
         find_members(values)
     (tmp_path / "member.json").touch()
     assert find_members(values) == values
+
+
+@pytest.mark.parametrize("source", [{"discovery-srv": "missing.example"}, {"discovery-token": "t"}])
+@pytest.mark.parametrize("file", ["member.json", "member/snap/db"])
+@pytest.mark.parametrize(
+    ("given", "place"),
+    [("", "volume/n2.kvorum"), ("", "volume/n2.etcd"), ("", "n2.kvorum"), ("", "n2.etcd"), ("data", "data")],
+)
+def test_data_in_any_place_makes_discovery_needless(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, source: dict[str, str], file: str, given: str, place: str
+) -> None:
+    monkeypatch.setattr(places, "_homes", lambda: (tmp_path / "volume", tmp_path))  # as in the image
+    values = {"name": "n2", "data-dir": given, **source}
+    with pytest.raises(ConfigError, match="--discovery-"):
+        configuration.configuration(values)
+    (tmp_path / place / file).parent.mkdir(parents=True)
+    if file == "member.json":
+        DataDir.open(resolve({"name": "n2", "data-dir": str(tmp_path / place)})).close()
+    else:
+        (tmp_path / place / file).write_text("etcd's database")
+    assert configuration.configuration(values).data_dir == str(tmp_path / place)
