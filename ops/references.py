@@ -20,8 +20,9 @@ import click
 
 from cluster.cli import main as server_cli
 from cluster.config import etcd_settings
+from cluster.config.groups import GROUPS
 from cluster.config.node import resolve
-from cluster.config.settings import BY_NAME, SETTINGS, Setting
+from cluster.config.settings import BY_NAME, Setting
 from cluster.runtime import call_counts, loaded_files, member_list, native_calls
 from cluster.runtime.metrics import metrics_directory
 from cluster.supervisor.monitoring import metrics_text
@@ -67,18 +68,6 @@ series appear only after their first event. [Monitoring](monitoring.md) describe
 
 BACKUP_METRICS_INTRODUCTION = """\
 `kvorumctl backup run` serves these metrics at the address of `--metrics-listen`."""
-
-SETTING_GROUPS = {
-    "Peer TLS": r"peer-",
-    "Client TLS and CURVE": r"cert-|key-|trusted-ca|client-(cert|crl)|auto-tls|self-signed|cipher|tls-|native-curve",
-    "Access control": r"auth-|bcrypt|audit|cors|host-whitelist|insecure",
-    "Addresses": r"listen-|advertise-|initial-advertise|socket-",
-    "Cluster": r"initial-cluster|discovery|leader-|force-new|strict-reconfig|max-learners|heartbeat|election",
-    "Storage": r"quota|auto-compaction|auto-reclaim|.*corrupt-check|snapshot-",
-    "Requests": r"max-|watch-|gateway|enable-grpc|grpc-",
-    "Logging and tracing": r"log-|warning-|.*distributed-tracing",
-}
-"""The heading for the settings whose names start with each pattern. All others are listed under "General"."""
 
 METRIC_GROUPS = {
     "Server and Raft": r"etcd_(server|cluster)_",
@@ -189,23 +178,16 @@ def cli_page() -> str:
     )
 
 
-def _group_of(name: str, groups: dict[str, str]) -> str:
-    return next((title for title, pattern in groups.items() if re.match(pattern, name)), "General")
-
-
 def _settings_table(settings: Iterable[Setting]) -> str:
     rows = ((_code(each.name), each.metavar, _code(each.default), _text(each.help)) for each in settings)
     return _table(("Setting", "Value", "Default", "Description"), rows)
 
 
 def configuration_page() -> str:
-    groups: dict[str, list[Setting]] = {}
-    for setting in SETTINGS:
-        groups.setdefault(_group_of(setting.name, SETTING_GROUPS), []).append(setting)
     return _page(
         "Configuration",
         CONFIGURATION_INTRODUCTION,
-        *(f"## {title}\n\n{_settings_table(settings)}" for title, settings in groups.items()),
+        *(f"## {title}\n\n{_settings_table(settings)}" for title, settings in GROUPS.items()),
         *("## Other etcd settings", ETCD_SETTINGS_INTRODUCTION, _settings_table(etcd_settings.SUPPORTED)),
     )
 
@@ -251,16 +233,23 @@ def metric_families() -> dict[str, Family]:
     return families
 
 
+def _metric(name: str, kind: str, labels: Iterable[str], help: str) -> str:
+    """A list item with the explanation in a paragraph of its own. In a table, the long names would leave it no room."""
+    names = ", ".join(map(_code, sorted(filter(None, labels))))
+    facts = f"{kind}; labels: {names}" if names else kind
+    return f"- **{_code(name)}** ({facts})\n\n  {_text(help)}"
+
+
 def metrics_page() -> str:
-    groups: dict[str, list[Sequence[str]]] = {title: [] for title in METRIC_GROUPS}
+    groups = {title: [f"## {title}"] for title in METRIC_GROUPS}
     for name, family in sorted(metric_families().items()):
-        row = (_code(name), family.kind, ", ".join(map(_code, sorted(family.labels))), _text(family.help))
-        groups[_group_of(name, METRIC_GROUPS)].append(row)
-    heads = ("Metric", "Type", "Labels", "Description")
-    tables = (f"## {title}\n\n{_table(heads, rows)}" for title, rows in groups.items())
-    agent = [(_code(m.name), m.type, m.label and _code(m.label), _text(m.help)) for m in backup_metrics.METRICS]
-    backup = ("## Continuous backup", BACKUP_METRICS_INTRODUCTION, _table(heads, agent))
-    return _page("Metrics", METRICS_INTRODUCTION, *tables, *backup)
+        title = next(title for title, pattern in METRIC_GROUPS.items() if re.match(pattern, name))
+        groups[title].append(_metric(name, family.kind, family.labels, family.help))
+    sections = ("\n\n".join(parts) for parts in groups.values())
+    agent = (_metric(each.name, each.type, [each.label], each.help) for each in backup_metrics.METRICS)
+    return _page(
+        "Metrics", METRICS_INTRODUCTION, *sections, "## Continuous backup", BACKUP_METRICS_INTRODUCTION, *agent
+    )
 
 
 PAGES: dict[str, Callable[[], str]] = {

@@ -23,14 +23,16 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from cluster import version
 from cluster.cli import cert_flags
+from cluster.cli.parser import Parser
 from cluster.config import etcd_settings, root_password
 from cluster.config.flags import for_argparse
-from cluster.config.settings import SETTINGS, ConfigError
+from cluster.config.groups import GROUPS
+from cluster.config.settings import BY_NAME, ConfigError, Setting
 from cluster.config.sources import gather
 from cluster.config.values import Warn, boolean
 from cluster.runtime import log, memory_limit
@@ -39,13 +41,6 @@ from cluster.runtime.exits import Exit, exit_for_setting
 
 Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
 """Returns the settings for these flags and this environment, like cluster.config.sources.gather."""
-
-
-class _Parser(argparse.ArgumentParser):
-    def error(self, message: str) -> None:  # type: ignore[override]
-        self.print_usage(sys.stderr)
-        print(f"{self.prog}: {message}", file=sys.stderr)
-        sys.exit(Exit.USAGE)
 
 
 def main(argv: Sequence[str] | None = None, gather: Gather = gather) -> int:
@@ -82,15 +77,16 @@ def _with_bare_switches(words: Sequence[str]) -> list[str]:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = _Parser(
+    parser = Parser(
         prog="kvorum", description="A replicated key-value store with etcd's data model.", allow_abbrev=False
     )
     parser.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
-    commands = parser.add_subparsers(required=True, metavar="COMMAND", parser_class=_Parser)
+    commands = parser.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
 
     node = commands.add_parser(
         "node",
         help="run one member of a cluster",
+        usage="%(prog)s [FLAGS]",
         description="Run one member of a cluster. Each setting is available as a flag (--data-dir), an environment "
         "variable (KVORUM_DATA_DIR) and a key in the TOML configuration file (data-dir). Flags override variables, "
         "and variables override the file. etcd's flags, variables (ETCD_DATA_DIR) and YAML file are also accepted.",
@@ -101,10 +97,11 @@ def _parser() -> argparse.ArgumentParser:
     node.add_argument(
         "--check",
         action="store_true",
-        help="check the settings and the files that they name, and exit with 0 or 64; it changes nothing, and can run "
-        "beside the node",
+        help="check the settings and the files that they name, print the errors and warnings, and exit with 0 if they "
+        "are valid or 64 if not; this changes nothing, and is safe while the node runs",
     )
-    _add_settings(node, [setting.name for setting in SETTINGS])
+    for title, settings in GROUPS.items():
+        _add_settings(node.add_argument_group(title), settings)
     for flag in etcd_settings.flags():
         node.add_argument(f"--{flag}", dest=f"set:{flag}", nargs="?", const="true", help=argparse.SUPPRESS)
     node.set_defaults(run=_node)
@@ -133,13 +130,13 @@ def _parser() -> argparse.ArgumentParser:
     local.add_argument(
         "--control",
         action="store_true",
-        help="read the commands `stop NAME` and `start NAME` from standard input, and stop the cluster at its end",
+        help="read the commands `stop NAME` and `start NAME` from standard input, and stop the cluster at end of file",
     )
-    _add_settings(local, _LOCAL_SETTINGS)
+    _add_settings(local, (BY_NAME[name] for name in _LOCAL_SETTINGS))
     local.set_defaults(run=_local)
 
     wal = commands.add_parser("wal", help="inspect the write-ahead log (WAL) of a stopped node", allow_abbrev=False)
-    wal_commands = wal.add_subparsers(required=True, metavar="COMMAND", parser_class=_Parser)
+    wal_commands = wal.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
     for name, text in (("verify", "verify every record"), ("dump", "print every record")):
         command = wal_commands.add_parser(name, help=text, description=f"{text.capitalize()} of the WAL in DIR.")
         command.add_argument("dir", metavar="DIR", help="the WAL directory, usually DATA-DIR/wal")
@@ -147,9 +144,10 @@ def _parser() -> argparse.ArgumentParser:
 
     formats = commands.add_parser(
         "formats",
-        help="print the formats of a data directory as JSON",
-        description="Print the formats of a data directory, its WAL and its store as JSON. A release reads those up to "
-        "the ones in its release.json. The node may be running; run this as its user.",
+        help="print the format versions of a data directory as JSON",
+        description="Print the format versions of a data directory, its WAL and its store as JSON. A release can open "
+        "the directory if none of these version numbers is higher than in its release.json. The node may be running; "
+        "run this as its user.",
         allow_abbrev=False,
     )
     formats.add_argument("data_dir", metavar="DATA-DIR", help="the node's data directory")
@@ -181,7 +179,7 @@ def _parser() -> argparse.ArgumentParser:
     export.set_defaults(run=_export)
 
     snapshot = commands.add_parser("snapshot", help="work with snapshot files and backup archives", allow_abbrev=False)
-    snapshot_commands = snapshot.add_subparsers(required=True, metavar="COMMAND", parser_class=_Parser)
+    snapshot_commands = snapshot.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
     restore = snapshot_commands.add_parser(
         "restore",
         help="create a member's data directory from a snapshot or a backup archive",
@@ -211,11 +209,14 @@ def _parser() -> argparse.ArgumentParser:
         "--to-point", metavar="POINT", help="restore exactly the point that the restore of another member has printed"
     )
     restore.add_argument(
-        "--history", metavar="N", help="restore from this history of an archive, as `kvorumctl backup list` shows it"
+        "--history",
+        metavar="N",
+        help="restore from this history of an archive, as `kvorumctl backup list` numbers them; each restore of the "
+        "cluster begins a new history",
     )
     _add_identity(restore)
     restore.add_argument("--config-file", metavar="FILE", help="the node's configuration file (TOML or YAML)")
-    _add_settings(restore, _RESTORE_SETTINGS)
+    _add_settings(restore, (BY_NAME[name] for name in _RESTORE_SETTINGS))
     restore.add_argument(
         "--skip-hash-check",
         action="store_true",
@@ -293,8 +294,8 @@ def _parser() -> argparse.ArgumentParser:
     cert_flags.add(commands)
     can_stop = commands.add_parser(
         "can-stop",
-        help="check whether the member on this machine can stop without costing the quorum",
-        description="Check whether the member on this machine can stop now without costing the quorum. Run it as root "
+        help="check whether the member on this machine can stop without a loss of quorum",
+        description="Check whether the member on this machine can stop now without a loss of quorum. Run it as root "
         "or as the node's user; it needs no other credentials. Exits with 0 if the member can stop, with 10 if the "
         "quorum needs it, and with 11 if it is the only voter. Any other code means that the answer is unknown, or "
         "that COMMAND has failed.",
@@ -315,7 +316,7 @@ def _parser() -> argparse.ArgumentParser:
         "deploy",
         help="plan the next steps of `make deploy`",
         description="Plan the next steps of the playbook that `make deploy` runs. It reads the inventory and the facts "
-        "of the hosts as JSON from standard input, and prints the steps as JSON. Their form is private.",
+        "of the hosts as JSON from standard input, and prints the steps as JSON. Both formats are internal.",
     ).set_defaults(run=_deploy)
     commands.add_parser("version", help="print the version").set_defaults(run=_version)
     return parser
@@ -370,18 +371,17 @@ def _add_identity(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _add_settings(parser: argparse.ArgumentParser, names: Sequence[str]) -> None:
-    for setting in SETTINGS:
-        if setting.name in names:
-            default = f" (default: {setting.default})" if setting.default else ""
-            bare: dict[str, Any] = {"nargs": "?", "const": "true"} if setting.boolean else {}
-            parser.add_argument(
-                f"--{setting.name}",
-                dest=f"set:{setting.name}",
-                metavar=setting.metavar,
-                help=setting.help + default,
-                **bare,
-            )
+def _add_settings(parser: argparse._ActionsContainer, settings: Iterable[Setting]) -> None:
+    for setting in settings:
+        default = f" (default: {setting.default})" if setting.default else ""
+        bare: dict[str, Any] = {"nargs": "?", "const": "true"} if setting.boolean else {}
+        parser.add_argument(
+            f"--{setting.name}",
+            dest=f"set:{setting.name}",
+            metavar=setting.metavar,
+            help=setting.help + default,
+            **bare,
+        )
 
 
 def _settings(arguments: dict[str, object]) -> dict[str, str]:

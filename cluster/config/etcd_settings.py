@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from cluster.config.settings import BY_NAME, ConfigError, Setting
 from cluster.config.values import Warn, boolean
+from kvorum._spelling import closest
 
 NO_DISCOVERY = "there is no discovery service; name the members in --initial-cluster, or in DNS with --discovery-srv"
 
@@ -171,10 +172,8 @@ def is_known(name: str) -> bool:
 
 def suggestion(name: str) -> str:
     """A "did you mean" suffix for a message about the unknown setting `name`; "" if no setting is similar."""
-    import difflib  # imported only when it is needed
-
-    near = difflib.get_close_matches(name, BY_NAME, n=1)
-    return f" (did you mean {near[0]}?)" if near else ""
+    near = closest(stable_name(name), (*BY_NAME, *_OWN, "config-file"))
+    return f" (did you mean {near}?)" if near not in ("", name) else ""
 
 
 def is_boolean(name: str) -> bool:

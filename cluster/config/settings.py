@@ -44,7 +44,8 @@ SETTINGS: tuple[Setting, ...] = (
         "data-dir",
         "",
         "DIR",
-        "directory for all durable data; created with mode 0700 if missing (default: NAME.kvorum)",
+        "directory for all durable data; created with mode 0700 if missing (default: NAME.kvorum, or NAME.etcd if "
+        "that has the data)",
     ),
     Setting(
         "wal-dir",
@@ -76,7 +77,8 @@ SETTINGS: tuple[Setting, ...] = (
         f"tcp://localhost:{NATIVE_PORT}",
         "URL",
         "URL to listen on for requests of kvorum clients (the native ZeroMQ protocol); unless it is set, the native "
-        "ports require the node key if etcd's API requires client certificates or has only Unix sockets",
+        "ports accept only clients with the node key (a CURVE key that the node generates) if etcd's API requires "
+        "client certificates or has only Unix sockets",
     ),
     Setting(
         "listen-watch-url", f"tcp://localhost:{WATCH_PORT}", "URL", "URL to listen on for watches of kvorum clients"
@@ -91,9 +93,9 @@ SETTINGS: tuple[Setting, ...] = (
         "native-curve-secret-key",
         "",
         "FILE",
-        "secret key file of the cluster, from `kvorum keygen`; enables CURVE encryption and client authentication "
-        "on the native, watch and broadcast ports; requires --native-curve-allowed-keys; during a rotation, the key "
-        "in FILE.next is accepted too",
+        "secret key file of the cluster, from `kvorum keygen`; enables CURVE (ZeroMQ's encryption and client "
+        "authentication) on the native, watch and broadcast ports; requires --native-curve-allowed-keys; during a "
+        "rotation, the key in FILE.next is accepted too",
     ),
     Setting(
         "native-curve-allowed-keys",
@@ -194,13 +196,13 @@ SETTINGS: tuple[Setting, ...] = (
         "POINT",
         "point of the archive in --initial-backup to restore, as HISTORY:REVISION (default: its newest state)",
     ),
-    Setting("initial-backup-key-file", "", "FILE", "private age key for an encrypted archive in --initial-backup"),
+    Setting("initial-backup-key-file", "", "FILE", "private key (age format) that decrypts --initial-backup"),
     Setting(
         "initial-backup-bump-revision",
         "1000000000",
         "N",
-        "when initial-backup is restored, raise the revision by at least N, mark the history as compacted, and give "
-        "the leases new IDs; 0 keeps all three",
+        "when --initial-backup is restored, raise the revision by at least N, mark the history as compacted, and give "
+        "the leases new IDs; 0 leaves the revision, the history and the lease IDs unchanged",
     ),
     Setting(
         "leader-priority",
@@ -221,15 +223,16 @@ SETTINGS: tuple[Setting, ...] = (
         "force-new-cluster-bump-revision",
         "0",
         "N",
-        "when force-new-cluster removes members, add N to the revision, mark the history as compacted, and give the "
-        "leases new IDs",
+        "when --force-new-cluster removes members, add N to the revision, mark the history as compacted, and give "
+        "the leases new IDs",
     ),
     Setting(
         "auto-join",
         "false",
         "BOOL",
-        "an empty member joins its cluster by itself, in place of a silent member at its peer URL, and becomes a "
-        "voter; a cluster begins only if all listed members are empty. Set it on all members",
+        "let a member without data join the running cluster and become a voter, without `member add`; it replaces an "
+        "unresponsive member that has the same peer URL. A new cluster is bootstrapped only if no member in "
+        "--initial-cluster has data. Set it on all members",
         True,
     ),
     Setting(
@@ -382,7 +385,7 @@ SETTINGS: tuple[Setting, ...] = (
         "log a warning if applying a batch of committed entries takes longer than this duration",
         duration=True,
     ),
-    Setting("gateway-processes", "1", "N", "number of gateway processes, which serve --listen-client-urls; 1 to 64"),
+    Setting("gateway-processes", "1", "N", "number of processes that serve etcd's APIs to clients; 1 to 64"),
     Setting(
         "enable-grpc-gateway", "true", "BOOL", "serve etcd's JSON API (/v3/...) on --listen-client-urls", boolean=True
     ),

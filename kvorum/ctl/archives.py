@@ -23,10 +23,16 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 _OPTIONS = (
     click.option(
-        "--archive", metavar="ARCHIVE", help="Read what is compacted from this directory or s3://BUCKET/PATH."
+        "--archive",
+        metavar="ARCHIVE",
+        help="Read compacted revisions from this backup archive: a directory or s3://BUCKET/PATH.",
     ),
     click.option(
-        "--age-identity", "age_identities", multiple=True, metavar="FILE", help="Decrypt the archive with this."
+        "--age-identity",
+        "age_identities",
+        multiple=True,
+        metavar="FILE",
+        help="Decrypt the archive with the private key in this file.",
     ),
     click.option(
         "--history",

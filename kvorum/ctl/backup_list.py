@@ -21,7 +21,7 @@ from kvorum.ctl.options import Command, Settings, with_settings
 @with_settings
 def list_chains(settings: Settings, location: str) -> None:
     """Prints one line for each snapshot in ARCHIVE, with the revisions and times that can be restored from it. Needs
-    neither a cluster nor a private key. Fails if a piece is missing or truncated; `backup verify` also finds altered
+    neither a cluster nor a private key. Fails if a file is missing or truncated; `backup verify` also finds altered
     ones. Warns of histories that overlap in time."""
     printer = settings.printer()
     printer.refuse("protobuf", "fields")

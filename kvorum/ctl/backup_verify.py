@@ -27,7 +27,7 @@ from kvorum.ctl.options import Command, Settings, with_settings
 )
 @with_settings
 def verify(settings: Settings, archive: str, age_identity: tuple[str, ...], temp_dir: str | None) -> None:
-    """Checks every piece of ARCHIVE, restores each snapshot with its changes, and compares the result with the hashes
+    """Checks every file of ARCHIVE, restores each snapshot with its changes, and compares the result with the hashes
     that the agent recorded in the cluster. Fails on any fault. Needs the `kvorum` command, but no cluster."""
     printer = settings.printer()
     printer.refuse("fields", "protobuf", "table")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
+from kvorum._spelling import closest
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.ctl import unsupported_flags
 from kvorum.ctl.errors import Exit, Failure
@@ -59,12 +60,18 @@ def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str])
 
 def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each variable without effect. `settings` are the names of the supported global flags."""
-    known = {variable for name in (*settings, *_OF_COMMANDS) for variable in variables(name)}
+    names = [name.upper() for name in (*settings, *_OF_COMMANDS)]
+    known = {variable for name in names for variable in variables(name)}
     for variable, value in sorted(environment.items()):
         if not value or not variable.startswith(PREFIXES) or variable in known:
             continue
-        flag = "--" + variable.partition("_")[2].lower().replace("_", "-")
+        program, _, name = variable.partition("_")
+        flag = "--" + name.lower().replace("_", "-")
         if flag in unsupported_flags.BOOLEANS and BOOLEANS.get(value) == unsupported_flags.BOOLEANS[flag]:
             continue
-        if (variable, value) != ("ETCDCTL_API", "3"):
-            yield f"{variable} is ignored: {unsupported_flags.FLAGS.get(flag, 'kvorumctl has no such variable')}"
+        if flag in unsupported_flags.FLAGS:
+            yield f"{variable} is ignored: {unsupported_flags.FLAGS[flag]}"
+        elif (variable, value) != ("ETCDCTL_API", "3"):
+            meant = closest(name, names)
+            advice = f" (did you mean {program}_{meant}?)" if meant else ""
+            yield f"{variable} is ignored: kvorumctl has no such variable{advice}"

@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from kvorum import __version__, errors
+from kvorum._spelling import closest
 from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Group, global_options
@@ -160,11 +161,23 @@ def _run(args: list[str]) -> int:
         print(error.format_message(), flush=True)
         return Exit.OK
     except click.ClickException as error:
+        message = _unknown_flag(error, args) if isinstance(error, click.NoSuchOption) else error.format_message()
         where = error.ctx.command_path if isinstance(error, click.UsageError) and error.ctx else "kvorumctl"
-        return _print_error(Exit.ERROR, f"{error.format_message()}\nRun '{where} --help' for usage.")
+        return _print_error(Exit.ERROR, f"{message}\nRun '{where} --help' for usage.")
     except errors.KvorumError as error:
         return _print_error(Exit.ERROR, _describe(error, args))
     return Exit.OK
+
+
+def _unknown_flag(error: click.NoSuchOption, args: Sequence[str]) -> str:
+    """The message, with the closest flag. Of a long flag with one dash, such as -prefix, click reports only -p."""
+    word = error.option_name
+    if not word.startswith("--"):
+        word = next((arg for arg in args if arg.startswith(word)), word)
+    params = error.ctx.command.get_params(error.ctx) if error.ctx else []
+    flags = [flag for param in params for flag in (*param.opts, *param.secondary_opts) if flag.startswith("--")]
+    meant = closest(word.partition("=")[0], flags)
+    return f"{error.message} Did you mean '{meant}'?" if meant else error.message
 
 
 def _describe(error: errors.KvorumError, args: Sequence[str]) -> str:

@@ -57,7 +57,7 @@ TXN_BYTES_MAX = 1 << 20
     help="Like --insecure-transport, for the destination.",
 )
 @click.option("--dest-user", default="", metavar="NAME[:PASSWORD]", help="Log in at the destination as this user.")
-@click.option("--dest-password", default="", help="The password for --dest-user, which is then only a name.")
+@click.option("--dest-password", default="", help="Like --password, for the destination.")
 @click.option("--no-dest-prefix", is_flag=True, help="Strip --prefix from the destination's keys.")
 @with_settings
 def make_mirror(

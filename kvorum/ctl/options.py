@@ -331,9 +331,16 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             metavar="NAME[:PASSWORD]",
             help="Log in as this user. Prompts for the password if none is given.",
         ),
-        option("--password", default="", help="The password for --user, which is then only a name."),
         option(
-            "--password-file", default="", metavar="FILE", help="Read the password of --user here, if none is given."
+            "--password",
+            default="",
+            help="The password for --user. The whole of --user is then the name, even with a colon.",
+        ),
+        option(
+            "--password-file",
+            default="",
+            metavar="FILE",
+            help="Read the password of --user from this file, if none is given.",
         ),
         option("--auth-jwt-token", default="", metavar="TOKEN", help="Use this auth token instead of logging in."),
         option("--cacert", default="", metavar="FILE", help="Verify the server's certificate with this CA bundle."),

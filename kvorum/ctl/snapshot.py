@@ -63,7 +63,7 @@ def save(settings: Settings, filename: tuple[Path, ...]) -> None:
     "--record",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Record the outcome there, for the member's metrics.",
+    help="Record the outcome in this directory, for the member's metrics.",
 )
 @with_settings
 def rotate(settings: Settings, directory: Path, retention: float, record: Path | None) -> None:

@@ -39,7 +39,9 @@ class Report(NamedTuple):
 @click.argument("name", metavar="STATEFULSET")
 @click.argument("service")
 @click.argument("replicas", type=click.IntRange(min=1))
-@click.option("--metrics-port", default=2384, type=click.IntRange(1, 65535), help="The pods' port.  [default: 2384]")
+@click.option(
+    "--metrics-port", default=2384, type=click.IntRange(1, 65535), help="The pods' metrics port.  [default: 2384]"
+)
 @with_settings
 def can_scale(settings: Settings, name: str, service: str, replicas: int, metrics_port: int) -> None:
     """Checks that no member loses its pod if STATEFULSET has REPLICAS replicas, and otherwise prints the steps to

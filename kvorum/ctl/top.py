@@ -37,9 +37,9 @@ ANSWER_SECONDS_MAX = 1.0
 @with_settings
 def top(settings: Settings, once: bool, interval: float) -> None:
     """Shows the members, their load, and the busiest users, addresses and key prefixes until interrupted. With
-    authentication, only root sees the last three. Problems are listed first; `check health` prints their remedies. With
-    `-w json` it prints once. When it prints only once, it exits with 1 if a member is unreachable or belongs to another
-    cluster.
+    authentication, only root sees the users, addresses and prefixes. Problems are listed first; `check health` prints
+    their remedies. With `-w json` it prints once. When it prints only once, it exits with 1 if a member is unreachable
+    or belongs to another cluster.
 
     \b
     LAG       log entries that the member has not applied yet
@@ -52,7 +52,7 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     FAILED/s  native requests per second that end in a server-side error
     MEAN      mean latency of native requests, without streams
     SHARE     a user's or address's part of all calls in the last 5 to 10 s
-    TIME      the members' time for its reads and writes, which ranks it
+    TIME      time that the members spent on its reads and writes; the sort order
     """
     settings.printer().refuse("fields", "protobuf", "table")
     as_json = settings.write_out == "json"

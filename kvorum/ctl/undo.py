@@ -123,7 +123,8 @@ def diff(
 ) -> None:
     """Lists the keys that were added, changed or deleted between two revisions or times, with their old (-) and new (+)
     values: one KEY, or those under --prefix. A key has changed if its value or its lease differs.
-    With --archive, it also works without the cluster."""
+    A time before the cluster's first write stands for the empty cluster. Compacted revisions need --archive, with which
+    the command also works without the cluster."""
     keys, out = _selection(one_key, prefix), _Output(settings)
     ends = {"--from": first, "--to": last or _Moment()}
     for flag, moment in ends.items():
@@ -184,8 +185,8 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 @_key_argument
 @_prefix_option
 @click.option("--to-revision", type=Revision(), metavar="REV", help="Put the keys back as they were at this revision.")
-@click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at this time: {times.HELP}.")
-@click.option("--yes", "-y", is_flag=True, help="Do not ask.")
+@click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at {times.HELP}.")
+@click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 @click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
 @click.option(
     "--ended-leases",

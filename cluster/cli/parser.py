@@ -1,0 +1,47 @@
+"""The argument parser of every `kvorum` command. It exits with USAGE, and suggests what a mistyped word may mean."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from typing import Any, NoReturn
+
+from cluster.runtime.exits import Exit
+from kvorum._spelling import closest
+
+
+class Parser(argparse.ArgumentParser):
+    _words: Sequence[str] = ()
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
+        """Refuses unknown arguments. argparse would leave them to the top parser, which lacks this command's flags."""
+        self._words = sys.argv[1:] if args is None else list(args)
+        parsed, unknown = super().parse_known_args(self._words, namespace)
+        if unknown:
+            self.error(f"unrecognized arguments: {' '.join(unknown)}")
+        return parsed, []
+
+    def error(self, message: str) -> NoReturn:
+        self.print_usage(sys.stderr)
+        print(f"{self.prog}: {message}", file=sys.stderr)
+        for word, meant in self._corrections():
+            if meant:
+                print(f"Did you mean {meant} instead of {word}?", file=sys.stderr)
+        sys.exit(Exit.USAGE)
+
+    def _corrections(self) -> Iterator[tuple[str, str]]:
+        """Each unknown flag or subcommand, with the closest known one. argparse has no public API to list them."""
+        flags = [flag for action in self._actions for flag in action.option_strings]
+        groups = [action for action in self._actions if isinstance(action, argparse._SubParsersAction)]
+        commands = [name for group in groups for name in group.choices]
+        for word in takewhile("--".__ne__, self._words):
+            flag = word.partition("=")[0]
+            if flag.startswith("-"):
+                if flag not in flags:
+                    yield flag, closest(flag, flags)
+            elif commands:
+                if word not in commands:
+                    yield word, closest(word, commands)
+                return  # the rest belongs to the subcommand
