@@ -10,13 +10,13 @@ from cluster.runtime import log
 
 
 def start(config: NodeConfig, warnings: Sequence[str]) -> NodeConfig:
-    """Open the log, write `warnings` and those of `config` to it, and start its rotation.
+    """Open the log, write `warnings` to it, and start its rotation.
 
     Returns `config` with the outputs that are in use. As etcd does, a node with --enable-log-rotation creates the
     directory of its log, and serves even if it can't write the file: then it logs to stderr. Without rotation a file
     that can't be opened raises OSError.
     """
-    found = [*warnings, *config.warnings]
+    found = list(warnings)
     if config.log_rotation is not None:
         outputs = dict.fromkeys(_usable(output, found) for output in config.log_outputs)
         config = config._replace(log_outputs=tuple(outputs))

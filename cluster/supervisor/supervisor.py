@@ -36,14 +36,23 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from cluster.config import exposure, listeners
-from cluster.config.node import QUOTA_BYTES_MAX, REQUEST_BYTES_SUGGESTED, NodeConfig
+from cluster.config.node import NodeConfig
 from cluster.runtime import crash_loops, log, memory_limit, systemd
 from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.spawning import spawn
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
-from cluster.startup import initial_backup, lost_member, migration, node_key, node_log, provisional, succession
+from cluster.startup import (
+    initial_backup,
+    lost_member,
+    migration,
+    node_key,
+    node_log,
+    provisional,
+    setting_warnings,
+    succession,
+)
 from cluster.startup.data_dir import DataDir, UnusableDataDir
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
@@ -82,31 +91,17 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
 
     `notes` are warnings about settings that have no effect, to be logged.
     """
+    config = exposure.restrict(config)
+    warnings = [*notes, *setting_warnings.find(config)]
     try:
-        config = node_log.start(config, notes)
+        config = node_log.start(config, warnings)
     except OSError as error:
         log.error(f"cannot write the log to {error.filename} (--log-outputs): {error.strerror}")
         return exit_for_setting(error)
     _log_sizes(config)
-    if config.quota_backend_bytes > QUOTA_BYTES_MAX:
-        quota = config.quota_backend_bytes
-        log.warn(f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes")
-    if config.max_request_bytes > REQUEST_BYTES_SUGGESTED:
-        size = config.max_request_bytes
-        log.warn(f"--max-request-bytes={size} exceeds the suggested maximum of {REQUEST_BYTES_SUGGESTED} bytes")
-    if not all(map(listeners.encrypted, config.listen_peers)) and (
-        config.peer_tls.certificate or config.peer_tls.unchecked
-    ):
-        log.warn(
-            "the other members send to this one WITHOUT encryption, because --listen-peer-urls has http://; "
-            "change it to https:// to use the configured certificate"
-        )
-    config = exposure.restrict(config)
     if refusal := exposure.refusal(config):
         log.error(refusal)
         return Exit.USAGE
-    for warning in exposure.warnings(config):
-        log.warn(warning)
     try:
         succession.settle(config)
         if (ended := migration.import_restored(config, environment)) is not None:
@@ -386,8 +381,6 @@ def _log_sizes(config: NodeConfig) -> None:
     limit = memory_limit.fit(config)
     disk = disk_sizes(config.data_dir)
     log.info(f"sized for {memory_limit.describe(limit)}; {disk.describe()}")
-    for shortage in filter(None, (memory_limit.shortage(limit), disk.shortage())):
-        log.warn(shortage)
 
 
 def _check_audit_log(config: NodeConfig) -> None:

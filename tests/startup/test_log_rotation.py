@@ -75,7 +75,8 @@ def test_a_rotated_log_that_cannot_be_written_goes_to_stderr(tmp_path: Path, cap
     try:
         with pytest.raises(NotADirectoryError):
             node_log.start(resolve(outputs), [])
-        config = node_log.start(resolve({**outputs, "enable-log-rotation": "true", "bcrypt-cost": "0"}), ["first"])
+        config = resolve({**outputs, "enable-log-rotation": "true", "bcrypt-cost": "0"})
+        config = node_log.start(config, ["first", *config.warnings])
     finally:
         log.setup("kvorum")
     assert config.log_outputs == ("stderr",)
