@@ -116,7 +116,7 @@ class Code(IntEnum):
 
 
 class KvorumError(Exception):
-    """The base class. `code` and `text` are the status and the text on the wire."""
+    """The base class of all failed requests. `code` and `text` are etcd's gRPC status code and message."""
 
     code: Code = Code.UNKNOWN
     text: str = "etcdserver: unknown error"
@@ -148,40 +148,56 @@ class Ambiguous(KvorumError):
 
 
 class EmptyKey(Refused):
+    """The key is empty."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: key is not provided"
 
 
 class KeyNotFound(Refused):
+    """A put with `ignore_value` or `ignore_lease` names a key that does not exist."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: key not found"
 
 
 class ValueProvided(Refused):
+    """A put has both `ignore_value` and a value."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: value is provided"
 
 
 class LeaseProvided(Refused):
+    """A put has both `ignore_lease` and a lease."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: lease is provided"
 
 
 class TooManyOps(Refused):
+    """A list of a transaction exceeds the server's --max-txn-ops, which is 128 by default."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request"
 
 
 class DuplicateKey(Refused):
+    """One branch of a transaction puts a key twice, or both puts and deletes it."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
 
 
 class InvalidSortOption(Refused):
+    """The sort order or the sort target is unknown."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid sort option"
 
 
 class BadClientVersion(Refused):
-    """Only the gateway returns it."""
+    """An etcd client has sent an invalid API version. kvorum's own clients never get this error."""
 
     code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid client api version"
 
 
 class RequestTooLarge(Refused):
+    """The request exceeds the server's --max-request-bytes, which is 1.5 MiB by default."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: request is too large"
 
 
@@ -198,11 +214,16 @@ class ReturnsTooMuch(Refused):
 
 
 class CopiesTooMuch(Refused):
+    """The puts with `ignore_value` would copy too much stored data. Split the transaction."""
+
     code, text = Code.INVALID_ARGUMENT, "kvorum: a transaction may keep at most 16 MiB of values by ignore_value"
 
 
 class Compacted(Refused):
-    """`compact_revision` is the oldest readable revision if a watch ended with this error, else 0."""
+    """The requested revision has been compacted.
+
+    `compact_revision` is the oldest readable revision if a watch ended with this error, else 0.
+    """
 
     code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
     compact_revision = 0
@@ -214,46 +235,68 @@ class Compacted(Refused):
 
 
 class FutureRevision(Refused):
+    """The store has not reached this revision yet."""
+
     code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"
 
 
 class LeaseNotFound(Refused):
+    """The lease has expired, was revoked, or never existed."""
+
     code, text = Code.NOT_FOUND, "etcdserver: requested lease not found"
 
 
 class LeaseExists(Refused):
+    """Another lease has this ID."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: lease already exists"
 
 
 class LeaseTTLTooLarge(Refused):
+    """The TTL is over 9,000,000,000 seconds."""
+
     code, text = Code.OUT_OF_RANGE, "etcdserver: too large lease TTL"
 
 
 class NotLeader(Refused):
+    """Only the leader accepts this request, and the connected member is not the leader."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: not leader"
 
 
 class BadLeaderTransferee(Refused):
+    """The target of move_leader() is not a voting member."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: bad leader transferee"
 
 
 class WrongDowngradeVersionFormat(Refused):
+    """The target of a downgrade is not a version such as "3.5"."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format"
 
 
 class InvalidDowngradeTargetVersion(Refused):
+    """The cluster cannot be downgraded to this version."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version"
 
 
 class NoInflightDowngrade(Refused):
+    """There is no downgrade to cancel."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job"
 
 
 class PeerURLExists(Refused):
+    """Another member has this peer URL."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: Peer URLs already exists"
 
 
 class MemberBadURLs(Refused):
+    """A peer URL is invalid."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid"
 
 
@@ -264,6 +307,8 @@ class MemberNotFound(Refused):
 
 
 class MemberNotLearner(Refused):
+    """The member to be promoted is already a voting member."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: can only promote a learner member"
 
 
@@ -277,6 +322,8 @@ class LearnerNotReady(Refused):
 
 
 class TooManyLearners(Refused):
+    """The cluster already has as many learners as --max-learners allows."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: too many learner members in cluster"
 
 
@@ -293,14 +340,20 @@ class NotEnoughStarted(Refused):
 
 
 class RootUserNotExist(Refused):
+    """Authentication cannot be enabled until the user root exists."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: root user does not exist"
 
 
 class RootRoleNotExist(Refused):
+    """Authentication cannot be enabled until the user root has the role root."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: root user does not have root role"
 
 
 class UserExists(Refused):
+    """A user with this name already exists."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: user name already exists"
 
 
@@ -311,22 +364,32 @@ class UserEmpty(Refused):
 
 
 class UserNotFound(Refused):
+    """No user has this name."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: user name not found"
 
 
 class RoleExists(Refused):
+    """A role with this name already exists."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: role name already exists"
 
 
 class RoleNotFound(Refused):
+    """No role has this name."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: role name not found"
 
 
 class RoleEmpty(Refused):
+    """The name of the role is empty."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: role name is empty"
 
 
 class AuthFailed(Refused):
+    """The user name or the password is wrong."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
 
 
@@ -337,22 +400,32 @@ class NoPasswordUser(AuthFailed):
 
 
 class PermissionNotGiven(Refused):
+    """The request to grant a permission does not contain one."""
+
     code, text = Code.INVALID_ARGUMENT, "etcdserver: permission not given"
 
 
 class PermissionDenied(Refused):
+    """The user's roles do not permit this request."""
+
     code, text = Code.PERMISSION_DENIED, "etcdserver: permission denied"
 
 
 class RoleNotGranted(Refused):
+    """The user does not have this role."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: role is not granted to the user"
 
 
 class PermissionNotGranted(Refused):
+    """The role has no permission for exactly this range."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: permission is not granted to the role"
 
 
 class AuthNotEnabled(Refused):
+    """The request needs authentication to be enabled, and it is not."""
+
     code, text = Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled"
 
 
@@ -381,10 +454,14 @@ class Malformed(Refused):
 
 
 class Unimplemented(Refused):
+    """The member does not know this method, for example because it runs an older release."""
+
     code, text = Code.UNIMPLEMENTED, "unknown method"
 
 
 class VersionMismatch(Refused):
+    """The member does not support the client's version of the native protocol."""
+
     code, text = Code.FAILED_PRECONDITION, "kvorum: protocol version not supported"
 
 
@@ -396,14 +473,20 @@ class Corrupt(Refused):
 
 
 class NoSpace(Unavailable):
+    """A NOSPACE alarm is active. The error persists until an operator frees space and disarms the alarm."""
+
     code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
 
 
 class TooManyRequests(Unavailable):
+    """The member is overloaded, or the client has exceeded a limit. Retry after a delay."""
+
     code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"
 
 
 class NoLeader(Unavailable):
+    """The member knows of no leader: an election is in progress, or the member cannot reach a quorum."""
+
     code, text = Code.UNAVAILABLE, "etcdserver: no leader"
 
 
@@ -424,14 +507,20 @@ class WatchTimedOut(TimeoutError):
 
 
 class TimedOut(Ambiguous):
+    """The member could not complete the request within its own time limit."""
+
     code, text = Code.UNAVAILABLE, "etcdserver: request timed out"
 
 
 class TimedOutLeaderFailure(Ambiguous):
+    """The request timed out at the member, possibly because the leader failed."""
+
     code, text = Code.UNAVAILABLE, "etcdserver: request timed out, possibly due to previous leader failure"
 
 
 class Stopped(Ambiguous):
+    """The member stopped before it could respond."""
+
     code, text = Code.UNAVAILABLE, "etcdserver: server stopped"
 
 

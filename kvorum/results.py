@@ -94,30 +94,37 @@ class Event(NamedTuple):
 
     @property
     def key(self) -> bytes:
+        """The key that has changed."""
         return self.kv.key
 
     @property
     def value(self) -> bytes:
+        """The new value. Empty after a deletion."""
         return self.kv.value
 
     @property
     def prev_value(self) -> bytes | None:
+        """The previous value, or None without `prev_kv`."""
         return self.prev_kv.value if self.prev_kv is not None else None
 
     @property
     def create_revision(self) -> int:
+        """The revision that created the key. 0 after a deletion."""
         return self.kv.create_revision
 
     @property
     def mod_revision(self) -> int:
+        """The revision of this change."""
         return self.kv.mod_revision
 
     @property
     def version(self) -> int:
+        """The number of puts since the key was created. 0 after a deletion."""
         return self.kv.version
 
     @property
     def lease_id(self) -> int:
+        """The ID of the key's lease, or 0."""
         return self.kv.lease
 
     @property
@@ -127,22 +134,27 @@ class Event(NamedTuple):
 
     @property
     def prev_key(self) -> bytes:
+        """The key, or empty bytes without `prev_kv`."""
         return (self.prev_kv or pb.KeyValue()).key
 
     @property
     def prev_create_revision(self) -> int:
+        """The previous `create_revision`, or 0 without `prev_kv`."""
         return (self.prev_kv or pb.KeyValue()).create_revision
 
     @property
     def prev_mod_revision(self) -> int:
+        """The previous `mod_revision`, or 0 without `prev_kv`."""
         return (self.prev_kv or pb.KeyValue()).mod_revision
 
     @property
     def prev_version(self) -> int:
+        """The previous `version`, or 0 without `prev_kv`."""
         return (self.prev_kv or pb.KeyValue()).version
 
     @property
     def prev_lease(self) -> int:
+        """The previous `lease_id`, or 0 without `prev_kv`."""
         return (self.prev_kv or pb.KeyValue()).lease
 
 
@@ -174,6 +186,7 @@ class WatchResponse:
 
     @property
     def events(self) -> tuple[Event, ...]:
+        """The events, in the order in which they happened."""
         if self._events is None:
             self._events = tuple([event(wire) for wire in self._wire])
         return self._events
@@ -213,15 +226,19 @@ class TxnResponses(list[Any]):
     revision = 0
 
     def get(self, index: int) -> list[tuple[bytes, KVMetadata]]:
+        """The (value, KVMetadata) pairs that the get at this index has read."""
         return self._typed(index, list, "get")
 
     def put(self, index: int) -> pb.PutResponse:
+        """The response of the put at this index."""
         return self._typed(index, pb.PutResponse, "put")
 
     def delete(self, index: int) -> pb.DeleteRangeResponse:
+        """The response of the delete at this index."""
         return self._typed(index, pb.DeleteRangeResponse, "delete")
 
     def txn(self, index: int) -> TxnResult:
+        """The result of the nested transaction at this index."""
         return self._typed(index, TxnResult, "txn")
 
     def _typed(self, index: int, kind: type[T], name: str) -> T:
@@ -239,6 +256,7 @@ class TxnResult(NamedTuple):
 
 
 def event(wire: pb.Event) -> Event:
+    """Convert an event's protobuf message into a PutEvent or a DeleteEvent."""
     prev = wire.prev_kv if wire.HasField("prev_kv") else None
     return (DeleteEvent if wire.type == pb.Event.DELETE else PutEvent)(wire.kv, prev)
 
@@ -249,6 +267,7 @@ def pair(kv: pb.KeyValue, header: pb.ResponseHeader) -> tuple[bytes, KVMetadata]
 
 
 def pairs(answer: pb.RangeResponse) -> list[tuple[bytes, KVMetadata]]:
+    """(value, KVMetadata) for each key of a RangeResponse."""
     header = answer.header
     return [pair(kv, header) for kv in answer.kvs]
 

@@ -47,18 +47,23 @@ __all__ = [
 ]
 
 Key = str | bytes
+"""A key or a value. A str is encoded as UTF-8."""
 
 
 class LeaseLike(Protocol):
     """A Lease of either client."""
 
     @property
-    def id(self) -> int: ...
+    def id(self) -> int:
+        """The ID of the lease."""
 
 
 AnyLease = int | LeaseLike
+"""A lease, or its ID."""
 SortOrder = Literal["none", "ascend", "descend"]
+"""The direction in which a read sorts its keys."""
 SortTarget = Literal["key", "version", "create", "mod", "value"]
+"""The attribute by which a read sorts its keys. "create" and "mod" are revisions."""
 
 _ORDERS = {
     "none": pb.RangeRequest.NONE,
@@ -75,16 +80,21 @@ _TARGETS = {
 
 
 class RangeOptions(TypedDict, total=False):
-    """The options of a read.
+    """The options of a read, which are passed as keyword arguments. By default, a read is linearizable.
 
-    revision: read the store as of this revision. The default, 0, is the latest. The read raises Compacted or
-      FutureRevision if the revision is not available.
-    limit: return at most this many keys; 0 returns all. The response's `count` still counts the whole range.
-    serializable: read the connected node's local state. Faster, and works without a quorum, but can be stale.
-    keys_only: omit the values.
-    count_only: return only the count.
-    min_*, max_*: inclusive bounds on the keys' create or mod revision; 0 means no bound.
-    sort_order, sort_target: the default is ascending by key. A target without an order sorts ascending.
+    Args:
+      revision: read the store as of this revision. The default, 0, is the latest. The read raises Compacted or
+        FutureRevision if the revision is not available.
+      limit: return at most this many keys. The default, 0, returns all. The response's `count` still counts the whole
+        range.
+      serializable: read the connected node's local state. This is faster and works without a quorum, but can be stale.
+        The default is False.
+      keys_only: omit the values. The default is False.
+      count_only: return no keys, only the `count` in the result of a `_response` method. The default is False.
+      min_create_revision, max_create_revision, min_mod_revision, max_mod_revision: inclusive bounds on the keys'
+        revisions. The default, 0, means no bound.
+      sort_order: "ascend" or "descend". The default is ascending.
+      sort_target: "key", which is the default, "version", "create", "mod" or "value".
     """
 
     limit: int
@@ -175,6 +185,7 @@ def put_request(
     ignore_value: bool = False,
     ignore_lease: bool = False,
 ) -> pb.PutRequest:
+    """Build the PutRequest for a key. The arguments are those of Client.put()."""
     return pb.PutRequest(
         key=to_bytes(key),
         value=to_bytes(value),
@@ -186,6 +197,7 @@ def put_request(
 
 
 def delete_request(key: Key, range_end: Key | None = None, prev_kv: bool = False) -> pb.DeleteRangeRequest:
+    """Build the DeleteRangeRequest for `key`, or for [key, range_end)."""
     end = b"" if range_end is None else to_bytes(range_end)
     return pb.DeleteRangeRequest(key=to_bytes(key), range_end=end, prev_kv=prev_kv)
 
@@ -227,6 +239,7 @@ def txn(
 def txn_request(
     compare: Iterable[pb.Compare], success: Iterable[pb.RequestOp], failure: Iterable[pb.RequestOp]
 ) -> pb.TxnRequest:
+    """Build the TxnRequest. The arguments are those of Client.transaction()."""
     return pb.TxnRequest(compare=compare, success=success, failure=failure)
 
 
@@ -246,6 +259,8 @@ class Comparable:
     """An attribute of a key, for a comparison: `mod("k") == 3`, `value("k") > "a"`.
 
     A key that does not exist has version, create, mod and lease 0. Every comparison of its value fails.
+
+    The operators are `==`, `!=`, `<` and `>`. With a `range_end`, the comparison must hold for every key in the range.
     """
 
     __slots__ = ("_compare_field", "_key", "_range_end", "_target")
@@ -334,14 +349,17 @@ class Txn(Generic[R]):
         self._failure: list[pb.RequestOp] = []
 
     def if_(self, *compare: pb.Compare) -> Txn[R]:
+        """Add comparisons, all of which must hold."""
         self._compare += compare
         return self
 
     def then(self, *operations: pb.RequestOp) -> Txn[R]:
+        """Add operations that run if all comparisons hold."""
         self._success += operations
         return self
 
     def else_(self, *operations: pb.RequestOp) -> Txn[R]:
+        """Add operations that run if a comparison fails."""
         self._failure += operations
         return self
 

@@ -40,6 +40,7 @@ PROTOCOL = 1
 """The protocol version in Hello."""
 
 HEADER: Final = struct.Struct("<IBBHQ")
+"""The header of a record: the length of its payload, its method, kind, status and ID."""
 BATCH_BYTES_MAX = 8 << 20
 """A node refuses a larger batch from a client."""
 BATCH_RECORDS_MAX = 16_384
@@ -48,6 +49,8 @@ and take seconds to process."""
 
 
 class Kind(IntEnum):
+    """What a record is: a call, its reply, a token, or a part of a stream (docs/protocol.md)."""
+
     CALL = 0
     REPLY = 1
     STREAM_OPEN = 2
@@ -481,6 +484,8 @@ class MalformedBatch(ValueError):
 
 
 class Record(NamedTuple):
+    """One record of a batch: the fields of its header, and its payload."""
+
     method: int
     kind: int
     status: int
@@ -489,6 +494,7 @@ class Record(NamedTuple):
 
 
 def encode(method: int, kind: int, status: int, id: int, payload: bytes) -> bytes:
+    """Encode one record. A batch is a concatenation of records."""
     return HEADER.pack(len(payload), method, kind, status, id) + payload
 
 

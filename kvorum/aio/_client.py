@@ -87,14 +87,12 @@ def _pair_stream_method(
 
 
 class Client(BrowseMethods):
-    """A connection to a kvorum cluster, for one event loop. Close it, or use it in an `async with`.
+    """The asyncio client of a kvorum cluster, for one event loop. Close it, or use it in an `async with`.
 
-    It has the methods of kvorum.sync.Client as coroutines, with the same arguments, results and errors
-    (kvorum.core.api). If a task is cancelled while it waits for a write, the write may or may not have been applied.
+    It has the methods of kvorum.Client as coroutines, with the same arguments, results and errors. If a task is
+    cancelled while it waits for a write, the write may or may not have been applied.
 
-    Args:
-      endpoints, host, port, timeout, discover, spread, dial_timeout, user, password, curve_server_key,
-        curve_client_key, exactly_once: as for kvorum.sync.Client.
+    The constructor's arguments are those of kvorum.Client.
     """
 
     @_deprecation.renamed_argument("shuffle", "spread")
@@ -120,6 +118,7 @@ class Client(BrowseMethods):
     ) -> None:
         check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
         self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
+        """The default timeout of a call, in seconds."""
         self._channel = Channel.to(
             endpoints_of(endpoints, host, port),
             Random(),
@@ -264,6 +263,7 @@ class Client(BrowseMethods):
     revoke_permission = _method(auth.revoke_permission)
 
     transactions = Transactions()
+    """The comparisons and operations of kvorum.txn, as in python-etcd3."""
 
     def txn(self) -> Txn[Coroutine[Any, Any, results.TxnResult]]:
         """Build a transaction: `await client.txn().if_(...).then(...).else_(...).commit()` (kvorum.txn)."""
@@ -383,7 +383,7 @@ class Client(BrowseMethods):
         return self.watch(key, **options)
 
     def request_progress(self) -> None:
-        """Ask for a progress notification on every watch. See kvorum.sync.watch."""
+        """Request a progress notification for every watch. See kvorum.Client.request_progress()."""
         self._watcher.request_progress()
 
     # ---- connection state and closing
@@ -394,7 +394,10 @@ class Client(BrowseMethods):
         return self._channel.via
 
     async def close(self) -> None:
-        """Close the connections. Pending calls fail as if the connection had been lost, and watches end."""
+        """Close the connections, end the watches and stop renewing leases.
+
+        Pending calls fail as if the connection had been lost.
+        """
         if self._closed:
             return
         self._closed = True

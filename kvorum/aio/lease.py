@@ -29,7 +29,11 @@ SendCall = Callable[[Request[Any]], Awaitable[Any]]
 
 
 class Lease(LeaseHandle):
-    """A lease that is kept alive until it is revoked or lost, let_go() is called, or the client is closed."""
+    """A lease that is kept alive until it is revoked or lost, let_go() is called, or the client is closed.
+
+    Client.lease() returns one. `id` is its ID, and `ttl` the granted TTL in seconds, which can exceed the requested
+    one. Leaving its `async with` block revokes it.
+    """
 
     def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], object] | None) -> None:
         super().__init__(held, monotonic)

@@ -258,9 +258,11 @@ class Events(AsyncIterator[Event]):
         self._events: deque[Event] = deque()
 
     def start(self) -> Awaitable[None]:
+        """Create the watch, unless it is already started. Await the result. Raises like Responses.start()."""
         return self._responses.start()
 
     def cancel(self) -> None:
+        """End the watch. Unread events are dropped."""
         self._responses.cancel()
         self._events.clear()
 

@@ -219,7 +219,7 @@ def put(
     ignore_lease: bool = False,
     timeout: float | None = None,
 ) -> Request[pb.PutResponse]:
-    """Set a key. The response's header has the revision.
+    """Set a key. The response's `header.revision` is the revision of the write.
 
     Args:
       lease: a lease or its id. The key is deleted when the lease ends. None or 0 detaches the key from its lease.
@@ -277,7 +277,7 @@ def delete_range(
 def delete_prefix(
     prefix: Key, prev_kv: bool = False, *, timeout: float | None = None
 ) -> Request[pb.DeleteRangeResponse]:
-    """Delete every key that starts with `prefix` at one revision."""
+    """Delete every key that starts with `prefix` at one revision. The response's `deleted` is their number."""
     request = txn.delete_request(*txn.prefix_range(prefix), prev_kv)
     return Request(_DELETE, request.SerializeToString(), pb.DeleteRangeResponse.FromString, False, timeout)
 
@@ -295,7 +295,9 @@ def transaction(
     (succeeded, responses) for a txn, PutResponse for a put, DeleteRangeResponse for a delete.
 
     Raises:
-      TooManyOps: a list has more than 128 entries. DuplicateKey: a key is put twice. Any error of a single operation.
+      TooManyOps: a list has more entries than the server allows, by default 128.
+      DuplicateKey: a list puts a key twice.
+      KvorumError: any error of a single operation.
     """
     request = txn.txn_request(compare, success, failure)
     return Request(_TXN, request.SerializeToString(), _txn_read, txn.reads_only(request), timeout)
@@ -560,7 +562,7 @@ def move_leader(target: int, *, timeout: float | None = None) -> Request[pb.Move
 
 
 def downgrade(action: str, version: str = "", *, timeout: float | None = None) -> Request[pb.DowngradeResponse]:
-    """Prepare the cluster for an older release, `version` ("3.5").
+    """Prepare the cluster for an older release, `version` ("3.5"). kvorum refuses every target version.
 
     Args:
       action: "validate" (check only), "enable" (start the downgrade) or "cancel".
@@ -575,6 +577,6 @@ def downgrade(action: str, version: str = "", *, timeout: float | None = None) -
 
 
 def hello(*, timeout: float | None = None) -> Request[pb.HelloResponse]:
-    """The connected node's name and version, and the endpoints of its cluster's members."""
+    """The connected node's name and version, and the native endpoints of its cluster's members."""
     request = pb.HelloRequest(protocol=PROTOCOL).SerializeToString()
     return Request(Method.HELLO, request, pb.HelloResponse.FromString, True, timeout)

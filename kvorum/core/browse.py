@@ -41,6 +41,8 @@ class Version(NamedTuple):
 
 
 class History(NamedTuple):
+    """The result of Client.history(): the versions of one key."""
+
     versions: list[Version]
     """Newest first."""
     more: bool
@@ -60,10 +62,13 @@ class Usage(NamedTuple):
 
     @property
     def total_bytes(self) -> int:
+        """The sum of `live_bytes` and `history_bytes`."""
         return self.live_bytes + self.history_bytes
 
 
 class DiskUsage(NamedTuple):
+    """The result of Client.du(): the space that the keys under a prefix occupy."""
+
     total: Usage
     children: list[Usage]
     """Largest first."""

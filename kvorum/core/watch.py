@@ -29,11 +29,13 @@ cancel()."""
 class WatchOptions(TypedDict, total=False):
     """The keyword arguments of the watch methods.
 
-    range_end: watch the range [key, range_end). The default is the single key.
-    start_revision: the first revision to deliver. The default, 0, starts after the current revision.
-    prev_kv: include the previous key-value pair in each event.
-    filters: "noput" omits puts, "nodelete" omits deletions.
-    progress_notify: while there are no events, periodically deliver an empty response with the current revision.
+    Args:
+      range_end: watch the range [key, range_end). The default is the single key.
+      start_revision: the first revision to deliver. The default, 0, starts after the current revision.
+      prev_kv: include the previous key-value pair in each event. The default is False.
+      filters: "noput" omits puts, "nodelete" omits deletions. By default, nothing is omitted.
+      progress_notify: while there are no events, periodically deliver an empty response with the current revision. The
+        default is False.
     """
 
     range_end: Key | None

@@ -40,7 +40,7 @@ class BaseCounter:
 
 
 class Counter(BaseCounter):
-    """The key holds the number in decimal. A missing key counts as 0."""
+    """A number that many clients add to. The key `name` holds it in decimal, and a missing key counts as 0."""
 
     def __init__(self, client: SyncClient, name: Key) -> None:
         super().__init__(name)
@@ -52,5 +52,5 @@ class Counter(BaseCounter):
         return run(self._client, self._value())
 
     def add(self, amount: int = 1) -> int:
-        """Add `amount` and return the new value."""
+        """Add `amount` and return the new value. After Ambiguous, the addition may have been applied."""
         return run(self._client, self._add(amount))

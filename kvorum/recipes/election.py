@@ -136,7 +136,7 @@ class BaseElection:
 
 
 class Election(BaseElection):
-    """One candidate, or an observer.
+    """A leader election, as one candidate or observer sees it. leader() and observe() need no campaign.
 
     Args:
       name: the name of the election, the same for all processes.

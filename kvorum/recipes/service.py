@@ -38,16 +38,17 @@ class BaseService:
 
 
 class Service(BaseService):
-    """The service NAME. Its instances are keys under `root`/NAME/."""
+    """Service discovery. The instances of the service are keys under `prefix`, which is `root`, `name` and a slash."""
 
     def __init__(self, client: SyncClient, name: Key, *, root: Key = "services/") -> None:
         super().__init__(name, root)
         self._client = client
 
     def register(self, address: Key, *, metadata: Key = b"", ttl: int = 10) -> Instance:
-        """Register an instance until it is closed or dies. Clients see its address and `metadata`.
+        """Register an instance until it is closed or its process dies. Clients see its address and `metadata`.
 
-        Clients stop seeing a dead instance after `ttl` seconds.
+        The instance registers again if its key or its lease is lost. Clients stop seeing a dead one after `ttl`
+        seconds.
         """
         return Instance(self._client, self.prefix + to_bytes(address), metadata, ttl)
 

@@ -190,9 +190,9 @@ class BaseView(Mapping[bytes, bytes]):
 
 
 class View(BaseView):
-    """A view for the synchronous client. The constructor reads all keys. Any thread may read the view.
+    """A read-only mapping of the keys under a prefix, which a watch keeps up to date.
 
-    The view's keys have the prefix removed.
+    The view's keys have the prefix removed. The constructor reads all keys. Any thread may read the view.
 
     Args:
       on_change: a callback as for on_change(), registered before the watch starts.

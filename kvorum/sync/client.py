@@ -84,27 +84,32 @@ def _pair_stream_method(
 
 
 class Client(WatchMethods, BrowseMethods):
-    """A connection to a kvorum cluster. Thread-safe; close it or use it in a `with`.
+    """The blocking client of a kvorum cluster. It is thread-safe. Close it, or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the
     next. Reads, puts, deletes, transactions and lease calls are retried until their deadline, and each is applied once.
-    The class of an error gives the outcome (kvorum.errors). kvorum.core.api describes the methods that have no body
-    here.
+    The class of an error gives the outcome (kvorum.errors). The `timeout` of a method is in seconds. Where a method
+    sends one request, None means the client's timeout.
 
     Args:
       endpoints: "host:port", "tcp://host:port" or "ipc://path". One, several separated by commas, or a list.
-        A node's etcd client port also works, as "host:port" or "http://host:port", unless it requires TLS.
-      host, port: one endpoint, as in python-etcd3, instead of `endpoints`. The default port is etcd's.
-      timeout: the default timeout of a call, in seconds.
+        A node's etcd port also works, as "host:port" or "http://host:port", unless it requires TLS. The client looks up
+        the native port there, so that port must be reachable too.
+      host, port: one endpoint, as in python-etcd3, instead of `endpoints`. The default port is 2379.
+      timeout: the default timeout of a call in seconds, including retries and failover. None means 10 seconds.
       discover: also use the other members of the cluster. False: use the listed endpoints only.
-      spread: choose endpoints at random, so that clients spread over the cluster. False: keep their order.
-      dial_timeout: seconds to wait for an endpoint before the next one is tried.
+      spread: choose endpoints, and the addresses of a name, at random, so that clients spread over the cluster.
+        False: keep their order.
+      dial_timeout: seconds to wait for an endpoint before the next one is tried. A reconnect begins with less.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
         token is refused. With a wrong password, every call fails with AuthFailed.
-      curve_server_key, curve_client_key: for a cluster that encrypts with CURVE: the file with its public key, and the
-        one with the client's secret key (kvorum.keys).
+      curve_server_key, curve_client_key: for a cluster that encrypts with CURVE, ZeroMQ's encryption: the paths of the
+        cluster's public key (`NAME.key`) and of the client's secret key (`NAME.key_secret`). The files are read again
+        for each connection, so keys can be rotated while the client runs. Without them, the client uses the node key of
+        a local node that requires it (docs/security.md).
       exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous.
-      ca_cert, cert_key, cert_cert, grpc_options: python-etcd3's. They must be None, or have no effect.
+      ca_cert, cert_key, cert_cert: python-etcd3's TLS options. They must be None.
+      grpc_options: python-etcd3's option. It has no effect.
     Raises:
       ValueError: an endpoint has another form, a timeout is not positive, only one of `user` and `password` is given,
         or a key file is invalid.
@@ -134,6 +139,7 @@ class Client(WatchMethods, BrowseMethods):
     ) -> None:
         check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
         self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
+        """The default timeout of a call, in seconds."""
         listed = endpoints_of(endpoints, host, port)
 
         def new_channel() -> Channel:
@@ -248,6 +254,7 @@ class Client(WatchMethods, BrowseMethods):
     revoke_permission = _method(auth.revoke_permission)
 
     transactions = Transactions()
+    """The comparisons and operations of kvorum.txn, as in python-etcd3."""
 
     @property
     def members(self) -> list[Member]:
@@ -434,7 +441,10 @@ class Client(WatchMethods, BrowseMethods):
         return self._channel.via
 
     def close(self) -> None:
-        """Close the connections. Other threads' pending calls fail as if the connection had been lost."""
+        """Close the connections, end the watches and stop renewing leases.
+
+        Other threads' pending calls fail as if the connection had been lost.
+        """
         if not (self._closed or self._engine.forked):  # a forked child leaves its parent's connections alone
             if self._watches is not None:
                 self._watches.close()

@@ -29,7 +29,11 @@ CALLBACK_THREADS_MAX = 16
 
 
 class Lease(LeaseHandle):
-    """A lease that is kept alive until it is revoked or lost, let_go() is called, or the client is closed."""
+    """A lease that is kept alive until it is revoked or lost, let_go() is called, or the client is closed.
+
+    Client.lease() returns one. `id` is its ID, and `ttl` the granted TTL in seconds, which can exceed the requested
+    one. Leaving its `with` block revokes it.
+    """
 
     def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], None] | None) -> None:
         super().__init__(held, monotonic)

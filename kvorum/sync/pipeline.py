@@ -54,6 +54,7 @@ class Pending(Generic[T]):
         """Whether the program has called result()."""
 
     def done(self) -> bool:
+        """Whether the call has finished, with a response or an error. Does not wait."""
         return self._call.finished
 
     def wait(self) -> None:

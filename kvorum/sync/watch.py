@@ -18,6 +18,7 @@ from kvorum.txn import Key
 __all__ = ["Callback", "Responses"]
 
 Callback = Callable[[WatchResponse | KvorumError], None]
+"""The callback of a watch. It gets each response, and the error that ends the watch."""
 
 
 class WatchMethods:
@@ -102,9 +103,9 @@ class WatchMethods:
     def add_watch_callback(self, key: Key, callback: Callback, **options: Unpack[WatchOptions]) -> int:
         """Call `callback` with each WatchResponse, and with the error that ends the watch, if one does.
 
-        The callbacks of a client run in one thread, so a slow one delays the others. It may use the client. If it
-        raises, its watch ends with Refused, and threading.excepthook gets the exception. Returns the watch ID for
-        cancel_watch().
+        Returns the watch ID for cancel_watch(). The callbacks of a client run in one thread, so a slow one delays the
+        other callbacks, but no iterator or lock. A callback may use the client. If it raises, its watch ends with
+        Refused, and threading.excepthook gets the exception. close() waits at most a second for a running callback.
         """
         watch, thread, number = Watch(key, **options), self._watch_thread(), next(self._watch_ids)
 

@@ -32,16 +32,17 @@ _REQUEST_BYTES_DEFAULT = 1572864
 class UndoOptions(TypedDict, total=False):
     """The options of an undo.
 
-    to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
-    exact: select only the key that equals `prefix`.
-    ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
-      restores it without a lease, so that it never expires.
-    live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
-      now. "overwrite" treats it like any other key, which can give a lock two holders.
-    archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
-    history: the number of the archive's history to read. By default it is the cluster's.
-    state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
-    restart: make a new plan although `state_file` has an unfinished one.
+    Args:
+      to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
+      exact: select only the key that equals `prefix`.
+      ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
+        restores it without a lease, so that it never expires.
+      live_leases: what happens to a key of a live lease, such as a held lock. "skip", the default, leaves it as it is
+        now. "overwrite" treats it like any other key, which can give a lock two holders.
+      archive, age_identities, snapshot: where to read the target if the cluster has compacted it.
+      history: the number of the archive's history to read. By default it is the cluster's.
+      state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
+      restart: make a new plan although `state_file` has an unfinished one.
     """
 
     to_revision: int | None

@@ -23,6 +23,7 @@ class Difference(NamedTuple):
 
     @property
     def kind(self) -> Literal["added", "changed", "deleted"]:
+        """How the key differs at the later revision."""
         return "added" if self.old is None else "deleted" if self.new is None else "changed"
 
 

@@ -195,7 +195,7 @@ class Counter(BaseCounter):
         return await run(self._client, self._value())
 
     async def add(self, amount: int = 1) -> int:
-        """Add `amount` and return the new value."""
+        """Add `amount` and return the new value. After Ambiguous, the addition may have been applied."""
         return await run(self._client, self._add(amount))
 
 
@@ -207,9 +207,10 @@ class Service(BaseService):
         self._client = client
 
     async def register(self, address: Key, *, metadata: Key = b"", ttl: int = 10) -> Instance:
-        """Register an instance until it is closed or dies. Clients see its address and `metadata`.
+        """Register an instance until it is closed or its process dies. Clients see its address and `metadata`.
 
-        Clients stop seeing a dead instance after `ttl` seconds.
+        The instance registers again if its key or its lease is lost. Clients stop seeing a dead one after `ttl`
+        seconds.
         """
         instance = Instance(self._client, self.prefix + to_bytes(address), metadata, ttl)
         await instance._register()
