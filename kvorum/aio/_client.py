@@ -301,6 +301,8 @@ class Client(BrowseMethods):
         Raises:
           Compacted: the target is compacted, and there is no archive or snapshot.
           UndoError: the backup lacks the target or belongs to another cluster, or the state file cannot be used.
+            Also if `to_time` is before the cluster's first write, because the undo would delete every selected key.
+            To do that, pass `to_revision=1`.
           FutureRevision, PermissionDenied.
         """
         from kvorum.undo import aio

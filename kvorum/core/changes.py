@@ -45,7 +45,7 @@ def revision_times(revisions: Iterable[int], *, timeout: float | None = None) ->
 
 def revision_at(time: float, *, timeout: float | None = None) -> Request[int | None]:
     """The last revision that was made at or before a Unix time in seconds, or None if that is unknown, or uncertain
-    because a clock was wrong.
+    because a clock was wrong. It is also None for a time before the cluster's first write.
 
     Raises:
       Refused: with the code UNIMPLEMENTED, if the member runs an older release.

@@ -100,6 +100,7 @@ class Client(WatchMethods, BrowseMethods):
       discover: also use the other members of the cluster. False: use the listed endpoints only.
       spread: choose endpoints, and the addresses of a name, at random, so that clients spread over the cluster.
         False: keep their order.
+      shuffle: the deprecated name of `spread`.
       dial_timeout: seconds to wait for an endpoint before the next one is tried. A reconnect begins with less.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
         token is refused. With a wrong password, every call fails with AuthFailed.
@@ -297,6 +298,8 @@ class Client(WatchMethods, BrowseMethods):
         Raises:
           Compacted: the target is compacted, and there is no archive or snapshot.
           UndoError: the backup lacks the target or belongs to another cluster, or the state file cannot be used.
+            Also if `to_time` is before the cluster's first write, because the undo would delete every selected key.
+            To do that, pass `to_revision=1`.
           FutureRevision, PermissionDenied.
         """
         from kvorum.undo import plan_undo
