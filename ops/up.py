@@ -124,7 +124,9 @@ def up(base_port: int | None) -> int:
             return 1
     print(f"three nodes are healthy; their data is in {data_dir(base_port)}/\n")
     show(nodes)
-    print(f"\n{local.table(nodes)}\n")
+    print(f"\n{addresses(nodes)}\n")
+    print("To make kvorumctl use all three nodes, as the tutorial does, run this in each terminal:")
+    print(f"  {export_line(base_port)}")
     print("Try next:", *suggestions(nodes[0]), sep="\n  ")
     print("To follow all changes, in a second terminal:")
     print(f"  .venv/bin/kvorumctl --endpoints={nodes[0].url(local.STEP_NATIVE)} watch --prefix ''")
@@ -133,6 +135,22 @@ def up(base_port: int | None) -> int:
         print("The nodes run interpreted. For full speed, compile them once, which takes a few minutes:")
         print("  make compile")
     return 0
+
+
+def addresses(nodes: list[local.LocalNode]) -> str:
+    """A table of the addresses that a user connects to."""
+    rows = [("node", "etcd port", "native port", "status page")]
+    for node in nodes:
+        etcd = f"127.0.0.1:{node.port + local.STEP_GATEWAY}"
+        rows.append((node.name, etcd, node.url(local.STEP_NATIVE), f"{node.url(local.STEP_METRICS, 'http')}/"))
+    return "\n".join(f"{name:7}{etcd:17}{native:23}{page}" for name, etcd, native, page in rows)
+
+
+def export_line(base_port: int | None) -> str:
+    """The shell command that sets the tutorial's variables."""
+    endpoints = ",".join(f"127.0.0.1:{node.port + local.STEP_NATIVE}" for node in local.layout(NODES, "", base_port))
+    ports = "" if base_port is None else f" BASE_PORT={base_port}"
+    return f"export KVORUMCTL_ENDPOINTS={endpoints}{ports}"
 
 
 def suggestions(node: local.LocalNode) -> list[str]:

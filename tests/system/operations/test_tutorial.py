@@ -1,4 +1,4 @@
-"""docs/tutorial.md works as written, and prints what it shows. Only the ports and the installation differ."""
+"""docs/tutorial.md works as written, and prints what it shows. It runs with BASE_PORT, and without the installation."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import sys
 
 import pytest
 
+from ops import up
 from tests.conftest import environment
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT
@@ -22,19 +23,15 @@ STEP = re.compile(r"(.*?)```sh\n(.*?)```\n(?:\n```text\n(.*?)```\n)?", re.S)
 
 def script(page, base):
     """The commands for one shell, and the outputs by the names of their files. The second terminal is a job."""
-    listeners = dict(zip(("CLIENT_URLS", "PEER_URLS"), (f"http://127.0.0.1:{base + n}" for n in (0, 1)), strict=True))
-    listeners |= {
-        f"{name}_URL": f"tcp://127.0.0.1:{base + n}" for n, name in enumerate(("NATIVE", "WATCH", "BROADCAST"), 2)
-    }
-    listeners["METRICS_URLS"] = f"http://127.0.0.1:{base + 5}"
-    ports = " ".join(f"KVORUM_LISTEN_{name}={url}" for name, url in listeners.items())
     lines, outputs = [f'make() {{ .venv/bin/python ops/up.py "$1" --base-port={base}; }}'], {}
     for number, (text, commands, output) in enumerate(STEP.findall(page)):
-        commands = re.sub(r":([23]?)2381", lambda port: f":{base + 2 + 20 * (int(port[1] or 1) - 1)}", commands).strip()
+        commands = commands.strip()
         if "stop the watch with Ctrl-C" in text:
             lines.append("kill $second")
-        if commands.startswith("kvorum node"):
-            lines.append(f"{ports} {commands} 2> node.log & second=$!")
+        if commands.startswith("export "):  # the reader copies this line from the output of `make up`
+            lines.append("""eval "$(grep '^ *export ' 0.out)" """)
+        elif commands.startswith("kvorum local"):
+            lines.append(f"{commands} > node.log 2>&1 & second=$!")
             lines.append("until grep -q 'ready to serve client requests' node.log; do kill -0 $second; sleep 0.1; done")
         elif "**second terminal**" in text:
             lines.append(f"{commands} > watch.out & second=$!; disown")
@@ -43,6 +40,10 @@ def script(page, base):
         if output:
             outputs[f"{number}.out"] = output
     return "\n".join([*lines, "kill -INT $second; wait $second"]), outputs
+
+
+def test_the_page_shows_the_export_line_of_the_default_ports():
+    assert f"```sh\n{up.export_line(None)}\n```" in (ROOT / "docs/tutorial.md").read_text()
 
 
 @pytest.mark.soak
