@@ -27,7 +27,7 @@ help:
 	@echo "make coverage         the branch coverage of both, into build/coverage/; for all three, TESTS=... selects files"
 	@echo "make soak    the long tests, in the parts that have not passed on this commit; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
-	@echo "make bench   kvorum and etcd side by side, into docs/performance.md (80 minutes); SECTIONS=... selects"
+	@echo "make bench   compare kvorum with etcd, into docs/performance.md (80 minutes); SECTIONS=... selects"
 	@echo "make dist    an archive that runs on any current Linux, into build/packages/"
 	@echo "make deb     the same as a Debian package"
 	@echo "make image   the same as a container image"
@@ -38,7 +38,7 @@ help:
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
 	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
-	@echo "make site    build the manual as a searchable site, into build/site/"
+	@echo "make site    build the manual and the Python reference as a searchable site, into build/site/"
 	@echo "make clean   remove what was built, the cluster's data and .venv/"
 
 up:
@@ -169,6 +169,6 @@ site:
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
 	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target
-	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules
+	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules ops/site/node_modules
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find kvorum cluster storage native tests ops -name __pycache__ -type d -prune -exec rm -rf {} +

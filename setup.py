@@ -75,7 +75,7 @@ EXTRAS = {
     "deploy": ["ansible-core>=2.19"],
     "fuzz": ["atheris>=3.0"],
     "integration": ["ansible-lint>=26.11"],
-    "site": ["furo", "matplotlib>=3.8", "myst-parser>=4", "sphinx>=8", "sphinxcontrib-mermaid"],
+    "site": ["furo", "matplotlib>=3.8", "myst-parser>=4", "sphinx>=8"],
     "test": [
         *(need for needs in BACKUP_EXTRAS.values() for need in needs),
         "ansible-core>=2.19",

@@ -7,7 +7,7 @@
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
-#   ops/develop.sh site                    also Sphinx and Matplotlib
+#   ops/develop.sh site                    also Sphinx, Matplotlib, and Mermaid with Node and npm
 #   ops/develop.sh test                    also the Python packages of `make test`
 #   ops/develop.sh integration             also ansible-lint, Go, Prometheus, curl, ip, etcdctl 3.4 and systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
@@ -131,16 +131,25 @@ get_preview() {
     get_node
     [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
     has_node && has npm || { say "continuing without the preview: it needs npm and Node 18.18 or newer"; return; }
-    (
-        cd ops/grafana/preview
-        locked=$(cat package.json package-lock.json | cksum)
-        [ "$(cat node_modules/.stamp 2> /dev/null)" != "$locked" ] || exit 0
-        say "installing Grafana's components into ops/grafana/preview/node_modules/"
-        # npm would warn about the Node version that some packages ask for, although they run only in the browser.
-        npm ci --ignore-scripts --loglevel=error > /dev/null || fail "npm ci failed in ops/grafana/preview/"
-        echo "$locked" > node_modules/.stamp
-    )
+    npm_install ops/grafana/preview "Grafana's components"
 }
+
+get_mermaid() {
+    get_node
+    has npm || fail "the site's diagrams need Mermaid, which npm installs. Install Node and npm, and try again"
+    npm_install ops/site Mermaid
+}
+
+# npm_install DIRECTORY WHAT: the packages of the directory's lock file, unless they are already installed.
+npm_install() (
+    cd "$1"
+    locked=$(cat package.json package-lock.json | cksum)
+    [ "$(cat node_modules/.stamp 2> /dev/null)" != "$locked" ] || exit 0
+    say "installing $2 into $1/node_modules/"
+    # npm would warn about the Node version that some packages ask for, although they run only in the browser.
+    npm ci --ignore-scripts --loglevel=error > /dev/null || fail "npm ci failed in $1/"
+    echo "$locked" > node_modules/.stamp
+)
 
 make_environment() {
     [ ! -x .venv/bin/pip ] || return 0 # pip comes last, so an interrupted run is repeated
@@ -232,6 +241,7 @@ run | compile | dashboards | deploy | site | test | integration)
     fi
     echo "$state" > "$stamp"
     [ "$what" != dashboards ] || has grafana || get_preview
+    [ "$what" != site ] || get_mermaid
     ;;
 *)
     fail "unknown argument: $what"

@@ -1,21 +1,26 @@
-"""docs/python.md covers the public interface of the client, and every other module is marked private."""
+"""Every public name of the client has a docstring and a place in docs/reference/. Other modules are marked private."""
 
 from __future__ import annotations
 
+import ast
 import importlib
 import inspect
 import re
+from collections.abc import Iterator
+from itertools import pairwise
 from pathlib import Path
+from types import ModuleType
 
 import kvorum
 import kvorum.aio
-from kvorum import errors, recipes
-from kvorum.recipes import aio as aio_recipes
+from kvorum import recipes
+from kvorum.core.watch import WatchOptions
+from kvorum.txn import RangeOptions
+from kvorum.undo import UndoOptions
 from tests.releases import listing
 
-PAGE = (Path(__file__).parents[2] / "docs/python.md").read_text()
-GUIDE = PAGE.partition("\n## Public modules\n")[0]
-"""The part that explains names. The tables after it only list them."""
+DOCS = Path(__file__).parents[2] / "docs"
+PAGE = (DOCS / "python.md").read_text()
 GENERATED = "kvorum.etcd_pb2"
 """Public, but protoc writes no `__all__`. The lists in protocol.txt have its messages."""
 
@@ -30,14 +35,22 @@ def table(title: str) -> dict[str, list[str]]:
     return {module: sorted(re.findall(r"`(\w+)`", names)) for module, names in rows}
 
 
-def test_reference_lists_exactly_the_names_in_all() -> None:
-    current, deprecated = {}, {}
+def is_deprecated(thing: object) -> bool:
+    return (thing.__doc__ or "").startswith("Deprecated")
+
+
+def public_names() -> Iterator[tuple[ModuleType, str, object]]:
     for module in listing.modules():
-        if names := vars(module).get("__all__"):
-            (deprecated if module.__doc__.startswith("Deprecated") else current)[module.__name__] = sorted(names)
-            assert [name for name in names if not hasattr(module, name)] == []
-    assert table("Public modules") == current
-    assert table("Deprecated modules") == deprecated
+        if not is_deprecated(module):
+            for name in vars(module).get("__all__", ()):
+                if name != "__version__" and not inspect.ismodule(thing := getattr(module, name)):
+                    yield module, name, thing
+
+
+def test_the_page_lists_the_deprecated_modules_with_their_names() -> None:
+    deprecated = [module for module in listing.modules() if is_deprecated(module)]
+    assert table("Deprecated modules") == {module.__name__: sorted(module.__all__) for module in deprecated}
+    assert [name for module in deprecated for name in module.__all__ if not hasattr(module, name)] == []
 
 
 def test_every_other_module_is_marked_private() -> None:
@@ -49,13 +62,35 @@ def test_every_other_module_is_marked_private() -> None:
     assert {name for name in unmarked if "._" not in name and name.rpartition(".")[0] not in private} == {GENERATED}
 
 
-def quoted_names(text: str) -> set[str]:
-    """The names that `text` has in backticks, alone or as a call: `name`, `name(...)`, `Class.name(...)`."""
-    return set(re.findall(r"`(?:\w+\.)*(\w+)(?:\([^`]*\))?`", text))
+def test_the_reference_shows_every_public_name() -> None:
+    """A name that several modules export needs only one entry."""
+    shown = []
+    pages = "".join(page.read_text() for page in DOCS.glob("reference/*.rst"))
+    for kind, target, options in re.findall(r"^\.\. auto(\w+):: (\S+)\n((?: +:.*\n)*)", pages, re.M):
+        if kind == "module":
+            module = importlib.import_module(target)
+            excluded = re.findall(r"\w+", "".join(re.findall(r":exclude-members:(.*)", options)))
+            shown += [getattr(module, name) for name in module.__all__ if name not in excluded]
+        else:
+            parent, _, name = target.rpartition(".")
+            shown.append(getattr(importlib.import_module(parent), name))
+    identities = set(map(id, shown))
+    assert [f"{module.__name__}.{name}" for module, name, thing in public_names() if id(thing) not in identities] == []
+
+
+def documented_variables(module: ModuleType) -> set[str]:
+    """The variables whose assignment is followed by a docstring."""
+    return {
+        ast.unparse(first.targets[0] if isinstance(first, ast.Assign) else first.target)
+        for first, second in pairwise(ast.parse(Path(module.__file__).read_text()).body)
+        if isinstance(first, ast.Assign | ast.AnnAssign)
+        and isinstance(second, ast.Expr)
+        and isinstance(second.value, ast.Constant)
+    }
 
 
 def methods(cls: type) -> set[str]:
-    """The public methods and properties that kvorum defines for a class, except deprecated ones."""
+    """The public methods and properties that kvorum defines for a class."""
     return {
         name
         for base in cls.__mro__
@@ -64,51 +99,44 @@ def methods(cls: type) -> set[str]:
         if not name.startswith("_")
         and (inspect.isroutine(member) or isinstance(member, property))
         and not inspect.ismemberdescriptor(member)
-        and not (member.__doc__ or "").startswith("Deprecated")
     }
 
 
-def test_every_method_of_a_public_class_is_documented() -> None:
-    classes = {
-        thing
-        for module in listing.modules()
-        if not (module.__doc__ or "").startswith("Deprecated")
-        for name in vars(module).get("__all__", ())
-        if inspect.isclass(thing := getattr(module, name))
-    }
+def test_every_public_name_has_a_docstring() -> None:
+    missing, classes, variables, documented = [], set(), {}, set()
+    for module, name, thing in public_names():
+        if inspect.isclass(thing) or inspect.isroutine(thing) or hasattr(thing, "__wrapped__"):
+            # A NamedTuple without a docstring gets its signature as one.
+            if not thing.__doc__ or thing.__doc__.startswith(f"{name}("):
+                missing.append(f"{module.__name__}.{name}")
+            if inspect.isclass(thing):
+                classes.add(thing)
+        else:
+            variables[name] = module.__name__
+            documented |= documented_variables(module) & {name}
     assert {kvorum.Client, kvorum.aio.Client, recipes.Lock} <= classes
-    documented = quoted_names(GUIDE)
-    assert sorted(f"{cls.__name__}.{name}" for cls in classes for name in methods(cls) - documented) == []
+    missing += [f"{module}.{name}" for name, module in variables.items() if name not in documented]
+    for cls in classes:
+        missing += [f"{cls.__name__}.{name}" for name in methods(cls) if not inspect.getdoc(getattr(cls, name))]
+    assert sorted(missing) == []
 
 
-def test_each_recipe_row_has_all_methods_of_its_class() -> None:
-    rows = dict(re.findall(r"^\| `(\w+)[(`][^|]*\|(.*)", section("Recipes"), re.M))
-    assert set(rows) == {name for name in recipes.__all__ if methods(getattr(recipes, name))} - {"Instance"}
-    for name, row in rows.items():
-        assert methods(getattr(recipes, name)) <= quoted_names(row), name
-        assert methods(getattr(aio_recipes, name)) <= quoted_names(row + section("asyncio")), name
+def described_arguments(thing: object) -> set[str]:
+    """The names in the section "Args:" of a docstring."""
+    entries = inspect.getdoc(thing).partition("Args:")[2].partition("\nRaises:")[0]
+    return {name for names in re.findall(r"^  (\w[\w, ]*):", entries, re.M) for name in names.split(", ")}
 
 
-def test_documented_arguments_are_those_of_the_methods() -> None:
-    calls = re.findall(r"`(\w+)\(([^`]*)\)`", section("Methods") + section("Watches") + section("Leases"))
-    checked = [(name, listed) for name, listed in calls if name in methods(kvorum.Client)]
-    assert len(checked) > 50
-    for name, listed in checked:
-        if (name, listed) in {("wait", ""), ("get", "timeout")}:  # methods of Pending and Responses
-            continue
-        actual = inspect.signature(getattr(kvorum.Client, name)).parameters
-        omitted = ("self", "timeout", "again")
-        documented = [argument for argument in re.findall(r"\w+", listed) if argument not in omitted]
-        assert documented == [argument for argument in actual if argument not in omitted], name
-
-
-def test_every_constructor_option_is_documented() -> None:
+def test_every_option_is_described() -> None:
     for client in (kvorum.Client, kvorum.aio.Client):
-        assert set(inspect.signature(client).parameters) <= quoted_names(section("Options"))
+        assert set(inspect.signature(client).parameters) == described_arguments(kvorum.Client)
+    for options in (RangeOptions, WatchOptions, UndoOptions):
+        assert set(options.__annotations__) == described_arguments(options)
 
 
-def test_every_error_is_listed_under_its_class() -> None:
-    classes = [cls for name in errors.__all__ if inspect.isclass(cls := getattr(errors, name))]
-    for base in (errors.Refused, errors.Unavailable, errors.Ambiguous):
-        (cell,) = re.findall(rf"^\| `{base.__name__}` \|.*\|([^|]*)\|$", section("Errors"), re.M)
-        assert quoted_names(cell) == {cls.__name__ for cls in classes if issubclass(cls, base) and cls is not base}
+def test_the_calls_in_the_guide_have_the_first_arguments_of_the_methods() -> None:
+    calls = re.findall(r"`(\w+)\(([^`]*)\)`", section("Methods") + section("Watches") + section("Leases"))
+    checked = [(name, re.findall(r"\w+", listed)) for name, listed in calls if name in methods(kvorum.Client)]
+    assert len(checked) > 30
+    for name, listed in checked:
+        assert listed == list(inspect.signature(getattr(kvorum.Client, name)).parameters)[1 : 1 + len(listed)], name
