@@ -25,17 +25,20 @@ HEADLINES = {
     "Puts per second, 256 in flight": (*_THREE, "puts/s"),
     "Transactions per second, 256 in flight": (*_THREE, "transactions/s (compare, put, get)"),
     "Gets per second, 256 in flight": (*_THREE, "linearizable gets/s"),
-    "Events per second to 100 watchers": (*_THREE, "events/s to 100 watchers"),
-    "Updates per second with TLS, 8 callers": (*_EVERYDAY, "updates/s, 8 callers"),
-    "Updates per second with TLS, 1 caller": (*_EVERYDAY, "updates/s, 1 caller"),
+    "Watch events per second to 100 watchers": (*_THREE, "events/s to 100 watchers"),
+    "Read-modify-writes per second with TLS, 8 callers": (*_EVERYDAY, "updates/s, 8 callers"),
+    "Read-modify-writes per second with TLS, 1 caller": (*_EVERYDAY, "updates/s, 1 caller"),
     "CPU time when idle": (*_EVERYDAY, "idle: the three members' share of one CPU"),
-    "CPU time of one command-line call": (*_EVERYDAY, "CPU time of one command"),
+    "CPU time of one kvorumctl or etcdctl command": (*_EVERYDAY, "CPU time of one command"),
     "Memory with 100,000 keys": (*_THREE, "memory per member after the run (PSS)"),
     "Memory with 1,000,000 keys, one member": (*_KEYS, "memory (PSS)"),
     "Time to load 1,000,000 keys, one member": (*_KEYS, "load all keys"),
     "Disk space for small values, one member": (*_KEYS, "disk space, values of 192 bytes: the store (etcd: `db`)"),
-    "Delay from a response to its event, one member": (*_ONE, "response to event, p50 (1,000 puts/s, 100 watchers)"),
-    "Latency beside a client's 32 lists, p99": ("noisy", "the well-behaved client's p99", "32 lists"),
+    "Delay from a put's response to its watch event, one member": (
+        *_ONE,
+        "response to event, p50 (1,000 puts/s, 100 watchers)",
+    ),
+    "Latency while another client runs 32 lists, p99": ("noisy", "the well-behaved client's p99", "32 lists"),
 }
 """The rows of the README's plot, each with its section, table and row."""
 

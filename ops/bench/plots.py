@@ -47,11 +47,11 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
     three, noisy = ("throughput", "three members"), ("noisy", "the well-behaved client's p99")
     rates = [row for row, figure in rows(*three).items() if figure.unit == "/s" and "events" not in row]
     scenarios = [row for row in rows(*noisy) if "native client" not in row]
-    clients = {"etcd": "etcd", "kvorum": "kvorum, gRPC", "native": "kvorum, native"}
+    clients = {"etcd": "etcd", "kvorum": "kvorum, etcd's client", "native": "kvorum, its Python client"}
     return {
         "headlines.svg": Plot(
-            f"{version} beside etcd, on two cores",
-            "three members and etcd's Go client, unless stated",
+            f"{version} compared with etcd, on two cores",
+            "three members and etcd's Go client, unless stated otherwise",
             headlines,
             {"": [advantage(*page.HEADLINES[label]) for label in headlines]},
         ),
@@ -59,8 +59,8 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
             "Three members, 256 requests in flight", "requests per second", rates, columns(*three, rates, clients)
         ),
         "noisy.svg": Plot(
-            "A well-behaved client beside a noisy one",
-            "its p99 latency in ms (less is better)",
+            "Latency of a well-behaved client while another client causes this load",
+            "p99 latency in ms (less is better)",
             scenarios,
             columns(*noisy, scenarios, {"etcd": "etcd", "kvorum": "kvorum"}),
         ),
