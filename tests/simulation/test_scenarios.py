@@ -12,7 +12,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster.raft.message import MessageType
+from cluster.raft.message import DropReason, MessageType, ProposalDropped
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import State, Watch
@@ -470,6 +470,29 @@ def test_the_death_of_the_leaders_apply_process_loses_no_lease(seed: int) -> Non
             assert renewed.TTL == 4
         run.let(3 * SECOND)
         assert b"t9" in run.safety.lease_model.keys
+
+
+def test_a_lease_ends_in_time_if_its_expiry_is_overtaken_and_then_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """L2."""
+    with _healthy_cluster(0) as (run, leader):
+        for client in run.clients:
+            client.stopped = True
+        asked, core = _hold(run, leader.id, 3), leader.raftd.core
+        run.let(asked + 2 * SECOND - run.world.now)
+        fates, propose = [DropReason.NO_LEADER, None, DropReason.TOO_MANY_REQUESTS], core.propose
+
+        def propose_or_drop(data: bytes, context: int) -> None:
+            if fates and (reason := fates.pop(0)):
+                raise ProposalDropped(reason)
+            propose(data, context)
+
+        monkeypatch.setattr(core, "propose", propose_or_drop)
+        while len(fates) == 3:
+            run.let(10 * MILLISECOND)
+        Probe(run, leader.id).ask()
+        run.let(SECOND)
+        assert not fates
+        assert 7 not in run.safety.lease_model.leases
 
 
 @SEEDS

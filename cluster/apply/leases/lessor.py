@@ -122,7 +122,7 @@ class Lessor:
         now = self._clock()
         checkpoints = self._timer.checkpoints(now)
         if checkpoints or self._timer.checkpoints_overdue(now):  # even an empty batch settles lost ones
-            number = self._checkpoint(checkpoints, once=True)
+            number = self._checkpoint(checkpoints)
             self._timer.checkpoints_proposed(number, [id for id, _ in checkpoints], now)
 
     def _update_role(self) -> None:
@@ -156,15 +156,17 @@ class Lessor:
         changes, now = commit.leases, self._clock()
         self._timer.changed(changes, now)
         self._timer.batch_applied(number)
-        while self._proposed and next(iter(self._proposed)) <= number:
-            del self._proposed[next(iter(self._proposed))]
+        self._proposed.pop(number, None)
+        while self._proposed and next(iter(self._proposed)) < number:  # applied in this commit, or overtaken
+            self.batch_refused(next(iter(self._proposed)))
         for id in changes.remaining:
             self._resetting.pop(id, None)
         if changes.granted and None in changes.granted.values():
             self._timer.throttle(seconds, now)
 
     def batch_refused(self, number: int) -> None:
-        """This batch is certainly not in the log. Retry its expiries and checkpoint resets."""
+        """This batch can no longer take effect. Retry its expiries and checkpoint resets, unless they are done. Such
+        batches are proposed `once`, because a new number would hide their refusal from this method."""
         ids = self._proposed.pop(number, [])
         self._timer.retry_expiries(ids)
         for id in ids:
@@ -182,7 +184,7 @@ class Lessor:
         if ended:
             raft = self._raft
             expire = pb.LeaseExpire(term=raft.status.term, IDs=ended, applied=self._keyspace.applied[0])
-            self._proposed[raft.propose(Method.LEASE_EXPIRE, expire)] = ended
+            self._proposed[raft.propose(Method.LEASE_EXPIRE, expire, once=True)] = ended
 
     def _extend_unconfirmed(self) -> None:
         """A lease whose renewal has arrived in time must not expire because the confirmation is slow. Most renewals
@@ -192,11 +194,11 @@ class Lessor:
                 self.calls.extend(confirming.calls, confirming.remotes, confirming.arrived)
         self._extended = self._confirmations
 
-    def _checkpoint(self, checkpoints: list[tuple[int, int]], *, once: bool = False) -> int:
+    def _checkpoint(self, checkpoints: list[tuple[int, int]]) -> int:
         each = [pb.LeaseCheckpoint(ID=id, remaining_TTL=left) for id, left in checkpoints]
         term = self._raft.status.term
         request = pb.LeaseCheckpoints(term=term, checkpoints=each, applied=self._keyspace.applied[0])
-        return self._raft.propose(Method.LEASE_CHECKPOINT, request, once=once)
+        return self._raft.propose(Method.LEASE_CHECKPOINT, request, once=True)
 
     def _reset(self, ids: list[int]) -> None:
         """Propose to reset the checkpoints of these leases, unless this was proposed a short time ago."""
