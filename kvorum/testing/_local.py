@@ -95,7 +95,10 @@ class Member:
 
 
 class Cluster:
-    """A running cluster. `endpoints` are for kvorum's clients, and `etcd_endpoints` for etcd's."""
+    """A running cluster. `endpoints` are for kvorum's clients, and `etcd_endpoints` for etcd's.
+
+    `members` has a Member for each node, with which a test can stop and start it.
+    """
 
     def __init__(self, launcher: _Launcher, cleanup: contextlib.ExitStack) -> None:
         self._launcher, self._cleanup = launcher, cleanup
