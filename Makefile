@@ -162,6 +162,7 @@ docs:
 
 site:
 	@ops/develop.sh site
+	@ops/develop.sh mermaid
 	$(PYTHON) -m ops.bench.drawing
 	$(PYTHON) -m sphinx -q -E --fail-on-warning --conf-dir ops/site --doctree-dir build/doctrees . build/site
 	@echo "open build/site/index.html"

@@ -7,7 +7,8 @@
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
 #   ops/develop.sh dashboards              also Prometheus, and the preview unless Grafana is installed
-#   ops/develop.sh site                    also Sphinx, Matplotlib, and Mermaid with Node and npm
+#   ops/develop.sh site                    also Sphinx and Matplotlib
+#   ops/develop.sh mermaid                 only Node, npm and Mermaid, for the diagrams of the site
 #   ops/develop.sh test                    also the Python packages of `make test`
 #   ops/develop.sh integration             also ansible-lint, Go, Prometheus, curl, ip, etcdctl 3.4 and systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
@@ -212,6 +213,9 @@ bindings)
 preview)
     get_preview
     ;;
+mermaid)
+    get_mermaid
+    ;;
 soak)
     get_preview
     has age || optional age
@@ -241,7 +245,6 @@ run | compile | dashboards | deploy | site | test | integration)
     fi
     echo "$state" > "$stamp"
     [ "$what" != dashboards ] || has grafana || get_preview
-    [ "$what" != site ] || get_mermaid
     ;;
 *)
     fail "unknown argument: $what"
