@@ -61,6 +61,7 @@ def test_the_tutorial(tmp_path, ports):
                 os.killpg(shell.pid, signal.SIGKILL)
             subprocess.run([sys.executable, "ops/up.py", "down"], cwd=tmp_path, env=variables, check=True)
     assert len(outputs) == 6
+    assert "is ignored" not in (tmp_path / "node.log").read_text(), "the restore has the member's name and address"
     assert {name: (tmp_path / name).read_text() for name in outputs} == outputs
     assert (tmp_path / "watch.out").read_text().split() == [
         *("PUT", "shop/color", "blue", "PUT", "shop/size", "3", "PUT", "shop/worker", "ada", "DELETE", "shop/worker"),
