@@ -165,6 +165,13 @@ FAILING = (
         "TLS to a mirror's destination was refused. Now the mirror runs until it is stopped.",
         ENDLESS,
     ),
+    Excepted(
+        ("0.3.0", "0.4.0"),
+        "system/client/test_undo.py::test_bad_arguments[diff --prefix a --from 100d-1---archive]",
+        Reason.CORRECTED,
+        "A time before the first write was reported as lost history. Now it means the empty cluster.",
+        "assert (0, '') == (1, '')",
+    ),
 )
 """On today's clients and commands."""
 

@@ -92,7 +92,6 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         ("undo --prefix a --to-revision 1 --archive a --snapshot b", 128, "not both"),
         ("undo --prefix a --to-revision 1 -w table", 4, "not supported"),
         ("undo --prefix a --to-revision 1 --history 1", 128, "needs --archive"),
-        ("diff --prefix a --from 100d", 1, "--archive"),
         ("diff --prefix a --from 01/02/2026", 1, "ambiguous"),
         ("diff --prefix a --from 1 --to 2999-01-01", 128, "in the future"),
         ("diff --prefix a --from 1 --archive a --history x", 128, "history"),
@@ -105,6 +104,13 @@ def test_bad_arguments(node: Node, line: str, code: int, text: str) -> None:
     printed = node.ctl(line)
     assert (printed.code, printed.out) == (code, "")
     assert text in printed.err
+
+
+def test_a_diff_from_before_the_first_write_begins_with_the_empty_cluster(node: Node) -> None:
+    node.client.put(b"young/key", b"value")
+    printed = node.ctl("diff --prefix young/ --from 100d")
+    assert (printed.code, printed.out) == (0, node.ctl("diff --prefix young/ --from 1").out)
+    assert "young/key" in printed.out
 
 
 def test_control_characters_leases_and_json(node: Node) -> None:
