@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -76,14 +75,12 @@ def test_a_wrong_initial_cluster_is_refused_with_the_difference(pair: ChangingCl
 
 @pytest.mark.soak
 def test_an_added_member_that_is_started_as_new_is_told_what_to_do(pair: ChangingCluster) -> None:
-    """--initial-cluster-state existing was forgotten. The directory that this has made is refused afterwards, too."""
+    """--initial-cluster-state existing was forgotten. The directory that this has made is no obstacle afterwards."""
     pair.ask(Method.MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=pair.id(1)))
     pair.ask(Method.MEMBER_ADD, pb.MemberAddRequest(peerURLs=[pair.url(2)]))
-    for state in ("new", "existing"):
-        pair.begin(2, state=state, wait=False, members=[0, 1, 2])
-        assert pair.wait(2) == Exit.USAGE
-    assert pair.log(2).count(f"remove {pair.data_dir(2)}, and start with --initial-cluster-state existing") == 2
-    shutil.rmtree(pair.data_dir(2))
+    pair.begin(2, state="new", wait=False, members=[0, 1, 2])
+    assert pair.wait(2) == Exit.USAGE
+    assert "start with --initial-cluster-state existing" in pair.log(2)
     pair.begin(2, members=[0, 1, 2])
 
 
