@@ -24,7 +24,8 @@ from kvorum._printable import printable
 from kvorum.core.interfaces import SyncClient
 from kvorum.ctl import archives
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
+from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
+from kvorum.ctl.options import Revision, Settings, with_settings
 from kvorum.recipes.steps import run
 from kvorum.undo import Change, Conflict, Difference, Plan
 from kvorum.undo.comparing import Side
@@ -42,20 +43,6 @@ _LEFT_ALONE = {
     "too-large": "a transaction with their value exceeds the cluster's --max-request-bytes",
     "conflict": "somebody else has changed them",
 }
-
-_key_argument = click.argument("one_key", type=Bytes(), required=False, metavar="[KEY]")  # "key" is the TLS flag
-_prefix_option = click.option(
-    "--prefix", type=Bytes(), help="Instead of one KEY, the keys that start with this text. '' selects all keys."
-)
-
-
-def _selection(key: bytes | None, prefix: bytes | None) -> Selection:
-    if (key is None) == (prefix is None):
-        raise click.UsageError("give either a KEY or --prefix PREFIX", click.get_current_context())
-    try:
-        return Selection(key or prefix or b"", exact=key is not None)
-    except ValueError as error:
-        raise Failure(Exit.BAD_ARGS, str(error)) from None
 
 
 class _Output:
@@ -106,9 +93,9 @@ class _RevisionOrTime(click.ParamType[_Moment]):
         return _Moment(time=times.Time().convert(value, param, ctx))
 
 
-@click.command("diff", cls=Command, short_help="Shows what has changed between two revisions or times")
-@_key_argument
-@_prefix_option
+@click.command("diff", cls=SelectingCommand, short_help="Shows what has changed between two revisions or times")
+@key_argument
+@prefix_option
 @click.option("--from", "first", type=_RevisionOrTime(), required=True, help=f"The older revision, or {times.HELP}.")
 @click.option("--to", "last", type=_RevisionOrTime(), help="The newer revision or time.  [default: the newest]")
 @archives.options
@@ -125,7 +112,7 @@ def diff(
     values: one KEY, or those under --prefix. A key has changed if its value or its lease differs.
     A time before the cluster's first write stands for the empty cluster. Compacted revisions need --archive, with which
     the command also works without the cluster."""
-    keys, out = _selection(one_key, prefix), _Output(settings)
+    keys, out = selection(one_key, prefix), _Output(settings)
     ends = {"--from": first, "--to": last or _Moment()}
     for flag, moment in ends.items():
         _check_revisions(moment.revision)
@@ -142,10 +129,20 @@ def diff(
         if found.backup or any(moment.time for moment in ends.values()):
             newest = "" if found.client or last else ", the newest in the archive"
             print(f"Comparing revision {old.revision} with {new.revision}{newest}", file=sys.stderr, flush=True)
-        merge = Merge(old.page, new.page)
+        merge, is_unchanged = Merge(old.page, new.page), True
         while page := run(client, merge.differences()):
+            is_unchanged = False
             for difference in page:
                 _print_difference(out, difference)
+    if is_unchanged:
+        _mention_prefix(out, keys)
+
+
+def _mention_prefix(out: _Output, keys: Selection) -> None:
+    """If --prefix was forgotten, an empty result must not read as "nothing has changed under this prefix"."""
+    if keys.exact:
+        note = f'The key "{out.text(keys.key)}" is unchanged. For all keys that start with this text, add --prefix.'
+        print(note, file=sys.stderr)
 
 
 def _check_revisions(*revisions: int | None) -> None:
@@ -181,9 +178,9 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 # ---- undo
 
 
-@click.command("undo", cls=Command, short_help="Puts a key or a range of keys back as it was")
-@_key_argument
-@_prefix_option
+@click.command("undo", cls=SelectingCommand, short_help="Puts a key or a range of keys back as it was")
+@key_argument
+@prefix_option
 @click.option("--to-revision", type=Revision(), metavar="REV", help="Put the keys back as they were at this revision.")
 @click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at {times.HELP}.")
 @click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
@@ -227,7 +224,7 @@ def undo(
     It stops if somebody else changes a key of the range meanwhile. An undo that needs several transactions can be
     interrupted, and the same command resumes it.
     """
-    keys, out = _selection(one_key, prefix), _Output(settings)
+    keys, out = selection(one_key, prefix), _Output(settings)
     if (options["to_revision"] is None) == (options["to_time"] is None):
         raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time")
     _check_revisions(options["to_revision"])
@@ -248,6 +245,8 @@ def undo(
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
             _print_plan(out, plan, keys, whole=dry_run)
+            if not any(plan.counts.values()):
+                _mention_prefix(out, keys)
             if dry_run:
                 return
             if plan.remaining and not yes:

@@ -66,6 +66,8 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
         raise ValueError("give either a revision or a time")
     if revision is not None:
         check_revision(revision)
+    if isinstance(moment, str):
+        raise TypeError(f"to_time is a datetime or the seconds since 1970, not {moment!r}")
     seconds = moment.timestamp() if isinstance(moment, datetime) else moment
     if seconds is not None and not 0 < seconds <= time.time():
         raise ValueError("the time is in the future" if seconds > 0 else "the time is before 1970")

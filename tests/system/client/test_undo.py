@@ -84,6 +84,7 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         ("undo --prefix a", 128, "either --to-revision or --to-time"),
         ("undo --to-revision 1", 1, "--prefix"),
         ("undo a --prefix '' --to-revision 1", 1, "either a KEY or --prefix"),
+        ("undo --prefix --dry-run --to-revision 1", 1, "either a KEY or --prefix"),
         ("undo '' --to-revision 1", 128, "the key is empty"),
         ("undo --prefix a --to-revision 0", 128, "no revision 0"),
         ("undo --prefix a --to-revision 999999", 1, "after the newest revision"),
@@ -233,6 +234,22 @@ def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> 
     assert node.count("auth/") == 10
 
 
+def test_prefix_is_also_a_switch_and_is_suggested_if_one_key_is_unchanged(node: Node) -> None:
+    target = node.client.put("-shop/a", "old").header.revision
+    node.client.put("-shop/a", "new")
+    node.client.put("shop/a", "new")
+    for keys in ("--prefix shop/", "shop/ --prefix", "--prefix=shop/"):
+        assert node.ctl(f"diff {keys} --from {target}").out == "added shop/a\n  + new\n"
+        assert node.ctl(f"diff --from={target} {keys}").out == "added shop/a\n  + new\n"
+        assert "1 to delete" in node.ctl(f"undo {keys} --dry-run --to-revision {target}").out
+    assert node.ctl(f"diff --prefix -shop/ --from {target}").out.startswith("changed -shop/a\n")
+    for line in (f"diff shop/ --from {target}", f"undo shop/ --to-revision {target}"):
+        printed = node.ctl(line)
+        assert (printed.code, "add --prefix" in printed.err) == (0, True)
+    with pytest.raises(TypeError, match="to_time is a datetime"):
+        node.client.plan_undo("shop/", to_time="10m ago")
+
+
 def test_one_key_is_undone_without_the_keys_that_it_begins(node: Node) -> None:
     target = node.client.put("user/1", "old").header.revision
     for key in ("user/", "user/\0", "user/1", "user/10"):
@@ -299,7 +316,9 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert "cannot read the snapshot" in node.ctl(f"{line} --snapshot {tmp_path}/missing").err
     assert "cannot read the archive" in node.ctl(f"{line} --archive {tmp_path}/missing").err
     for key, count in (("snap/00000", 0), ("snap/000001", 1)):
-        assert node.ctl(f"undo {key} --to-revision {target} -y --snapshot {tmp_path}/db")[::2] == (0, "")
+        printed = node.ctl(f"undo {key} --to-revision {target} -y --snapshot {tmp_path}/db")
+        assert printed.code == 0
+        assert printed.err == "" if count else "is unchanged" in printed.err
         assert node.count("snap/") == count
     assert node.ctl(f"{line} --snapshot {tmp_path}/db")[::2] == (0, "")
     assert node.count("snap/") == 20

@@ -1,0 +1,44 @@
+"""How diff and undo name their keys: `KEY`, `--prefix PREFIX`, or `PREFIX --prefix` as for get and del."""
+
+from __future__ import annotations
+
+import click
+
+from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.options import Bytes, Command
+from kvorum.undo.selection import Selection
+
+_KEY_IS_PREFIX = "--prefix has no value"
+
+key_argument = click.argument("one_key", type=Bytes(), required=False, metavar="[KEY]")  # "key" is the TLS flag
+prefix_option = click.option(
+    "--prefix",
+    type=Bytes(),
+    help="Instead of one KEY, the keys that start with this text, or with KEY if no text follows. '' selects all keys.",
+)
+
+
+class SelectingCommand(Command):
+    """Its --prefix has no value if it is the last word, or if another of the command's flags follows."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        flags = {name for param in self.get_params(ctx) if isinstance(param, click.Option) for name in param.opts}
+        rest = list(args)
+        for position, word in enumerate(args):
+            if word == "--":
+                break
+            if word == "--prefix" and (position + 1 == len(args) or args[position + 1].partition("=")[0] in flags):
+                ctx.meta[_KEY_IS_PREFIX] = True
+                del rest[position]
+                break
+        return super().parse_args(ctx, rest)
+
+
+def selection(key: bytes | None, prefix: bytes | None) -> Selection:
+    ctx = click.get_current_context()
+    if (key is None) == (prefix is None):
+        raise click.UsageError("give either a KEY or --prefix PREFIX; --prefix '' selects all keys", ctx)
+    try:
+        return Selection(key or prefix or b"", exact=key is not None and _KEY_IS_PREFIX not in ctx.meta)
+    except ValueError as error:
+        raise Failure(Exit.BAD_ARGS, str(error)) from None
