@@ -14,21 +14,25 @@ a running cluster, so that it uses a new build.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import os
 import queue
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
 import urllib.error
 import urllib.request
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from cluster.cli import local
 from cluster.config.settings import ConfigError
+
+if TYPE_CHECKING:
+    from kvorum import Client
 
 NODES = 3
 HEALTHY_SECONDS_MAX = 60.0
@@ -71,15 +75,7 @@ def check(base_port: int | None) -> int:
 
 def port_problem(base_port: int | None) -> str:
     """Why the cluster cannot listen on its ports, or "". Raises ConfigError if they do not exist."""
-    for node in local.layout(NODES, "", base_port):
-        for port in range(node.port, node.port + local.STEP_METRICS + 1):
-            with socket.socket() as probe:
-                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                try:
-                    probe.bind(("127.0.0.1", port))
-                except OSError as error:
-                    return f"cannot listen on port {port}: {error.strerror}"
-    return ""
+    return local.port_problem(local.layout(NODES, "", base_port))
 
 
 def data_dir(base_port: int | None) -> Path:
@@ -221,8 +217,17 @@ def show(nodes: list[local.LocalNode]) -> None:
     """Show a put, a get and an event, each on another node."""
     import kvorum
 
-    clients = [kvorum.client(node.url(local.STEP_NATIVE), discover=False) for node in nodes]
-    one, two, three = clients
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(kvorum.client(node.url(local.STEP_NATIVE), discover=False)) for node in nodes]
+        try:
+            demonstrate(nodes, *clients)
+        except kvorum.errors.UserEmpty:
+            print("  authentication is enabled, so there is no demonstration; the commands below need a user")
+
+
+def demonstrate(nodes: list[local.LocalNode], one: Client, two: Client, three: Client) -> None:
+    import kvorum
+
     key, value = "greeting", time.strftime("hello at %H:%M:%S")
     seen: queue.SimpleQueue[object] = queue.SimpleQueue()
     three.add_watch_callback(key, seen.put)
@@ -236,8 +241,6 @@ def show(nodes: list[local.LocalNode]) -> None:
     assert isinstance(answer, kvorum.results.WatchResponse), answer
     for event in answer.events:
         print(f"  event on {nodes[2].name}    {type(event).__name__} {event.key.decode()} = {event.value.decode()!r}")
-    for client in clients:
-        client.close()
 
 
 def down() -> int:

@@ -11,18 +11,16 @@ from pathlib import Path
 import pytest
 
 from cluster.apply.snapshots.sender import MEMBER_SNAPSHOTS_MAX
-from cluster.cli import local
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
 from cluster.replica.link_limits import FETCHERS_MAX, SOURCES_NEEDED
-from cluster.runtime.stop_times import node_stop_seconds
+from cluster.runtime.stop_times import GATEWAYS_MAX, node_stop_seconds
 from cluster.supervisor import fork_server, forks
 from cluster.watch.link import UNUSED_TICK_MS
 from native import poller
 
 ROOT = Path(__file__).parents[1]
 UNIT, POD = "ops/systemd/kvorum.service", "ops/helm/kvorum/templates/statefulset.yaml"
-GATEWAYS_MAX = 64
 
 
 def number_after(label: str, file: str) -> int:
@@ -37,10 +35,6 @@ def test_a_node_stops_before_systemd_or_kubernetes_kills_it() -> None:
     assert longest < number_after("TimeoutStopSec=", UNIT)
     pre_stop = number_after("preStop: {sleep: {seconds: ", POD)
     assert pre_stop + longest < number_after("terminationGracePeriodSeconds: ", POD)
-
-
-def test_a_local_cluster_waits_for_a_node_with_one_gateway() -> None:
-    assert node_stop_seconds(1) <= local.GRACE_SECONDS
 
 
 def test_an_unused_watch_process_does_not_count_as_hung() -> None:

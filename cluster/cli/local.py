@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import subprocess
 import tempfile
+import time
 from collections.abc import Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -26,13 +27,16 @@ from cluster.config.sources import TOOL_VARIABLES
 from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
 from cluster.runtime.spawning import spawn
+from cluster.runtime.stop_times import GATEWAYS_MAX, node_stop_seconds
 from cluster.supervisor.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager
 
 NODES_MAX = 6
 """Without --base-port the gateway of node 7 would be at port 72379, which doesn't exist."""
 
-GRACE_SECONDS = 20.0
+GRACE_SECONDS = node_stop_seconds(GATEWAYS_MAX) + 1
 """Time between SIGTERM and SIGKILL: longer than a node needs to stop, even if it must kill all its processes."""
+PORTS_SECONDS_MAX = 5.0
+"""How long to wait for ports that are taken. The nodes of an earlier `kvorum local` may still be stopping."""
 
 STEP_GATEWAY, STEP_PEER, STEP_NATIVE, STEP_WATCH, STEP_BROADCAST, STEP_METRICS = range(6)
 
@@ -82,6 +86,11 @@ def arguments(nodes: list[LocalNode], node: LocalNode, settings: Mapping[str, st
 def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapping[str, str], control: bool) -> int:
     """Raises ConfigError."""
     layout(count, "", local_ports.FIRST if base_port == 0 else base_port)  # before anything is created
+    if data_dir and os.path.exists(Path(data_dir, "member.json")) and not os.path.exists(Path(data_dir, "node1")):
+        raise ConfigError(
+            f"--data-dir {data_dir}: this is the data directory of one member. `kvorum local` takes the directory that "
+            "contains node1, node2 and so on; `kvorum node` runs a single member"
+        )
     # ETCD_* variables describe a single member, so they cannot apply to all nodes.
     environment = {
         name: text for name, text in os.environ.items() if not name.startswith("ETCD_") and name not in TOOL_VARIABLES
@@ -96,7 +105,23 @@ def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapp
                 base_port = local_ports.base_port(count, Path(data_dir), held)
         except OSError as error:
             raise ConfigError(f"--data-dir: {error}") from error
-        return _run(layout(count, data_dir, base_port), settings, environment, control)
+        nodes = layout(count, data_dir, base_port)
+        _await_ports(nodes)
+        return _run(nodes, settings, environment, control)
+
+
+def port_problem(nodes: list[LocalNode]) -> str:
+    """Why the nodes cannot listen on their ports, or ""."""
+    return local_ports.problem(node.port for node in nodes)
+
+
+def _await_ports(nodes: list[LocalNode]) -> None:
+    """Raises ConfigError if the ports stay taken. Another cluster on them would pass this one's health checks."""
+    deadline = time.monotonic() + PORTS_SECONDS_MAX
+    while problem := port_problem(nodes):
+        if time.monotonic() > deadline:
+            raise ConfigError(f"{problem}. Stop the program that uses it, or choose other ports with --base-port")
+        time.sleep(0.05)
 
 
 def _small_files() -> dict[str, str]:
@@ -150,7 +175,7 @@ def _variables(nodes: list[LocalNode]) -> str:
 def table(nodes: list[LocalNode]) -> str:
     """The addresses and data directories of all nodes, as a human-readable table."""
     rows = [
-        ("node", "etcd's API", "calls", "watches", "broadcasts", "metrics, health", "peers", "data"),
+        ("node", "etcd port", "native port", "watch port", "broadcast port", "metrics port", "peers", "data"),
         *(
             (
                 node.name,

@@ -1,4 +1,4 @@
-"""Chooses the ports of `kvorum local --base-port 0`.
+"""Checks that the ports of `kvorum local` are free, and chooses them for `--base-port 0`.
 
 Nodes know each other's ports before they start, and keep them over restarts, so the kernel cannot assign them. They are
 drawn from below the kernel's range for outgoing connections. Each node has a block of PORTS_APART ports, and its
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import random
 import socket
+from collections.abc import Iterable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -45,6 +46,19 @@ def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
             partial.replace(saved)  # before any node has data
             return base
     raise ConfigError(f"--base-port 0: no free ports for {nodes} nodes between {FIRST} and {END}")
+
+
+def problem(first_ports: Iterable[int]) -> str:
+    """Why nodes with these first ports cannot listen, or ""."""
+    for first in first_ports:
+        for port in range(first, first + PORTS_USED):
+            with socket.socket() as probe:
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                try:
+                    probe.bind(("127.0.0.1", port))
+                except OSError as error:
+                    return f"cannot listen on port {port}: {error.strerror}"
+    return ""
 
 
 def _reserve(base: int, nodes: int, held: ExitStack) -> bool:

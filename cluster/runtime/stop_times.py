@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+GATEWAYS_MAX: Final = 64
+"""The most gateway processes of a node."""
 DRAIN_SECONDS: Final = 2.0
 """How long a gateway lets the calls in progress finish."""
 GRACE_SECONDS: Final = 5.0
@@ -18,8 +20,8 @@ assert DRAIN_SECONDS < GRACE_SECONDS
 
 
 def gateways_grace_seconds(gateways: int) -> float:
-    """The gateways stop together. Up to 64 of them may share few cores, so they get up to twice the time."""
-    return GRACE_SECONDS * (1 + max(gateways - 1, 0) / 64)
+    """The gateways stop together. Many of them may share few cores, so they get up to twice the time."""
+    return GRACE_SECONDS * (1 + max(gateways - 1, 0) / GATEWAYS_MAX)
 
 
 def node_stop_seconds(gateways: int) -> float:

@@ -17,6 +17,7 @@ import pytest
 
 from tests.conftest import PortBlock, environment
 from tests.system.harness.cluster import ROOT, alive, eventually
+from tests.system.harness.commands import kvorumctl_command
 
 Up = Callable[..., "subprocess.CompletedProcess[str]"]
 
@@ -80,6 +81,17 @@ def test_up_starts_and_shows_a_cluster_and_down_stops_it_and_keeps_the_data(
     assert (down.returncode, "no process is left" in down.stdout) == (0, True)
     assert not any(alive(n) for n in pids if isinstance(n, int))
     assert "no cluster of this clone is running" in up("down").stdout
+
+
+@pytest.mark.soak
+def test_up_skips_the_demonstration_if_authentication_is_enabled(up: Up, ports: PortBlock) -> None:
+    assert up("up", f"--base-port={ports.base}").returncode == 0
+    for line in ("user add root:secret", "auth enable"):
+        subprocess.run(kvorumctl_command(f"127.0.0.1:{ports.base + 2}", *line.split()), env=environment(), check=True)
+    again = up("up")
+    assert again.returncode == 0, again.stdout + again.stderr
+    assert "authentication is enabled" in again.stdout
+    assert "export KVORUMCTL_ENDPOINTS=" in again.stdout
 
 
 @pytest.mark.soak
