@@ -78,7 +78,11 @@ def _with_bare_switches(words: Sequence[str]) -> list[str]:
 
 def _parser() -> argparse.ArgumentParser:
     parser = Parser(
-        prog="kvorum", description="A replicated key-value store with etcd's data model.", allow_abbrev=False
+        prog="kvorum",
+        description="A replicated key-value store with etcd's data model.",
+        epilog="`kvorum node` takes the place of `etcd`, with its flags. To read and write keys, or to manage a "
+        "running cluster, use kvorumctl.",
+        allow_abbrev=False,
     )
     parser.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
     commands = parser.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
@@ -89,7 +93,8 @@ def _parser() -> argparse.ArgumentParser:
         usage="%(prog)s [FLAGS]",
         description="Run one member of a cluster. Each setting is available as a flag (--data-dir), an environment "
         "variable (KVORUM_DATA_DIR) and a key in the TOML configuration file (data-dir). Flags override variables, "
-        "and variables override the file. etcd's flags, variables (ETCD_DATA_DIR) and YAML file are also accepted.",
+        "and variables override the file. etcd's flags, variables (ETCD_DATA_DIR) and YAML file are also accepted. "
+        "As in etcd, the ETCD_ variables are ignored if there is a file.",
         allow_abbrev=False,
     )
     node.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
@@ -139,7 +144,7 @@ def _parser() -> argparse.ArgumentParser:
     wal_commands = wal.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
     for name, text in (("verify", "verify every record"), ("dump", "print every record")):
         command = wal_commands.add_parser(name, help=text, description=f"{text.capitalize()} of the WAL in DIR.")
-        command.add_argument("dir", metavar="DIR", help="the WAL directory, usually DATA-DIR/wal")
+        command.add_argument("dir", metavar="DIR", help="the data directory, or its WAL directory")
         command.set_defaults(run=_wal, act=name)
 
     formats = commands.add_parser(
@@ -178,7 +183,12 @@ def _parser() -> argparse.ArgumentParser:
     )
     export.set_defaults(run=_export)
 
-    snapshot = commands.add_parser("snapshot", help="work with snapshot files and backup archives", allow_abbrev=False)
+    snapshot = commands.add_parser(
+        "snapshot",
+        help="work with snapshot files and backup archives",
+        epilog="To save a snapshot or to see its status, use `kvorumctl snapshot`.",
+        allow_abbrev=False,
+    )
     snapshot_commands = snapshot.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
     restore = snapshot_commands.add_parser(
         "restore",
@@ -314,7 +324,7 @@ def _parser() -> argparse.ArgumentParser:
 
     commands.add_parser(
         "deploy",
-        help="plan the next steps of `make deploy`",
+        help="used by the playbook of `make deploy`, to plan its next steps",
         description="Plan the next steps of the playbook that `make deploy` runs. It reads the inventory and the facts "
         "of the hosts as JSON from standard input, and prints the steps as JSON. Both formats are internal.",
     ).set_defaults(run=_deploy)

@@ -29,6 +29,8 @@ class Parser(argparse.ArgumentParser):
         for word, meant in self._corrections():
             if meant:
                 print(f"Did you mean {meant} instead of {word}?", file=sys.stderr)
+        if self.epilog:
+            print(self.epilog, file=sys.stderr)
         sys.exit(Exit.USAGE)
 
     def _corrections(self) -> Iterator[tuple[str, str]]:

@@ -376,10 +376,10 @@ def _retention(get: Get, mode: str, warn: Warn) -> int:
         return int(text) * (3600 if mode == "periodic" else 1)
     found = seconds(setting, get, "a number of hours or revisions, or a duration like 30m or 1h30m")
     if found and mode == "revision":  # etcd keeps as many revisions as the duration has nanoseconds
-        warn(f"--{setting} {text} is a duration, but the mode is revision: as with etcd, the history is kept")
+        warn(f"--{setting} {text} is a duration, but the mode is revision: as with etcd, nothing is compacted")
         return 0
     if text.startswith("-"):
-        warn(f"--{setting} {text} is negative: the history is kept")
+        warn(f"--{setting} {text} is negative: nothing is compacted")
     return found
 
 

@@ -40,7 +40,8 @@ def parse_url(setting: str, text: str, more: tuple[str, ...] = ()) -> Url:
             hint = "; https is for etcd's clients, the metrics and the other members only"
         elif scheme in ("unix", "unixs"):
             hint = f"; {scheme} is for etcd's clients and the metrics only. On one machine, use http://127.0.0.1:PORT"
-        raise ConfigError(f"--{setting} {text!r}: expected http://HOST:PORT or tcp://HOST:PORT{hint}")
+        other = "https" if "https" in more else "tcp"
+        raise ConfigError(f"--{setting} {text!r}: expected http://HOST:PORT or {other}://HOST:PORT{hint}")
     authority = re.split("[?#]", rest[2:])[0].removesuffix("/")
     host, colon, port = authority.rpartition("@")[2].rpartition(":")
     if not colon or "/" in authority or not re.fullmatch(r"\[[^][ ]+]|[^][: ]+", host):

@@ -46,8 +46,11 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     READ      latency of the latest linearizable read
     FSYNC     mean duration of an fsync of the WAL
     APPLY     mean duration of a write to the store
+    QUOTA     the share of --quota-backend-bytes that is in use
     GETS/s    range reads per second, including those in transactions
     CALLS/s   requests per second from etcd clients
+    EVENTS/s  events per second that are sent to watchers
+    STREAMS   open watch streams; each can carry many WATCHERS
     NATIVE    requests per second from kvorum's own clients
     FAILED/s  native requests per second that end in a server-side error
     MEAN      mean latency of native requests, without streams

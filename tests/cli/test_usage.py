@@ -55,6 +55,16 @@ def test_kvorum_suggests(capsys: pytest.CaptureFixture[str], line: str, meant: l
 
 
 @pytest.mark.parametrize(
+    ("line", "advice"),
+    [("--name a", "`kvorum node`"), ("put a b", "use kvorumctl"), ("snapshot save f", "`kvorumctl snapshot`")],
+)
+def test_kvorum_names_the_right_command(capsys: pytest.CaptureFixture[str], line: str, advice: str) -> None:
+    with pytest.raises(SystemExit):
+        main(line.split())
+    assert advice in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
     ("line", "meant"),
     [
         ("get --prefx a", "--prefix"),

@@ -360,7 +360,7 @@ VALUES = {
     ),
     "a duration as a number of revisions": Row(
         "--auto-compaction-mode=revision --auto-compaction-retention=5m",
-        says="the history is kept",
+        says="nothing is compacted",
         means={"auto_compaction_retention": 0},
     ),
     "Go's flags": Row(

@@ -192,7 +192,7 @@ THREE = "a=http://h1:2380,b=http://h2:2380,c=http://h3:2380"
         ({"name": "d", "initial-cluster": THREE}, 'couldn\'t find local name "d" in the initial cluster'),
         ({"name": "a", "initial-cluster": THREE + ",d=http://h3:2380"}, "gives tcp://h3:2380 to 'c' and to 'd'"),
         ({"initial-cluster": "http://h1:2380"}, "expected NAME=URL,NAME=URL"),
-        ({"initial-cluster": "a=h1:2380"}, "expected http://HOST:PORT or tcp://HOST:PORT"),
+        ({"initial-cluster": "a=h1:2380"}, "expected http://HOST:PORT or https://HOST:PORT"),
         (
             {"listen-native-url": "https://127.0.0.1:2381"},
             "https is for etcd's clients, the metrics and the other members",
