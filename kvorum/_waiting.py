@@ -5,8 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+from time import monotonic
 
 from kvorum.core.ending import Ending
+
+SIGNAL_SECONDS = 1.0
+"""The main thread blocks for at most this long at a time. A signal does not wake it if the signal arrives just before
+it blocks, or in another thread. Python then runs the handler only when the wait ends."""
+_BLOCK_SECONDS_MAX = 86_400.0  # a lock takes no infinite timeout
 
 
 def _enter_child() -> None:
@@ -22,13 +28,22 @@ def process() -> object:
     return Ending.process
 
 
+def next_block(seconds: float) -> float:
+    """How long this thread may block at once, during a wait of `seconds`."""
+    if seconds > SIGNAL_SECONDS and threading.get_ident() == threading.main_thread().ident:
+        return SIGNAL_SECONDS
+    return min(seconds, _BLOCK_SECONDS_MAX)
+
+
 def wait(ending: Ending, timeout: float | None) -> None:
     ending.check_process()
+    until = float("inf") if timeout is None else monotonic() + timeout
     waiter = threading.Lock()
     waiter.acquire()
     ending.listen(waiter.release)
     try:
-        waiter.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
+        while (left := until - monotonic()) > 0 and not waiter.acquire(timeout=next_block(left)):
+            pass
     finally:
         ending.forget(waiter.release)
 

@@ -17,6 +17,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Generic, TypeVar
 
+from kvorum import _waiting
+
 __all__: list[str] = []
 
 T = TypeVar("T")
@@ -103,7 +105,8 @@ class Bell:
             pass
 
     def wait(self, seconds: float) -> None:
-        self._lock.acquire(timeout=min(seconds, _WAIT_SECONDS_MAX))
+        """May return before the time has passed."""
+        self._lock.acquire(timeout=_waiting.next_block(seconds))
 
 
 class Mailbox(Generic[T]):
