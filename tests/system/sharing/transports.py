@@ -271,12 +271,13 @@ class Json:
 
     async def _post(self, method, request):
         """Yields the pieces of the response's body."""
+        body, reusable = json_codec.text_of(request).encode(), False
+        await asyncio.sleep(0)  # a burst is encoded before it connects, because a member closes silent connections
         if self._idle:
             reader, writer = self._idle.pop()
         else:
             reader, writer = await _open(self._port, self._source)
             self._writers.append(writer)
-        body, reusable = json_codec.text_of(request).encode(), False
         head = f"POST /v3/{_PATHS[method]} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
         writer.write(head.encode() + body)
         try:
