@@ -36,7 +36,7 @@ USERS_OF_DEPENDENCIES = [
     *("tests/client/test_ctl.py", "tests/client/test_sync.py", "tests/client/test_aio.py", "tests/client/test_wire.py"),
     *("tests/native/test_fast_path.py", "tests/storage/log/test_journal.py", "tests/storage/test_semantics.py"),
     *("tests/system/operations/test_health.py", "tests/system/operations/test_tracing.py", "tests/test_packages.py"),
-    *("tests/backup/test_encryption.py", "tests/backup/test_s3.py"),
+    *("tests/backup/test_encryption.py", "tests/backup/test_s3.py", "tests/client/test_grpc.py"),
 ]
 
 
@@ -145,6 +145,9 @@ def test_the_client_alone_needs_no_compiler(clone: Path, commands: Path) -> None
         assert installed == [
             "click",
             "google-crc32c",
+            "h2",
+            "hpack",
+            "hyperframe",
             "kvorum",
             "prometheus_client",
             "protobuf",
@@ -165,12 +168,4 @@ def test_the_lowest_declared_versions_work(clone: Path, commands: Path) -> None:
     run(commands / "pip", "install", clone, *tools, *lowest, CFLAGS="-O0")
     check_node(commands)
     run(commands / "python", "-m", "native.build", cwd=clone, CFLAGS="-O0")
-    run(
-        commands / "python",
-        "-m",
-        "pytest",
-        "-m",
-        "not soak and not fuzz and not long",
-        *USERS_OF_DEPENDENCIES,
-        cwd=clone,
-    )
+    run(commands / "python", "-m", "pytest", "-m", "not soak and not fuzz", *USERS_OF_DEPENDENCIES, cwd=clone)

@@ -18,7 +18,7 @@ from tests.conftest import environment
 from tests.support import pythons
 from tests.system.harness.cluster import ROOT, Cluster
 
-pytestmark = pytest.mark.soak
+pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # it shares the cores with the other installations
 
 SAMPLE = [
     *(
