@@ -240,7 +240,10 @@ class Json:
         self._writers: list[asyncio.StreamWriter] = []
 
     async def call(self, method, request):
-        return self._parse(method, b"".join([piece async for piece in self._post(method, request)]))
+        return self._parse(method, await self.text_of(method, request))
+
+    async def text_of(self, method, request):
+        return b"".join([piece async for piece in self._post(method, request)])
 
     def watch(self, create):
         return self._stream(Method.WATCH, pb.WatchRequest(create_request=create))
@@ -300,6 +303,14 @@ class Json:
                 self._idle.append((reader, writer))
             else:
                 writer.transport.abort()
+
+
+async def revision_of(client: Transport, method: Method, request: Message) -> int:
+    """Makes a call, and decodes only its revision. To decode a burst of JSON responses would stall the test's loop for
+    longer than the member takes to serve them."""
+    if isinstance(client, Json):
+        return int(json.loads(await client.text_of(method, request))["header"]["revision"])
+    return (await client.call(method, request)).header.revision
 
 
 TRANSPORTS: dict[str, type[Transport]] = {"native": Native, "grpc": Grpc, "json": Json}

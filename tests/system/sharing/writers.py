@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.sharing.stage import MANY, OWN, Stage
-from tests.system.sharing.transports import Failed, Transport
+from tests.system.sharing.transports import Failed, Transport, revision_of
 
 Call = tuple[Method, Message]
 
@@ -42,11 +42,12 @@ def past_range(revision: int) -> Call:
     return Method.TXN, pb.TxnRequest(success=[_PUT, {"request_range": _THREE_KEYS.range(revision=revision)}])
 
 
-async def _until_accepted(client: Transport, call: Call) -> Message:
-    """A write that has waited for the request timeout is refused. On a busy machine, a whole import takes longer."""
+async def _until_accepted(client: Transport, call: Call) -> int:
+    """Returns the write's revision. A write that has waited for the request timeout is refused, and on a busy machine
+    a whole import takes longer."""
     while True:
         try:
-            return await client.call(*call)
+            return await revision_of(client, *call)
         except Failed as error:
             if "too many requests" not in str(error):
                 raise
@@ -69,7 +70,7 @@ async def overtakes(stage: Stage, heavy: Call, count: int, light: Call, ahead_ma
             revisions.append((await other.call(*light)).header.revision)
 
     await stage.finish("the writes", repeat(), *load, steps=3)
-    ahead = Counter(bisect.bisect(revisions, task.result().header.revision) for task in load)
+    ahead = Counter(bisect.bisect(revisions, task.result()) for task in load)
     long = [number for number in ahead.values() if number > ahead_max]
     assert sum(long) < count / 2, f"light writes have waited for {long} of {count} heavy ones"
 
