@@ -62,13 +62,14 @@ def problem(first_ports: Iterable[int]) -> str:
 
 
 def _reserve(base: int, nodes: int, held: ExitStack) -> bool:
+    first_ports = range(base, base + PORTS_APART * nodes, PORTS_APART)
     with ExitStack() as blocks:
         try:
-            for first in range(base, base + PORTS_APART * nodes, PORTS_APART):
+            for first in first_ports:
                 blocks.enter_context(socket.create_server(("127.0.0.1", first + PORTS_APART - 1)))
-                for port in range(first, first + PORTS_USED):
-                    socket.create_server(("127.0.0.1", port)).close()
         except OSError:
+            return False
+        if problem(first_ports):
             return False
         held.push(blocks.pop_all())
     return True

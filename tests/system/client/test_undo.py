@@ -243,6 +243,8 @@ def test_prefix_is_also_a_switch_and_is_suggested_if_one_key_is_unchanged(node: 
         assert node.ctl(f"diff --from={target} {keys}").out == "added shop/a\n  + new\n"
         assert "1 to delete" in node.ctl(f"undo {keys} --dry-run --to-revision {target}").out
     assert node.ctl(f"diff --prefix -shop/ --from {target}").out.startswith("changed -shop/a\n")
+    node.client.put("--from/a", "new")
+    assert node.ctl(f"diff --prefix=--from --from {target}").out.startswith("added --from/a\n")
     for line in (f"diff shop/ --from {target}", f"undo shop/ --to-revision {target}"):
         printed = node.ctl(line)
         assert (printed.code, "add --prefix" in printed.err) == (0, True)
