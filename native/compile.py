@@ -298,18 +298,30 @@ def current() -> Path | None:
 
 
 def prefer() -> bool:
-    """Import compiled modules from now on, if there is a build of exactly these sources. Call it before any of them is
-    imported. Returns whether there is one."""
+    """Import compiled modules from now on, if there is a build of exactly these sources. Returns whether it does.
+
+    Call it before any of MODULES is imported. Afterwards it keeps to the sources, because a compiled module uses the
+    constants and classes of the other compiled ones directly, and those would not be initialized.
+    """
     global why_interpreted
     build = current()
-    missing = "" if build else "these sources have not been compiled"
-    why_interpreted = f"{INTERPRETED} is set" if os.environ.get(INTERPRETED) else missing
+    if os.environ.get(INTERPRETED):
+        why_interpreted = f"{INTERPRETED} is set"
+    elif imported := _imported_from_source():
+        why_interpreted = f"{imported[0]} was imported too early"
+    else:
+        why_interpreted = "" if build else "these sources have not been compiled"
     if build is None or why_interpreted:
         return False
     sys.path.append(str(build))  # where the libraries of the groups are
     for package in sorted({module.rpartition(".")[0] for modules in MODULES.values() for module in modules}):
         importlib.import_module(package).__path__.insert(0, str(build.joinpath(*package.split("."))))
     return True
+
+
+def _imported_from_source() -> list[str]:
+    imported = (module for modules in MODULES.values() for module in modules if module in sys.modules)
+    return [module for module in imported if str(sys.modules[module].__file__).endswith(".py")]
 
 
 def tools_checksum() -> str:

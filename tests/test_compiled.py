@@ -115,6 +115,21 @@ def test_a_build_of_other_sources_is_not_used(tmp_path: Path) -> None:
     assert preferred() == "False"
 
 
+@pytest.mark.parametrize(("before", "expected"), [("", "False .py"), ("compile.prefer()", "True .so")])
+def test_a_process_never_mixes_a_build_with_its_sources(before: str, expected: str) -> None:
+    """storage.log.wal needs a constant of storage.log.entry."""
+    program = f"""
+from native import compile
+{before}
+import storage.log.entry
+preferred = compile.prefer()
+import storage.log.wal
+print(preferred, storage.log.wal.__file__[-3:])
+"""
+    done = run("-c", program)
+    assert done.stdout.strip() == expected, done.stderr
+
+
 def test_only_tests_use_a_quick_build_and_an_outdated_build_is_pruned(tmp_path, monkeypatch) -> None:
     monkeypatch.setattr(compile, "BUILDS", tmp_path)
     quick, optimized = tmp_path / f"{compile.checksum()}.quick", tmp_path / compile.checksum()
