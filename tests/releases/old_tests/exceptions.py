@@ -172,6 +172,13 @@ FAILING = (
         "A time before the first write was reported as lost history. Now it means the empty cluster.",
         "assert (0, '') == (1, '')",
     ),
+    Excepted(
+        ("0.3.0", "0.4.0"),
+        "system/operations/test_snapshot.py::test_a_full_disk_refuses_snapshots_and_disturbs_no_other_client",
+        Reason.CORRECTED,
+        "A snapshot was refused with 20 MiB free on a disk of 400 MiB, although it fits. Now it succeeds.",
+        "a refusal never happened",
+    ),
 )
 """On today's clients and commands."""
 
@@ -200,13 +207,17 @@ OF_INTERNALS = {
 }
 """Files that do not run, each with a module on whose private names its tests are built."""
 
+_SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes.memory:SIZES.exports"}
 MOVED = {
     "0.3.0": {
         "cluster.apply.session.store_health": "cluster.apply.proposer.store_health",
         "cluster.monitoring.status_page": "cluster.supervisor.monitoring.status_page",
+        **_SNAPSHOTS_MAX,
     },
+    "0.4.0": _SNAPSHOTS_MAX,
 }
-"""Private modules that shared test code imports, with their present names. An alias keeps its users running."""
+"""Private modules, and private names as module:name, that tests of public behaviour import, each with its present
+name. An alias keeps those tests running."""
 
 STUBBED = {"0.3.0": {"tests.system.faults.test_failpoints": "FailpointCluster"}}
 """Test modules whose import reads the server's sources, each with a class that the selected tests import indirectly

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import pkgutil
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,7 +24,11 @@ def pytest_sessionstart() -> None:
 
     assert programs.ROOT == TREE, f"these are not the release's tests: {programs.ROOT}"
     for old, new in PLAN["moved"].items():
-        sys.modules[old] = importlib.import_module(new)
+        module, _, name = old.partition(":")
+        if name:
+            setattr(importlib.import_module(module), name, pkgutil.resolve_name(new))
+        else:
+            sys.modules[module] = importlib.import_module(new)
     for module, name in PLAN["stubbed"].items():
         sys.modules[module] = SimpleNamespace(**{name: object})
     if clients := PLAN["clients"]:

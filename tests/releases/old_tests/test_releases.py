@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import ast
+import pkgutil
 import re
 from pathlib import Path
 
 import pytest
 
-from tests.bindings.programs import ROOT
 from tests.releases import compatibility
 from tests.releases.old_tests import running, staging
 from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS, STUBBED
@@ -87,10 +87,13 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
         for file in files & OF_INTERNALS.keys():
             assert imported(tree / "tests" / file, OF_INTERNALS[file]) - public, (release, file)
         for old in MOVED.get(release, ()):
-            assert not any(name.startswith(f"{old}:") for name in public)
-            assert not (ROOT / f"{old.replace('.', '/')}.py").exists()
+            assert not any(name == old or name.startswith(f"{old}:") for name in public)
+            with pytest.raises((ImportError, AttributeError)):
+                pkgutil.resolve_name(old if ":" in old else f"{old}:")
         for old in (*MOVED.get(release, ()), *STUBBED.get(release, ())):
-            assert any(f"from {old} import" in path.read_text() for path in tree.glob("tests/**/*.py")), old
+            module, _, name = old.partition(":")
+            users = (path for path in tree.glob("tests/**/*.py") if f"from {module} import" in path.read_text())
+            assert any(not name or old in imported(path, module) for path in users), old
         for exceptions, running_files in (
             (FAILING, {"node", "java", *files - OF_INTERNALS.keys()}),
             (FAILING_WITH_OLD_CLIENTS, set(selected("conformance", tree))),
