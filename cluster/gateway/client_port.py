@@ -8,6 +8,9 @@
 
 etcd's clients do not repeat a write that fails, so they are moved by their connections, and calls in flight finish.
 
+A renewal of a lease needs no entry to be applied. So open keep-alive streams continue while raft and apply can pass
+renewals on to the leader. Otherwise a slow disk would cost the leases of every client that knows no other member.
+
 A TCP balancer avoids only a closed port, but a liveness probe kills the member behind one. So the port closes where
 etcd would have exited, and stays open during trouble that passes by itself.
 """
@@ -16,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster.ipc.message_types import BEHIND, Status
+from cluster.ipc.message_types import BEHIND, NO_TROUBLE, WAL_STALLED, Status
 from cluster.runtime import log
 from cluster.serving.availability import Availability
 from native import edge
@@ -32,6 +35,8 @@ class ClientPort:
         self.availability = Availability(election_ticks)
         self._crashing = crashing
         self.mode: int = edge.SERVE
+        self.renews_leases = False
+        """Whether open keep-alive streams can be served, even if the port refuses clients."""
 
     @property
     def refuses(self) -> bool:
@@ -39,7 +44,10 @@ class ClientPort:
 
     def update(self, now: int, status: Status, apply_trouble: int, has_apply: bool) -> bool:
         """Returns whether the mode has changed. `has_apply`: the present apply process has responded."""
-        self.availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
+        availability = self.availability
+        availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
+        processes_work = has_apply and not availability.is_raft_silent and status.trouble in (NO_TROUBLE, WAL_STALLED)
+        self.renews_leases = processes_work and not availability.is_disk_full
         mode, reason = self._choose(has_apply)
         if mode == self.mode:
             return False

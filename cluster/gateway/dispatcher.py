@@ -308,10 +308,12 @@ class Dispatcher:
     def end_streams_without_leader(self) -> None:
         self._end_streams(self.leader.pop_all(), errors.NoLeader())
 
-    def end_all_streams(self) -> None:
+    def end_open_streams(self, *, except_keepalives: bool) -> None:
         """End everything that could stay open indefinitely. Other calls finish or time out."""
         self.stop()
-        self._end_streams([*self._watches, *self.keepalives.ids()], errors.Stopped())
+        self._end_streams(list(self._watches), errors.Stopped())
+        if not except_keepalives:
+            self._end_streams(self.keepalives.ids(), errors.Stopped())
 
     def _end_streams(self, ids: list[int], error: errors.KvorumError) -> None:
         for id in ids:

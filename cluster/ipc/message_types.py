@@ -334,9 +334,11 @@ NEVER_IN_TOUCH = 1 << 31
 
 NO_TROUBLE: Final = 0
 BEHIND: Final = 1
-"""Trouble that is expected to pass: the member catches up or repairs its store, or a disk or a process hangs."""
+"""Trouble that is expected to pass: the member catches up or repairs its store, or a process hangs."""
 DISK_FULL: Final = 2
 """Trouble that needs an operator: a disk has no space for the next entries."""
+WAL_STALLED: Final = 3
+"""Like BEHIND, but both processes work, and only a write to the WAL has been pending for too long."""
 
 
 class Status(NamedTuple):
@@ -349,7 +351,7 @@ class Status(NamedTuple):
     For cluster/serving/availability.py: `leaderless` counts the ticks since the last contact with a leader that has a
     majority, and `age` those since this raft process started. `others_can_serve` is 1 unless the other voters that can
     lead are too few for a majority. `is_overtaken` is 1 while the others commit entries that this member does not
-    apply. `trouble` is NO_TROUBLE, BEHIND or DISK_FULL."""
+    apply. `trouble` is NO_TROUBLE, BEHIND, DISK_FULL or WAL_STALLED."""
 
     session: int
     term: int

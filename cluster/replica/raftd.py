@@ -38,6 +38,7 @@ from cluster.ipc.message_types import (
     DISK_FULL,
     NO_TROUBLE,
     REPORT_TICKS,
+    WAL_STALLED,
     ApplicationRequest,
     Applied,
     Attach,
@@ -594,8 +595,9 @@ class Raftd:
         apply process gets one more election timeout, in which the others report whether theirs are silent too."""
         if self._reporter.full or self.wal.free_bytes() < HANDOVER_BYTES:
             return DISK_FULL
-        hangs = self._write_ticks > self._hang_ticks or self._silent_ticks > self._apply_patience + self._election_ticks
-        return BEHIND if hangs or not self._snapshots.store_applies else NO_TROUBLE
+        if self._silent_ticks > self._apply_patience + self._election_ticks or not self._snapshots.store_applies:
+            return BEHIND
+        return WAL_STALLED if self._write_ticks > self._hang_ticks else NO_TROUBLE
 
     def _update_eligibility(self) -> None:
         """Check whether this member can lead, and notify the others of a change."""

@@ -7,8 +7,9 @@
 reports a silent apply process, and a silent raft process is noticed here. Little disk space alone is no trouble.
 
 A member that *redirects* steers new calls to the others, and ends nothing, so brief trouble costs a client nothing even
-if it knows no other member. A member that *has left* also ends all streams and refuses new connections, as a stopped
-etcd would. If no other member could do more, it serves what it can: serializable reads, Status and repairs (D6).
+if it knows no other member. A member that *has left* also ends the streams that it cannot serve, and refuses new
+connections, as a stopped etcd would. If no other member could do more, it serves what it can: serializable reads,
+Status and repairs (D6).
 
 A member that is *cut off* cannot tell a partition from a lost quorum. Like etcd, it ends only the streams that require
 a leader.

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.gateway.gateway_link import Disconnected
-from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, Tick
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, WAL_STALLED, Tick
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -28,13 +28,42 @@ def test_lasting_trouble_ends_every_kind_of_stream_and_no_call():
     world.event(edge.CALL, CALL + 6, method=local("/v3electionpb.Election/Observe"))
     world.event(edge.CALL, CALL + 8, method=local("/v3lockpb.Lock/Lock"))
     world.event(edge.CALL, CALL + 10, method=Method.PUT)
-    world.link.reports.apply_trouble = BEHIND
+    world.link.reports.raft = {"trouble": BEHIND}
     assert (mode_after(world, 9), world.front.said) == (edge.HOLD, {})
     assert mode_after(world, 1) == edge.REFUSE
     assert (world.front.said, world.front.failed) == ({CALL + more: STOPPED for more in range(0, 10, 2)}, [])
-    world.link.reports.apply_trouble = NO_TROUBLE
+    world.link.reports.raft = {}
     world.run()
     assert world.front.mode == edge.SERVE, "without waiting for a tick"
+
+
+@pytest.mark.parametrize(
+    ("raft", "apply", "continues"),
+    [
+        (WAL_STALLED, NO_TROUBLE, True),
+        (WAL_STALLED, BEHIND, True),
+        (NO_TROUBLE, BEHIND, True),
+        (BEHIND, NO_TROUBLE, False),
+        (DISK_FULL, NO_TROUBLE, False),
+        (WAL_STALLED, DISK_FULL, False),
+    ],
+)
+def test_keep_alive_streams_continue_while_renewals_can_be_passed_on(raft, apply, continues):
+    world = World()
+    world.event(edge.BEGUN, CALL, method=Method.WATCH)
+    world.event(edge.BEGUN, CALL + 2, method=Method.LEASE_KEEP_ALIVE)
+    world.link.reports.raft, world.link.reports.apply_trouble = {"trouble": raft}, apply
+    assert mode_after(world, 10) in (edge.REFUSE, edge.SHUT)
+    assert world.front.said == dict.fromkeys([CALL] if continues else [CALL, CALL + 2], STOPPED)
+
+
+def test_keep_alive_streams_end_when_raft_falls_silent():
+    world = World()
+    world.event(edge.BEGUN, CALL, method=Method.LEASE_KEEP_ALIVE)
+    world.link.reports.raft = {"trouble": WAL_STALLED}
+    assert (mode_after(world, 10), world.front.said) == (edge.REFUSE, {})
+    world.link.reports.is_raft_silent = True
+    assert (mode_after(world, 22), world.front.said) == (edge.REFUSE, {CALL: STOPPED})
 
 
 def test_json_clients_are_disconnected_and_pages_are_served():

@@ -9,6 +9,7 @@ from cluster.ipc.message_types import (
     BEHIND,
     NEVER_IN_TOUCH,
     NO_TROUBLE,
+    WAL_STALLED,
     Applied,
     DurableIndex,
     QuorumSilence,
@@ -107,6 +108,18 @@ def test_a_silent_apply_process_is_reported_to_the_other_processes() -> None:
     assert harness.shared_status.trouble == BEHIND
     assert harness.shared_status.out_of_touch > 2.25 * ELECTION
     assert (tick(harness, HEARTBEAT), harness.shared_status.trouble) == (1, NO_TROUBLE)
+
+
+def test_a_stalled_wal_is_reported_unless_apply_is_silent_too() -> None:
+    harness = RaftdHarness()
+    session = harness.attach()
+    harness.turn(append(1, Entry(1, 1, 0, b"x"), commit=1))
+    for _ in range(3 * ELECTION):
+        harness.turn(HEARTBEAT, Applied(session, 0, 0), Tick())
+    assert harness.shared_status.trouble == WAL_STALLED
+    for _ in range(3 * ELECTION):
+        harness.turn(HEARTBEAT, Tick())
+    assert harness.shared_status.trouble == BEHIND
 
 
 @pytest.mark.parametrize("is_leader_healthy", [0, 1])

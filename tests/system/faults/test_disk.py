@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import queue
 import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import grpc
 import pytest
 
 import kvorum
@@ -106,6 +108,38 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
         finally:
             trio.heal(leader)
         eventually(lambda: client.get("a", serializable=True)[0] == b"again", 5.0, "shown there, too")
+
+
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_a_member_whose_disk_hangs_renews_the_leases_of_its_clients(trio: Disks, role: str) -> None:
+    """L9, for a client that knows no other member: one stream serves from before the fault until after it."""
+    node = (trio.leader() + (role == "follower")) % 3
+    requests: queue.Queue[bytes | None] = queue.Queue()
+    with (
+        kvorum.client([trio.endpoint((node + 1) % 3)], discover=False) as other,
+        grpc.insecure_channel(trio.gateway(node)) as channel,
+    ):
+        lease = other.lease(600)
+        keep_alive = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
+        stream = keep_alive(iter(requests.get, None), wait_for_ready=True, timeout=60 * slowness())
+
+        def refuses_after_a_renewal() -> float:
+            refuses = trio.metric(node, 'kvorum_gateway_refusing{process="gateway"}')
+            requests.put(pb.LeaseKeepAliveRequest(ID=lease.id).SerializeToString())
+            assert pb.LeaseKeepAliveResponse.FromString(next(stream)).TTL == 600
+            return refuses
+
+        try:
+            assert not refuses_after_a_renewal()
+            trio.block(node, WAL)
+            other.put("a", "during")
+            eventually(refuses_after_a_renewal, what="a member that refuses new clients")
+            trio.heal(node)
+            eventually(lambda: not refuses_after_a_renewal(), what="a member that serves again")
+        finally:
+            trio.heal(node)
+            requests.put(None)
+        lease.revoke()
 
 
 # ---- broken disks: the node ends, and the others continue
