@@ -37,6 +37,9 @@ class ClientPort:
         self.mode: int = edge.SERVE
         self.renews_leases = False
         """Whether open keep-alive streams can be served, even if the port refuses clients."""
+        self.accepts_renewals = False
+        """The same for new JSON renewals. Only a stalled WAL allows it: a member that is behind might answer them with
+        an error, after which not every client tries another member."""
 
     @property
     def refuses(self) -> bool:
@@ -48,6 +51,7 @@ class ClientPort:
         availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
         processes_work = has_apply and not availability.is_raft_silent and status.trouble in (NO_TROUBLE, WAL_STALLED)
         self.renews_leases = processes_work and not availability.is_disk_full
+        self.accepts_renewals = self.renews_leases and status.trouble == WAL_STALLED
         mode, reason = self._choose(has_apply)
         if mode == self.mode:
             return False

@@ -59,6 +59,8 @@ class Dispatcher:
         """False from the loss of the apply process until its successor responds."""
         self.refuses = False
         """Whether new JSON calls are refused (cluster/gateway/client_port.py)."""
+        self.accepts_renewals = False
+        """Whether renewals of leases are exempt from that."""
         self.backlogs = Backlogs(lambda record: outgoing.to_apply.append(record))
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)

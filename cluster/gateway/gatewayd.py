@@ -300,6 +300,7 @@ class Gateway:
             if port.refuses and self._json is not None:
                 self._json.close_idle()
         if port.refuses:
+            dispatcher.accepts_renewals = port.accepts_renewals
             dispatcher.end_open_streams(except_keepalives=port.renews_leases)
         elif port.availability.is_cut_off:
             dispatcher.end_streams_without_leader()

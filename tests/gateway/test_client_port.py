@@ -57,6 +57,18 @@ def test_keep_alive_streams_continue_while_renewals_can_be_passed_on(raft, apply
     assert world.front.said == dict.fromkeys([CALL] if continues else [CALL, CALL + 2], STOPPED)
 
 
+@pytest.mark.parametrize(("raft", "is_served"), [(WAL_STALLED, True), (NO_TROUBLE, False), (BEHIND, False)])
+def test_a_stalled_wal_refuses_no_json_renewal(raft, is_served):
+    world = World()
+    world.link.reports.raft, world.link.reports.apply_trouble = {"trouble": raft}, BEHIND
+    assert mode_after(world, 10) == edge.REFUSE
+    holder, writer = Client(world, 1 << 32), Client(world, 2 << 32)
+    holder.post("/v3/lease/keepalive", b'{"ID":8}')
+    writer.post("/v3/kv/put", b'{"key":"dw=="}')
+    assert [record.method for record in world.link.apply].count(Method.LEASE_KEEP_ALIVE) == is_served
+    assert (holder.closed, writer.closed) == (not is_served, True)
+
+
 def test_keep_alive_streams_end_when_raft_falls_silent():
     world = World()
     world.event(edge.BEGUN, CALL, method=Method.LEASE_KEEP_ALIVE)

@@ -229,7 +229,7 @@ class JsonGateway:
             return AfterBody(lambda: response.respond(200, b"", ""))
         if not path.startswith("/v3/") or not (self._json_api or path == "/v3/kvorum/hello"):
             return AfterBody(lambda: self._pages.get(request.method, request.target, response))
-        if self.dispatcher.refuses and path not in _FOR_OPERATORS:
+        if self._refuses(path):
             # Every client and proxy tries another member after a closed connection, but only some after a status 503.
             self.dispatcher.responses.to_edge(edge.CLOSE, request.connection)
             return AfterBody(lambda: None)
@@ -239,6 +239,11 @@ class JsonGateway:
             if websocket.is_requested(request):
                 return websocket.Handshake(request, response, lambda post, socket: self._post(path, post, socket))
         return self._post(path, request, response)
+
+    def _refuses(self, path: str) -> bool:
+        if not self.dispatcher.refuses or path in _FOR_OPERATORS:
+            return False
+        return not (path == "/v3/lease/keepalive" and self.dispatcher.accepts_renewals)
 
     def _post(self, path: str, request: Request, response: ResponseWriter) -> RequestHandler:
         if path not in PATHS:

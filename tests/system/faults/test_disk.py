@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import json
 import queue
 import threading
 import time
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -134,6 +136,9 @@ def test_a_member_whose_disk_hangs_renews_the_leases_of_its_clients(trio: Disks,
             trio.block(node, WAL)
             other.put("a", "during")
             eventually(refuses_after_a_renewal, what="a member that refuses new clients")
+            url, body = f"http://{trio.gateway(node)}/v3/lease/keepalive", b'{"ID":"%d"}' % lease.id
+            with urllib.request.urlopen(url, body, timeout=20 * slowness()) as response:
+                assert json.load(response)["result"]["TTL"] == "600"
             trio.heal(node)
             eventually(lambda: not refuses_after_a_renewal(), what="a member that serves again")
         finally:
