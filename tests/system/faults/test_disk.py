@@ -132,7 +132,7 @@ def test_a_member_whose_disk_hangs_renews_the_leases_of_its_clients(trio: Disks,
             return refuses
 
         try:
-            assert not refuses_after_a_renewal()
+            eventually(lambda: not refuses_after_a_renewal(), what="a member that serves")
             trio.block(node, WAL)
             other.put("a", "during")
             eventually(refuses_after_a_renewal, what="a member that refuses new clients")
