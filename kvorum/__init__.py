@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from kvorum.errors import Ambiguous, KvorumError, Refused, Unavailable
     from kvorum.sync.client import Client, client
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
 __all__ = [
     "Ambiguous",
     "Client",
