@@ -518,6 +518,7 @@ class Applyd:
         else:
             raft.attach(self._catch_up.ready)
         self._auth.logins.tick()
+        self._auth.passwords.tick()
         self._calls.origins.tick()
         self._auth_sharing.tick()
         self.space.quota.tick()

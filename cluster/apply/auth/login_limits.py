@@ -6,7 +6,8 @@
 Leaky bucket: a failure adds 1, and `limit` drains per minute. When the level reaches the limit, logins are refused for
 about two seconds, after the next failure for four, and so on, up to a minute. The bucket does not drain during a pause,
 and nothing ends a pause early. So a client that keeps guessing gets one attempt a minute, and a program that fails
-occasionally is never refused.
+occasionally is never refused. A wrong password that is only repeated is not a failure in this sense
+(cluster/apply/auth/known_passwords.py).
 
 The limit for a user is higher than one address can reach. Otherwise any client that can connect could lock a user out.
 Names of users who do not exist are treated in the same way, so a pause does not reveal which names exist. Pure.

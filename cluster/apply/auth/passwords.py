@@ -8,12 +8,14 @@ because the library releases the GIL. There is one thread, so a flood of logins 
 normal priority, because a client waits for it and etcdctl gives up after 2 s. It starts with the first password, and
 then loads the library.
 
-Client addresses are served round-robin, and a client that fails too often is refused
+Client addresses are served round-robin, and a client that guesses too often is refused
 (cluster/apply/auth/login_limits.py). The error is etcd's "too many requests", which clients do not retry at once.
 
 After a restart, all clients log in at once, and most share a few users. So a password that has matched is not hashed
-again until the queue is empty. Such a login still waits for its turn and passes the rate limit, so guessing gains
-nothing. The login of a client that has disconnected is skipped, so clients that give up and reconnect add no work.
+again until the queue is empty. After a change of password, some clients keep sending the old one. Such repeats are not
+guesses, and are not hashed either (cluster/apply/auth/known_passwords.py). A login that needs no hash still waits for
+its turn and passes the rate limit. Otherwise a client could try any number of passwords, and see which are known. The
+login of a client that has disconnected is skipped, so clients that give up and reconnect add no work.
 
 This module persists nothing: if the process ends, the client sees its connection break, and the request has no effect.
 """
@@ -21,6 +23,7 @@ This module persists nothing: if the process ends, the client sees its connectio
 from __future__ import annotations
 
 import base64
+import hmac
 import os
 import re
 import secrets
@@ -33,6 +36,7 @@ from typing import NamedTuple, Protocol
 from zlib import crc32
 
 from cluster.apply.auth.jwt_tokens import JwtTokens
+from cluster.apply.auth.known_passwords import KnownPasswords
 from cluster.apply.auth.login_limits import FairQueue, LoginLimits, network
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
@@ -53,7 +57,8 @@ TURN_TASKS = 4
 """Logins that need no hash end at once, but signing a JWT takes up to a millisecond."""
 PASSWORD_BYTES_MAX = 72
 """bcrypt ignores further bytes."""
-_MATCH = b"yes"
+_KNOWN_WRONG = b""
+"""Takes the place of the hash for a password that is known to be wrong."""
 
 Job = Callable[[], bytes]
 Wake = Callable[[int, bool], None]
@@ -113,20 +118,23 @@ def hashed(password: bytes, cost: int) -> bytes:
     return bcrypt.hashpw(password, bcrypt.gensalt(cost, prefix=b"2a"))
 
 
-def matches(password: bytes, hash: bytes) -> bytes:
-    """Returns b"" if the password is wrong. Nothing matches a malformed hash, which an etcd snapshot can contain."""
+def rehashed(password: bytes, hash: bytes) -> bytes:
+    """Hash the password with the cost and salt of `hash`. The result equals `hash` if the password is right. Nothing
+    matches a malformed hash, which an etcd snapshot can contain."""
     import bcrypt
 
     try:
-        return _MATCH if bcrypt.checkpw(password[:PASSWORD_BYTES_MAX], hash) else b""
+        return bcrypt.hashpw(password, hash)
     except ValueError:
-        return b""
+        return bcrypt.hashpw(password, _DUMMY_HASH % (b"10", b"." * _SALT_CHARACTERS))
 
 
 _HASH = re.compile(rb"\$2[aby]\$(0[4-9]|1\d|20)\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
 """The hashes that bcrypt can verify in less than two minutes."""
-_DUMMY_HASH = b"$2a$%s$F0RFEmnsEslYCJeoKpdbLu3e84K12AUNwuQ0p/Aht6nh9I131Uiyq"
-"""A hash for users who don't exist or have no password, so that their logins take as long as others."""
+_DUMMY_HASH = b"$2a$%s$%su3e84K12AUNwuQ0p/Aht6nh9I131Uiyq"
+"""A hash for users who don't exist or have no password, so that their logins take as long as others. The cost and
+_SALT_CHARACTERS of the salt are filled in."""
+_SALT_CHARACTERS = 21
 
 
 def _check_hash(text: str) -> None:
@@ -155,15 +163,21 @@ def _address(caller: Caller) -> str:
     return "" if caller.origin is None else caller.origin.address
 
 
+class _Attempt(NamedTuple):
+    """A login. `hash` is the user's hash or a dummy. `fingerprint` covers the user, the hash and the password."""
+
+    user: str
+    hash: bytes
+    fingerprint: bytes
+
+
 class _Task(NamedTuple):
-    """A job for the worker. `user` is the user who is logging in, or None for other requests. `credentials` are the
-    hash and the password that a login compares."""
+    """A job for the worker. `attempt` is None for other requests than logins."""
 
     caller: Caller
     job: Job
     on_done: Callable[[bytes], None]
-    user: str | None = None
-    credentials: tuple[bytes, bytes] | None = None
+    attempt: _Attempt | None = None
 
 
 class Passwords:
@@ -190,8 +204,9 @@ class Passwords:
         self._metrics, self._limits = metrics, LoginLimits(clock)
         self._waiting = FairQueue[_Task](WAITING_MAX - 1)
         self._current: _Task | None = None  # the task that the worker is running
-        self._matched: set[tuple[bytes, bytes]] = set()  # credentials, since the queue was last empty
+        self._known = KnownPasswords(secrets.token_bytes(32), clock)
         self._refusals = log.RateLimited()
+        self._repeats = log.RateLimited(60.0)
         self._costs_of: object = None
         self._costs: list[bytes] = []  # the bcrypt costs of the users in the auth state `_costs_of`
 
@@ -236,31 +251,47 @@ class Passwords:
         user = auth.users.get(name)
         hash = b"" if user is None else user.password
         refusal = errors.NoPasswordUser if user is not None and user.options.no_password else errors.AuthFailed
+        compared = hash or self._dummy_hash(name)
+        attempt = _Attempt(name, compared, self._known.fingerprint(name.encode(), compared, password))
 
-        def on_done(matched: bytes) -> None:
-            if hash and matched and self._jwt is not None:
+        def on_done(result: bytes) -> None:
+            if not hash or not hmac.compare_digest(result, hash):
+                self._record_failure(attempt, result, _address(caller))
+                self._replies.fail(caller, refusal())
+                return
+            self._known.add_right(attempt.fingerprint)
+            if self._jwt is not None:
                 self._sign(caller, self._jwt, name, hash)
-            elif hash and matched:
+            else:
                 login = pb.Login(name=name, password=hash, prefix=secrets.token_hex(16))
                 self._propose(caller, login.SerializeToString(), Method.LOGIN)
-            else:
-                self._metrics.logins_failed.add()
-                self._limits.failed(name, _address(caller))
-                self._replies.fail(caller, refusal())
 
-        compared = hash or self._dummy_hash(name)
-        task = _Task(caller, partial(matches, password, compared), on_done, name, (compared, password))
+        task = _Task(caller, partial(rehashed, password, compared), on_done, attempt)
         if not self._refused(task):
             self._add(task, len(payload))
 
+    def _record_failure(self, attempt: _Attempt, result: bytes, address: str) -> None:
+        """Count a wrong password. Only a guess counts towards the rate limit."""
+        self._metrics.logins_failed.add()
+        if result != _KNOWN_WRONG and self._known.add_wrong(attempt.fingerprint, attempt.user, result):
+            self._limits.failed(attempt.user, address)
+        else:
+            self._repeats.warn(
+                f"a login of {attempt.user!r:.80} from {address or 'this machine'} repeats a wrong user name or "
+                "password; the client's credentials may be outdated"
+            )
+
     def _dummy_hash(self, name: str) -> bytes:
         """A hash that no password matches. It has the cost of some user's hash, always the same for one name, because
-        hashes imported from etcd can have other costs than the configured one."""
+        hashes imported from etcd can have other costs than the configured one. Its salt is unpredictable, because the
+        hashes of wrong passwords are kept."""
         auth = self._keyspace.auth
         if auth is not self._costs_of:
             costs = [user.password[4:6] for user in auth.users.values() if user.password]
             self._costs_of, self._costs = auth, costs or [b"%02d" % self._cost]
-        return _DUMMY_HASH % self._costs[crc32(name.encode()) % len(self._costs)]
+        cost = self._costs[crc32(name.encode()) % len(self._costs)]
+        salt = self._known.fingerprint(name.encode()).hex()[:_SALT_CHARACTERS]
+        return _DUMMY_HASH % (cost, salt.encode())
 
     def _sign(self, caller: Caller, jwt: JwtTokens, name: str, hash: bytes) -> None:
         """Respond with a JWT, if the user still has the password that was verified."""
@@ -275,14 +306,18 @@ class Passwords:
             self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
     def _refused(self, task: _Task) -> bool:
-        """Refuse a login if this user or this address has failed too often."""
+        """Refuse a login after too many guesses for this user or from this address."""
+        attempt = task.attempt
+        if attempt is None:
+            return False
         address = _address(task.caller)
-        seconds = 0.0 if task.user is None else self._limits.pause(task.user, address)
+        seconds = self._limits.pause(attempt.user, address)
         if not seconds:
             return False
+        self._known.recall(attempt.fingerprint)  # a pause must not let the fingerprints of repeats expire
         self._metrics.logins_refused.add()
         self._refusals.warn(
-            f"refused a login of {task.user!r:.80} from {address or 'this machine'}: too many wrong passwords. "
+            f"refused a login of {attempt.user!r:.80} from {address or 'this machine'}: too many wrong passwords. "
             f"The next attempt is allowed in {seconds:.0f} s"
         )
         self._replies.send(task.caller, errors.TooManyRequests.code, errors.TooManyRequests.text.encode())
@@ -291,7 +326,7 @@ class Passwords:
     def _is_abandoned(self, task: _Task) -> bool:
         """Whether this is the login of a client that has disconnected since."""
         origin = self._origins.of(task.caller.identity, task.caller.id)
-        return task.user is not None and bool(_address(task.caller)) and origin is not None and not origin.address
+        return task.attempt is not None and bool(_address(task.caller)) and origin is not None and not origin.address
 
     def _add(self, task: _Task, request_bytes: int) -> None:
         fits = request_bytes <= LARGE_BYTES or len(self._waiting) < LARGE_WAITING_MAX
@@ -305,13 +340,27 @@ class Passwords:
         while self._current is None:
             task = self._waiting.pop()
             if task is None:
-                self._matched.clear()
+                self._known.forget_right()
                 return
             if self._is_abandoned(task):
                 self._replies.fail(task.caller, errors.Refused("context canceled", errors.Code.CANCELLED))
             elif not self._refused(task):
                 self._current = task
-                self._worker.begin((lambda: _MATCH) if task.credentials in self._matched else task.job)
+                self._worker.begin(self._job(task))
+
+    def _job(self, task: _Task) -> Job:
+        """The task's own job, or one that needs no hash if the outcome is known."""
+        attempt = task.attempt
+        if attempt is None:
+            return task.job
+        is_right = self._known.recall(attempt.fingerprint)
+        if is_right is None:
+            return task.job
+        result = attempt.hash if is_right else _KNOWN_WRONG
+        return lambda: result
+
+    def tick(self) -> None:
+        self._known.tick()
 
     def turn(self) -> None:
         """Continue the requests whose jobs are done, up to TURN_TASKS. The worker wakes the process for the next."""
@@ -323,7 +372,5 @@ class Passwords:
                 return
             (result,) = results
             task, self._current = self._current, None
-            if result and task.credentials is not None:
-                self._matched.add(task.credentials)
             task.on_done(result)
             self._begin()

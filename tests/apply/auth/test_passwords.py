@@ -12,8 +12,9 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.apply.auth import passwords
-from cluster.apply.auth.login_limits import ADDRESS_FAILURES
-from cluster.apply.auth.passwords import Thread, matches
+from cluster.apply.auth.known_passwords import IDLE_SECONDS
+from cluster.apply.auth.login_limits import ADDRESS_FAILURES, USER_FAILURES
+from cluster.apply.auth.passwords import Thread, rehashed
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -70,7 +71,7 @@ def test_the_cost_is_that_of_the_setting() -> None:
 
 def test_a_malformed_hash_matches_no_password() -> None:
     """The library raises an error for it, which ended the process."""
-    assert matches(b"secret", b"garbage") == b""
+    assert len({b"garbage", rehashed(b"secret", b"garbage"), rehashed(b"other", b"garbage")}) == 3
 
 
 def test_a_password_is_changed_to_a_hash() -> None:
@@ -223,12 +224,28 @@ class Guarded:
         self.harness.commit(*proposals(self.harness))
         return self.harness.answers(identity)[id][0]
 
+    def as_root(self, request: Message) -> None:
+        (method,) = (method for method, shape in METHODS.items() if shape.request is type(request))
+        self.begin(b"admin", "top", "root")
+        self.harness.commit(*proposals(self.harness))
+        token = pb.AuthenticateResponse.FromString(self.harness.answers(b"admin")[1][1]).token
+        login = wire.encode(0, Kind.TOKEN, 0, 1, token.encode())
+        self.harness.turn(
+            ClientFrame(b"admin", login + wire.encode(method, Kind.CALL, 1, 2, request.SerializeToString()))
+        )
+        self.harness.commit(*proposals(self.harness))
+        assert self.harness.answers(b"admin")[2][0] == 0
+
+    def wait(self, seconds: float) -> None:
+        self.now += seconds
+        self.harness.tick(1)
+
 
 def test_who_fails_too_often_is_refused_without_a_hash(capfd: pytest.CaptureFixture[str]) -> None:
     """Whether the user exists makes no difference."""
     for user in ("ada", "nobody"):
         world = Guarded()
-        statuses = [world.log_in(b"10.0.0.1", user=user) for _ in range(ADDRESS_FAILURES)]
+        statuses = [world.log_in(b"10.0.0.1", f"guess {number}", user) for number in range(ADDRESS_FAILURES)]
         assert statuses == [Code.INVALID_ARGUMENT] * ADDRESS_FAILURES
         world.worker.free = False
         assert world.log_in(b"10.0.0.1", "secret") == Code.RESOURCE_EXHAUSTED
@@ -266,7 +283,7 @@ def test_a_flood_from_one_address_does_not_hold_up_the_others(monkeypatch: pytes
 def hashed_passwords(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The passwords that logins have hashed."""
     seen: list[bytes] = []
-    monkeypatch.setattr(passwords, "matches", lambda password, hash: seen.append(password) or matches(password, hash))
+    monkeypatch.setattr(passwords, "rehashed", lambda password, hash: seen.append(password) or rehashed(password, hash))
     return seen
 
 
@@ -294,9 +311,88 @@ def test_a_guess_that_needs_no_hash_is_rate_limited_too() -> None:
     world = Guarded()
     world.worker.free = False
     world.begin(b"10.0.0.2", "secret")
-    for id, guess in enumerate(["wrong"] * ADDRESS_FAILURES + ["secret"], 1):
+    guesses = [f"guess {number}" for number in range(ADDRESS_FAILURES)]
+    for id, guess in enumerate([*guesses, "secret"], 1):
         world.begin(b"10.0.0.1", guess, id=id)
     assert statuses_of_waiting(world, b"10.0.0.1", 2 * ADDRESS_FAILURES)[-1] == Code.RESOURCE_EXHAUSTED
+
+
+@pytest.mark.parametrize("user", ["ada", "deleted"])
+def test_stale_clients_lock_nobody_out_and_cost_two_hashes_for_each_password(
+    user: str, hashed_passwords: list[bytes], capfd: pytest.CaptureFixture[str]
+) -> None:
+    """The member knows none of the passwords at first, as after a restart."""
+    world = Guarded()
+    stale = ["old", "older", "oldest"]
+    for host in range(USER_FAILURES + 1):
+        for address in (b"10.0.0.1", b"10.0.1.%d" % host):
+            assert world.log_in(address, stale[host % len(stale)], user) == Code.INVALID_ARGUMENT
+    assert sorted(hashed_passwords) == sorted(password.encode() for password in stale * 2)
+    assert world.log_in(b"10.0.0.1", "secret") == 0
+    assert world.log_in(b"10.0.0.1", "top", "root") == 0
+    (line,) = capfd.readouterr().err.splitlines()
+    assert f"a login of '{user}' from 10.0.1.0 repeats a wrong user name or password" in line
+
+
+def test_a_repeated_password_works_as_soon_as_it_is_right() -> None:
+    world = Guarded()
+    first_hash = base64.b64encode(world.harness.keyspace.auth.users["ada"].password).decode()
+
+    def accepted() -> set[tuple[str, str]]:
+        logins = [("ada", "secret"), ("ada", "new"), ("bob", "new")] * 3
+        world.wait(IDLE_SECONDS / 2)
+        return {(user, password) for user, password in logins if world.log_in(b"10.0.0.1", password, user) == 0}
+
+    assert accepted() == {("ada", "secret")}
+    world.as_root(pb.AuthUserChangePasswordRequest(name="ada", password="new"))
+    assert accepted() == {("ada", "new")}
+    world.as_root(pb.AuthUserAddRequest(name="bob", password="new"))
+    assert accepted() == {("ada", "new"), ("bob", "new")}
+    world.as_root(pb.AuthUserChangePasswordRequest(name="ada", hashedPassword=first_hash))
+    assert accepted() == {("ada", "secret"), ("bob", "new")}
+    world.as_root(pb.AuthUserDeleteRequest(name="bob"))
+    assert accepted() == {("ada", "secret")}
+
+
+def test_one_password_for_many_users_is_guessing() -> None:
+    world = Guarded()
+    statuses = [world.log_in(b"10.0.0.1", "common", f"user {number}") for number in range(ADDRESS_FAILURES + 1)]
+    assert statuses == [Code.INVALID_ARGUMENT] * ADDRESS_FAILURES + [Code.RESOURCE_EXHAUSTED]
+
+
+def test_a_guesser_cannot_test_for_a_known_wrong_password_beyond_the_limit() -> None:
+    """Neither the status nor the order of the responses gives the old password away."""
+    world = Guarded()
+    for _ in range(3):
+        world.log_in(b"10.0.0.2", "old")
+    world.worker.free = False
+    guesses = [f"guess {number}" for number in range(ADDRESS_FAILURES)]
+    for id, guess in enumerate([*guesses, "old"], 1):
+        world.begin(b"10.0.0.1", guess, id=id)
+    assert not world.harness.answers(b"10.0.0.1")
+    assert statuses_of_waiting(world, b"10.0.0.1", 2 * ADDRESS_FAILURES)[-1] == Code.RESOURCE_EXHAUSTED
+    assert world.log_in(b"10.0.0.1", "old") == Code.RESOURCE_EXHAUSTED
+
+
+def test_pauses_end_although_an_address_has_more_stale_users_than_its_limit(hashed_passwords: list[bytes]) -> None:
+    """Each pause lets the member learn one more password, and it forgets none during the long pauses."""
+    world = Guarded()
+    users = [f"deleted {number}" for number in range(ADDRESS_FAILURES + 6)]
+    for _ in range(14):
+        statuses = {world.log_in(b"10.0.0.1", "old", user) for user in users}
+        world.wait(IDLE_SECONDS * 2 / 3)
+    assert statuses == {Code.INVALID_ARGUMENT}
+    assert len(hashed_passwords) == 2 * len(users)
+    assert world.log_in(b"10.0.0.1", "secret") == 0
+
+
+def test_an_idle_member_drops_the_fingerprint_of_a_stale_password(hashed_passwords: list[bytes]) -> None:
+    world = Guarded()
+    for _ in range(3):
+        world.log_in(b"10.0.0.1", "old")
+    world.wait(IDLE_SECONDS)
+    world.log_in(b"10.0.0.1", "old")
+    assert hashed_passwords == [b"old"] * 3
 
 
 def test_the_login_of_a_disconnected_client_is_skipped(hashed_passwords: list[bytes]) -> None:
@@ -316,8 +412,8 @@ def test_each_client_of_a_gateway_has_its_own_address() -> None:
 
     world = Guarded()
     both = client(1, b"10.0.0.1") + client(2, b"10.0.0.2")
-    for _ in range(ADDRESS_FAILURES):
-        assert world.log_in(b"gateway", id=1 << 32 | 1, before=both) == Code.INVALID_ARGUMENT
+    for number in range(ADDRESS_FAILURES):
+        assert world.log_in(b"gateway", f"guess {number}", id=1 << 32 | 1, before=both) == Code.INVALID_ARGUMENT
     assert world.log_in(b"gateway", "secret", id=1 << 32 | 3) == Code.RESOURCE_EXHAUSTED
     assert world.log_in(b"gateway", "secret", id=2 << 32 | 1) == 0
     assert world.log_in(b"10.0.0.1", "secret") == Code.RESOURCE_EXHAUSTED

@@ -111,10 +111,12 @@ def test_who_guesses_passwords_locks_out_only_the_own_address(tmp_path: Path) ->
 
     with Cluster(tmp_path, nodes=1) as cluster:
         enable(cluster)
+        assert {log_in("127.0.0.1", "outdated") for _ in range(20)} == {400}, "repeats are not guesses"
+        assert log_in("127.0.0.1", "secret") == 200
         statuses = [400]
         while statuses[-1] == 400:
             assert len(statuses) < 100
-            statuses.append(log_in("127.0.0.1", "wrong"))
+            statuses.append(log_in("127.0.0.1", f"guess {len(statuses)}"))
         assert statuses[-1] == 429, "too many requests"
         assert log_in("127.0.0.2", "secret") == 200
         assert "refused a login of 'ada' from 127.0.0.1: too many wrong passwords" in cluster.log(0)
