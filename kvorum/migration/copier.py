@@ -51,8 +51,11 @@ OPS_MAX, GROUP = 128, 64
 SAVE_SECONDS = 5.0
 """The interval of position writes while no key changes. These writes are also how a copier detects that it was
 replaced."""
-SILENT_SECONDS = 10.0
-"""If the source has a newer revision and the feed does not deliver it within this time, all keys are compared again."""
+SILENT_SECONDS = 5.0
+"""If the source has a newer revision and the feed does not deliver anything within this time, another feed is
+opened, and gets twice the time."""
+SILENT_FEEDS_MAX = 3
+"""After so many silent feeds in a row, the fault is not in their connections, and all keys are compared again."""
 
 Changes = Mapping[bytes, pb.KeyValue | None]
 """The new state of keys. None: deleted."""
@@ -127,6 +130,7 @@ class Copier:
         self._saved_at = 0.0
         self._feed: Feed | None = None
         self._heard_at = 0.0
+        self._silent_feeds = 0  # in a row
         self._arrived: deque[tuple[int, list[Event]]] = deque()  # revisions that are not applied yet
 
     def begin(self, overwrite: bool = False) -> None:
@@ -280,10 +284,18 @@ class Copier:
         response = self._feed.get(wait)
         if response is not None:
             self._heard_at = self.clock()
+            if response.events:
+                self._silent_feeds = 0
             for revision, events in groupby(response.events, lambda event: event.mod_revision):
                 self._arrived.append((revision, list(events)))
-        elif self.leases.source_revision > self.position.revision and self.clock() > self._heard_at + SILENT_SECONDS:
-            raise errors.Compacted
+        elif self.leases.source_revision <= self.position.revision:
+            self._heard_at = self.clock()  # the feed has nothing to deliver
+        elif self.clock() > self._heard_at + SILENT_SECONDS * 2**self._silent_feeds:
+            self.close()
+            self._silent_feeds += 1
+            if self._silent_feeds == SILENT_FEEDS_MAX:
+                self._silent_feeds = 0
+                raise errors.Compacted
         return bool(self._arrived)
 
     def _is_copied(self, key: bytes) -> bool:

@@ -8,6 +8,10 @@ It needs nothing but the standard library. gRPC would need grpcio, which is larg
 few microseconds more for a key, a small part of what it takes to store the key.
 
 If a URL refuses connections, times out, or has no leader, the same request goes to the next one.
+
+Only responses prove that a connection works. A new one must respond to GET /version. A request that meets silence for
+SILENCE_SECONDS is sent again on a new connection, with twice the time, because it may only be slow. The next request of
+its kind starts with twice the time that this one has needed.
 """
 
 from __future__ import annotations
@@ -19,9 +23,10 @@ import socket
 import ssl
 import threading
 from binascii import a2b_base64
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from time import monotonic
 from typing import Any, cast
 from urllib.parse import SplitResult, urlsplit
 
@@ -40,9 +45,12 @@ from kvorum.wire import METHODS, Method
 
 DEFAULT_PORT = 2379
 CONNECTIONS = 8
-TIMEOUT_SECONDS = 20.0
-KEEPALIVE_SECONDS = 30
-"""How long a watch may be idle before its connection is checked."""
+SILENCE_SECONDS = 5.0
+SILENCE_SECONDS_MAX, UPLOAD_SECONDS_MAX = 20.0, 160.0
+"""The longest wait for a response: to a small request, and to an upload, whose progress buffers hide."""
+UPLOAD_BYTES = 16 << 10
+"""A request of this size is an upload."""
+READ_BYTES = 64 << 10
 RENEWALS_MAX = 16
 """The maximum of lease renewals per request. This many fit into the 512 bytes that etcd reads before it responds to the
 first."""
@@ -93,6 +101,8 @@ class Etcd(Store):
         self._at = 0  # the URL for new connections
         self._token = ""
         self._own = threading.local()  # each thread keeps a connection
+        self._timed_out_at = float("-inf")  # connections that were last used before this may have stalled too
+        self._patience: dict[tuple[str, bool], float] = {}  # seconds, by path and whether the request is an upload
         self._pool = ThreadPoolExecutor(CONNECTIONS)
 
     def calls(self, method: Method, requests: Sequence[Message]) -> list[Any]:
@@ -105,11 +115,10 @@ class Etcd(Store):
     def feed(self, revision: int) -> Feed:
         watch = Watch(ALL, ALL, start_revision=revision)
         request = pb.WatchRequest.FromString(watch.create(broadcast=False))  # etcd does not know this field
-        connection = self._connect()
+        connection = self._dial()
         try:
-            self._dial(connection)
             line = connection.sock
-            response = self._send(connection, _PATHS[Method.WATCH], text_of(request).encode())
+            response = self._send(connection, _PATHS[Method.WATCH], text_of(request).encode(), SILENCE_SECONDS)
             if response.status != 200:
                 refusal = _refusal(response.status, response.read())
                 self._leave(connection)
@@ -181,44 +190,68 @@ class Etcd(Store):
         return self._exchange_once(path, body)
 
     def _exchange_once(self, path: str, body: bytes) -> tuple[int, bytes]:
-        kept: http.client.HTTPConnection | None = getattr(self._own, "connection", None)
-        if kept is not None:
+        is_upload = len(body) >= UPLOAD_BYTES
+        longest = UPLOAD_SECONDS_MAX if is_upload else SILENCE_SECONDS_MAX
+        seconds = self._patience.get((path, is_upload), SILENCE_SECONDS)
+        while True:
+            kept = self._take_kept()
+            connection = kept or self._dial()
+            began = monotonic()
             try:
-                response = self._send(kept, path, body)
-                return response.status, response.read()
-            except _BROKEN:  # perhaps it was only idle for too long
-                kept.close()
-                self._own.connection = None
-        connection = self._connect()
-        try:
-            self._dial(connection)
-            response = self._send(connection, path, body)
-            answer = response.read()
-        except _BROKEN as error:
-            raise self._lost(connection, error) from None
-        self._own.connection = connection
-        return response.status, answer
+                response = self._send(connection, path, body, seconds)
+                waited = monotonic() - began
+                answer = response.read()
+            except TimeoutError as error:
+                self._timed_out_at = monotonic()
+                lost = self._lost(connection, error)
+                if seconds >= longest:
+                    raise lost from None
+                seconds = min(2 * seconds, longest)
+            except _BROKEN as error:
+                if kept is None:
+                    raise self._lost(connection, error) from None
+                kept.close()  # perhaps it was only idle for too long
+            else:
+                self._patience[path, is_upload] = min(max(2 * waited, SILENCE_SECONDS), longest)
+                self._own.connection = connection
+                self._own.used_at = monotonic()
+                return response.status, answer
+
+    def _take_kept(self) -> http.client.HTTPConnection | None:
+        kept: http.client.HTTPConnection | None = getattr(self._own, "connection", None)
+        self._own.connection = None
+        if kept is not None and self._own.used_at < self._timed_out_at:
+            kept.close()
+            return None
+        return kept
 
     def _connect(self) -> http.client.HTTPConnection:
         url = self._urls[self._at]
         host, port = str(url.hostname), url.port or DEFAULT_PORT
+        seconds = self._dial_seconds if len(self._urls) > 1 else max(self._dial_seconds, SILENCE_SECONDS)
         if url.scheme == "https":
-            return http.client.HTTPSConnection(host, port, timeout=TIMEOUT_SECONDS, context=self._tls)
-        return http.client.HTTPConnection(host, port, timeout=TIMEOUT_SECONDS)
+            return http.client.HTTPSConnection(host, port, timeout=seconds, context=self._tls)
+        return http.client.HTTPConnection(host, port, timeout=seconds)
 
-    def _dial(self, connection: http.client.HTTPConnection) -> None:
-        """Connect. With several URLs, also require a response, because the kernel accepts connections even for a hung
-        member."""
-        if len(self._urls) > 1:
-            connection.timeout = self._dial_seconds
+    def _dial(self) -> http.client.HTTPConnection:
+        """Connect, and require a response, because the kernel accepts connections even for a hung member."""
+        connection = self._connect()
+        try:
             connection.request("GET", "/version")
             connection.getresponse().read()
-            connection.timeout = TIMEOUT_SECONDS
-        if connection.sock is None:
-            connection.connect()
-        connection.sock.settimeout(TIMEOUT_SECONDS)
+            if connection.sock is None:
+                connection.connect()
+        except _BROKEN as error:
+            raise self._lost(connection, error) from None
+        return connection
 
-    def _send(self, connection: http.client.HTTPConnection, path: str, body: bytes) -> http.client.HTTPResponse:
+    def _send(
+        self, connection: http.client.HTTPConnection, path: str, body: bytes, seconds: float
+    ) -> http.client.HTTPResponse:
+        """`seconds` limits the sending, and each wait for a piece of the response."""
+        connection.timeout = seconds  # for the next socket, if the server has closed the last one
+        if connection.sock is not None:
+            connection.sock.settimeout(seconds)
         headers = {"Content-Type": "application/json"} | ({"Authorization": self._token} if self._token else {})
         if len(self._urls) > 1:  # a member without a leader then fails at once
             headers["Grpc-Metadata-hasleader"] = "true"
@@ -238,13 +271,12 @@ class Etcd(Store):
 
 
 class _Feed:
-    """A watch on etcd. `response` is its streamed HTTP response."""
+    """A watch on etcd. `response` is its streamed HTTP response. The copier detects a silent one."""
 
     def __init__(self, watch: Watch, line: socket.socket, response: http.client.HTTPResponse) -> None:
         self._watch, self._socket, self._response = watch, line, response
         line.settimeout(None)
-        line.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-        line.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, KEEPALIVE_SECONDS)
+        self._has_received = False  # a piece of an unfinished line, since get() last reported one
         self._unread: queue.Queue[WatchResponse | KvorumError] = queue.Queue(UNREAD_MAX)
         self._thread = threading.Thread(target=self._read, name="watch", daemon=True)
         self._thread.start()
@@ -253,7 +285,10 @@ class _Feed:
         try:
             found = self._unread.get(timeout=timeout)
         except queue.Empty:
-            return None
+            if not self._has_received:
+                return None
+            self._has_received = False
+            return WatchResponse(pb.ResponseHeader(), ())
         if isinstance(found, KvorumError):
             raise found
         return found
@@ -269,7 +304,7 @@ class _Feed:
 
     def _read(self) -> None:
         try:
-            for line in iter(self._response.readline, b""):
+            for line in self._lines():
                 answer = _result(line, pb.WatchResponse)
                 if answer.canceled:
                     raise errors.Compacted if answer.compact_revision else errors.Unavailable(answer.cancel_reason)
@@ -280,6 +315,18 @@ class _Feed:
             self._unread.put(error)
         except (*_BROKEN, ValueError) as error:
             self._unread.put(errors.ConnectionLost(f"the watch has ended: {error or type(error).__name__}"))
+
+    def _lines(self) -> Iterator[bytes]:
+        line = bytearray()
+        while piece := self._response.read1(READ_BYTES):
+            *ends, rest = piece.split(b"\n")
+            for end in ends:
+                yield bytes(line + end)
+                line.clear()
+            line += rest
+            self._has_received = bool(line)
+        if line:
+            yield bytes(line)
 
 
 def _split(url: str) -> SplitResult:

@@ -34,6 +34,7 @@ class Feed(Protocol):
 
     def get(self, timeout: float) -> WatchResponse | None:
         """The next changes, with all events of a revision together. None if there are none within `timeout` seconds.
+        A response without events shows that changes are still arriving.
 
         Raises:
           Compacted: the history was compacted before it was read.

@@ -168,6 +168,28 @@ def copy(source: Cluster, target: Cluster, clock: Clock, prefix: bytes = b"", *,
     return finish(copier, lambda text: None)
 
 
+@pytest.mark.parametrize(("stalls", "compares_again"), [(1, False), (module.SILENT_FEEDS_MAX, True)])
+def test_a_silent_feed_is_replaced(
+    source: Cluster, clock: Clock, monkeypatch: pytest.MonkeyPatch, stalls: int, compares_again: bool
+) -> None:
+    target, working = Cluster(2, clock, expires=False), source.feed
+    silent = [working(10**9) for _ in range(stalls)]
+    monkeypatch.setattr(source, "feed", lambda revision: silent.pop() if silent else working(revision))
+    copier, events = Copier(source, target, b"", "copier", clock), []
+    copier.on_event = events.append
+    copier.begin()
+    for _ in range(200):
+        copier.step(0.5)
+    assert len(silent) == stalls - 1, "an idle feed is kept"
+    source.store.put(b"new", b"1")
+    written_at = clock()
+    while copier.behind(source.revision):
+        copier.step(0.5)
+    assert copier.changed == 11
+    assert [event.key for event in events] == ([] if compares_again else [b"new"])
+    assert compares_again or clock() < written_at + 8
+
+
 def test_only_a_prefix_is_copied(source: Cluster, clock: Clock) -> None:
     target = Cluster(2, clock)
     target.store.put(b"other", b"stays")

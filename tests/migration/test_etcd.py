@@ -6,8 +6,9 @@ import json
 import re
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -15,9 +16,12 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.migration import etcd as module
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
 from tests.support.etcds import etcd
+from tests.support.stalling_relay import StallingRelay
+from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.integration
 
@@ -95,3 +99,43 @@ def test_members_that_refuse_hang_or_have_no_leader_are_skipped() -> None:
         store = Etcd([*down, leaderless, working], dial_seconds=2.0)
         responses = store.calls(Method.RANGE, [pb.RangeRequest(key=b"k")] * 4)
     assert [response.header.revision for response in responses] == [7] * 4
+
+
+def test_requests_leave_stalled_connections(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "SILENCE_SECONDS", 0.2)
+    requests = [pb.RangeRequest(key=b"k")] * module.CONNECTIONS
+    with etcd(tmp_path) as running, StallingRelay(running.endpoints[0]) as relay:
+        store = Etcd([relay.address], dial_seconds=HANG_SECONDS)
+        expected = store.calls(Method.RANGE, requests)
+        store.call(Method.RANGE, requests[0])
+        relay.stall()
+        assert store.call(Method.RANGE, requests[0]) == expected[0]
+        store._patience[("/v3/kv/range", False)] = 10 * HANG_SECONDS  # the other threads' connections are not tried
+        assert store.calls(Method.RANGE, requests) == expected
+
+
+def test_a_slow_request_gets_more_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(module, "SILENCE_SECONDS", 0.05)
+
+    def respond(_: bytes) -> bytes:
+        time.sleep(0.15)
+        return b'{"header":{"revision":"7"}}'
+
+    with serving(respond) as store:
+        assert store.call(Method.RANGE, pb.RangeRequest(key=b"k")).header.revision == 7
+
+
+def test_a_feed_reports_progress_within_a_large_response(tmp_path: Path) -> None:
+    value = bytes(100_000)
+    with etcd(tmp_path) as running, StallingRelay(running.endpoints[0]) as relay:
+        store = Etcd([relay.address])
+        store.call(Method.TXN, pb.TxnRequest(success=[{"request_put": {"key": b"k", "value": value}}]))
+        relay.bytes_per_second = 200_000
+        with closing(store.feed(1)) as feed:
+            empty_responses = 0
+            while (response := feed.get(0.01)) is None or not response.events:
+                if response is not None:
+                    empty_responses += 1
+            assert [event.value for event in response.events] == [value]
+            assert empty_responses > 0
+            assert feed.get(0.01) is None
