@@ -28,8 +28,10 @@ from kvorum.errors import Code
 
 WINDOW_BYTES = 4 << 20
 MESSAGE_BYTES_MAX = (1 << 31) - 1
-PING_SECONDS_MIN = 10.0
-"""As in grpc-go. A server closes a connection that pings more often than every 5 s."""
+PING_SECONDS_MIN = 1.0
+"""kvorum closes a connection that floods it with SETTINGS frames."""
+UPLOAD_BYTES_PER_SECOND_MIN = 8000
+"""A ping waits behind the requests before it, and buffers hide their progress. They get the time of such a link."""
 
 Metadata = Sequence[tuple[bytes, bytes]]
 
@@ -59,6 +61,7 @@ class Http2:
         self._h2 = H2Connection(H2Configuration(validate_outbound_headers=False, validate_inbound_headers=False))
         self._calls: dict[int, Call] = {}
         self._changed = asyncio.Event()  # a window or the limit on streams may have room again
+        self._heard = asyncio.Event()
         self._heard_at = monotonic()
         self._is_going_away = False
 
@@ -90,20 +93,28 @@ class Http2:
             self._changed.set()
 
     async def keep_alive(self) -> None:
-        """Raises TimeoutError if the server stays silent after a ping. An idle connection is checked too, or the next
-        write, such as the release of a lock, would go to a member that has long been dead."""
+        """Raises TimeoutError if the server stays silent after a ping. Any frame counts, because on a slow link the
+        acknowledgement waits behind the responses. An idle connection is checked too, or the next write, such as the
+        release of a lock, would go to a member that has long been dead.
+
+        The ping is an empty SETTINGS frame, which every server must acknowledge. etcd closes a connection that sends
+        PING frames without a call, or more often than --grpc-keepalive-min-time.
+        """
         interval = max(self._options.keepalive_seconds, PING_SECONDS_MIN)
+        timeout = self._options.keepalive_timeout_seconds or interval
         while self._options.keepalive_seconds:
-            await asyncio.sleep(interval)
-            if (now := monotonic()) - self._heard_at >= interval / 2:
-                if self._calls:
-                    self._h2.ping(bytes(8))
-                else:  # etcd allows pings only during calls, but must acknowledge any SETTINGS frame
-                    self._h2.update_settings({})
-                self._flush()
-                await asyncio.sleep(self._options.keepalive_timeout_seconds or interval)
-                if self._heard_at < now:
-                    raise TimeoutError("does not respond to pings")
+            if (left := self._heard_at + interval - monotonic()) > 0:
+                await asyncio.sleep(left)
+                continue
+            self._h2.update_settings({})
+            self._flush()
+            self._heard.clear()
+            uploading = sum(call.unconfirmed_bytes for call in self._calls.values())
+            try:
+                async with asyncio.timeout(timeout + uploading / UPLOAD_BYTES_PER_SECOND_MIN):
+                    await self._heard.wait()
+            except TimeoutError:
+                raise TimeoutError("does not respond to pings") from None
 
     def close(self) -> None:
         self._writer.transport.abort()
@@ -162,6 +173,7 @@ class Http2:
     async def _frame(self, header: bytes) -> bytes:
         frame = header + await self._reader.readexactly(int.from_bytes(header[:3]))
         self._heard_at = monotonic()
+        self._heard.set()
         return frame
 
     def _handle(self, frame: bytes) -> None:
@@ -187,6 +199,8 @@ class Call:
 
     def __init__(self, connection: Http2, id: int, limits: GrpcOptions) -> None:
         self.id, self.has_ended = id, False
+        self.unconfirmed_bytes = 0
+        """The size of the requests since the last response."""
         self._connection, self._limits = connection, limits
         self._headers: dict[bytes, bytes] = {}
         self._data = bytearray()
@@ -198,6 +212,7 @@ class Call:
         if 0 < (limit := self._limits.request_bytes_max) < len(message):
             text = f"trying to send message larger than max ({len(message)} vs. {limit})"
             raise errors.Refused(text, Code.INVALID_ARGUMENT)
+        self.unconfirmed_bytes += len(message)
         await self._connection.write(self, _PREFIX.pack(0, len(message)) + message, last)
 
     async def receive(self) -> bytes | None:
@@ -221,6 +236,7 @@ class Call:
                 self.end(_error_of(self._headers))
         elif isinstance(event, events.DataReceived) and not self.has_ended:
             self._data += event.data
+            self.unconfirmed_bytes = 0
             self._unacknowledged += event.flow_controlled_length
             self._arrived.set()
         elif isinstance(event, events.StreamEnded):

@@ -8,16 +8,20 @@ import sys
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from time import monotonic
 from types import FrameType
 
 import click
 
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.channel import SUSPECT_SECONDS
 from kvorum.ctl import child_command, go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings
 from kvorum.ctl.printer import Printer
 from kvorum.recipes import Election, Lock, LockLost, NotLeading
+from kvorum.recipes.steps import is_outage
 from kvorum.sync.client import Client
 
 LOCK_TTL_SECONDS = 10
@@ -107,8 +111,8 @@ def keep_alive(settings: Settings, words: tuple[str, ...], once: bool) -> None:
     id = _lease_id(words, "lease keep-alive command needs lease ID as argument")
     printer = settings.printer()
     with settings.connected() as client:
+        answer = client.refresh_lease(id)
         while True:
-            answer = client.refresh_lease(id)
             if answer.TTL <= 0:
                 if once:
                     raise Failure(Exit.BAD_CONNECTION, errors.LeaseNotFound.text)
@@ -118,7 +122,23 @@ def keep_alive(settings: Settings, words: tuple[str, ...], once: bool) -> None:
             printer.lease_keep_alive(answer)
             if once:
                 return
-            threading.Event().wait(answer.TTL / 3)
+            answer = _renew_when_due(client, id, answer.TTL)
+
+
+def _renew_when_due(client: Client, id: int, ttl: int) -> pb.LeaseKeepAliveResponse:
+    """Wait for a third of the TTL, and then try for the rest of it, but at least for the client's timeout.
+
+    The client leaves a connection on which a call has timed out. So each attempt leaves time for another one.
+    """
+    threading.Event().wait(ttl / 3)
+    deadline = monotonic() + max(ttl * 2 / 3, client.timeout)
+    attempt_seconds = min(max(ttl / 3, SUSPECT_SECONDS), client.timeout)
+    while True:
+        try:
+            return client.refresh_lease(id, timeout=attempt_seconds)
+        except errors.KvorumError as error:
+            if not is_outage(error) or monotonic() >= deadline:
+                raise
 
 
 # ---- lock and elect

@@ -18,17 +18,20 @@ from itertools import groupby
 
 import click
 
+from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum import txn
 from kvorum.core.client_urls import Tls
 from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Revision, Settings, with_settings
 from kvorum.ctl.protocols import Protocols
+from kvorum.recipes.steps import is_outage
 from kvorum.results import Event, PutEvent
 from kvorum.sync.client import Client
 
 REPORT_SECONDS = 30.0
+READ_ATTEMPTS = 3
+"""The first copy fails after so many attempts in a row that have read nothing."""
 TXN_BYTES_MAX = 1 << 20
 """Size limit of a transaction with more than one operation. A node's request limit is 1.5 MiB."""
 
@@ -109,11 +112,26 @@ class Mirror:
     def copy(self) -> int:
         """Copy all keys. Returns the revision at which they were read."""
         key, end = txn.prefix_range(self._prefix)
-        revision = 0
-        for part in self._source.stream(pb.RangeRequest(key=key, range_end=end)):
+        revision = self._source.get_response(key, count_only=True).header.revision
+        for part in self._parts(pb.RangeRequest(key=key, range_end=end, revision=revision)):
             self._write([txn.put(self._renamed(kv.key), kv.value)] for kv in part.kvs)
-            revision = part.header.revision  # only the last part has it
         return revision
+
+    def _parts(self, request: pb.RangeRequest) -> Iterator[pb.RangeResponse]:
+        """A stream ends with its connection, so another one continues after the last key."""
+        failures = 0
+        while True:
+            try:
+                for part in self._source.stream(request):
+                    yield part
+                    if part.kvs:
+                        request.key = part.kvs[-1].key + b"\0"
+                        failures = 0
+                return
+            except errors.KvorumError as error:
+                failures += 1
+                if not is_outage(error) or failures == READ_ATTEMPTS:
+                    raise
 
     def follow(self, revision: int) -> None:
         """Copy the changes from this revision on.

@@ -363,7 +363,7 @@ def global_options(*, top: bool) -> list[click.Parameter]:
             "--keepalive-time",
             default="2s",
             type=Duration(zero=True),
-            help="For gRPC: ping a silent server after this time, but at least 10s. 0 turns it off.  [default: 2s]",
+            help="For gRPC: ping a silent server after this time, but at least 1s. 0 turns it off.  [default: 2s]",
         ),
         option(
             "--keepalive-timeout",

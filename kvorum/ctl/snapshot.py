@@ -11,8 +11,9 @@ import os
 import signal
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import click
 from google.protobuf.message import DecodeError
@@ -30,7 +31,10 @@ from kvorum.ctl.connections import asking
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
 from kvorum.ctl.printer import SnapshotStatus
+from kvorum.sync.client import Client
 
+ATTEMPTS = 3
+"""How often a snapshot is begun if its connections fail."""
 _DELETED = b"t"
 """The suffix that marks a deletion. It follows the change's revision (8 bytes, "_", 8 bytes)."""
 
@@ -146,15 +150,7 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
             with if_supported():
                 fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files without a lock
             version = client.status_response().storageVersion
-            began = time.monotonic()
-            with progress.bar("Saving") as show:
-
-                def advance(written: int, total: int) -> None:
-                    show(written, total, "" if total else f"measuring the store, {time.monotonic() - began:.0f} s")
-                    if admit is not None and written:
-                        admit(total - written)
-
-                client.snapshot(file, progress=advance)
+            _download(settings, client, file, admit)
             file.flush()
             os.fsync(file.fileno())
             part.rename(target)
@@ -168,6 +164,31 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
     print(f"Snapshot saved at {target}")
     if version:  # etcd reports none before 3.6
         print(f"Server version {version}")
+
+
+def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callable[[int], None] | None) -> None:
+    """A snapshot ends with its connection, so each further attempt starts from the beginning, on a new one."""
+    began = time.monotonic()
+    with progress.bar("Saving") as show, ExitStack() as clients:
+
+        def advance(written: int, total: int) -> None:
+            show(written, total, "" if total else f"measuring the store, {time.monotonic() - began:.0f} s")
+            if admit is not None and written:
+                admit(total - written)
+
+        for attempt in range(1, ATTEMPTS + 1):
+            try:
+                client.snapshot(file, progress=advance)
+                return
+            except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
+                never_began = isinstance(error, errors.DeadlineExceeded) and not file.tell()
+                if never_began or attempt == ATTEMPTS:
+                    raise
+                warn(f"starting the snapshot again: {error.text}")
+            client.close()
+            client = clients.enter_context(settings.client(settings.endpoints[0]))
+            file.seek(0)
+            file.truncate()
 
 
 @snapshot.command("status", cls=Command, short_help="Gets the status of a snapshot file")

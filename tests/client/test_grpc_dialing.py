@@ -223,6 +223,23 @@ def test_an_idle_connection_notices_a_silent_server(etcd, monkeypatch):
         asyncio.run(idle())
 
 
+def test_a_ping_behind_a_request_gets_the_time_of_a_slow_link(etcd, monkeypatch):
+    monkeypatch.setattr("kvorum._grpc.http2.PING_SECONDS_MIN", 0)
+    monkeypatch.setattr("kvorum._grpc.http2.UPLOAD_BYTES_PER_SECOND_MIN", 1)
+    options = GrpcOptions(keepalive_seconds=0.01, keepalive_timeout_seconds=0.001)
+
+    async def upload():
+        with closing(await dialing.dial(ClientUrl(etcd.plain, options))) as connection:
+            async with connection.call("/etcdserverpb.KV/Put", []) as call:
+                await call.send(bytes(1000), last=False)
+                pings = asyncio.create_task(connection.keep_alive())  # without serve(), nothing is heard
+                await asyncio.sleep(0.1)
+                assert not pings.done()
+                pings.cancel()
+
+    asyncio.run(upload())
+
+
 def test_a_timeout_while_connecting_is_no_unknown_outcome(monkeypatch, tmp_path):
     monkeypatch.setattr(Client, "hello", Mock(side_effect=errors.DeadlineExceeded()))
     assert ctl(f"--endpoints=unix:{tmp_path}/none", "put", "a", "b") == (1, b"", b"Error: context deadline exceeded\n")
