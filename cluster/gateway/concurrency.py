@@ -6,13 +6,15 @@
 Each operation is a generator. It yields steps, and cluster/gateway/concurrency_calls.py sends back their results:
 
     ApplyCall    a call to apply; the result is the response. An error is raised as Unknown, as in etcd
+    CheckWrite   raises an error if the user may no longer write a key
     WatchRange   the next events of a range from a revision on. A canceled response means that they are compacted
     NextEvents   further events of the same watch. Any other step except Send closes the watch
     Send         one message of a response stream
     Reply        the response, always the last step
 
 When the client disconnects, Cancelled is raised once, at any step except an ApplyCall that is `needed`. The operation
-can still make calls afterwards: it withdraws its key, as it does after an error.
+can still make calls afterwards: it withdraws its key, as it does after an error. If the user may no longer delete the
+key, the node does, because the key would block the other clients until its lease expires.
 
 Calls with the same name and lease share a key, and may run at different members. Each call therefore writes the key,
 even if it exists, and withdraws it only while its mod revision shows that no other call has written it since. A call
@@ -20,9 +22,9 @@ that found the key also leaves it if it is the oldest, because another call may 
 So no clean-up takes a lock from its holder. The key remains until it is released or its lease expires if the outcome of
 the put is unknown, if this process dies, or if the call found the key and it is the oldest.
 
-There are three deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone
+There are four deliberate differences from etcd. A repeated call writes its key again. A campaign whose key is gone
 when it would win (its lease has expired) fails instead of reporting leadership. Observe and waiting calls survive a
-compaction. Pure.
+compaction. They also survive their token. Pure.
 """
 
 from __future__ import annotations
@@ -41,6 +43,12 @@ from kvorum.wire import Method
 LEASE_SECONDS = 60
 """The TTL of the lease that is granted for a request without one. It is not kept alive."""
 NOT_LEADER = "election: not leader"
+_UNAUTHORIZED = {
+    errors.PermissionDenied.text,
+    errors.UserEmpty.text,
+    errors.InvalidAuthToken.text,
+    errors.AuthOldRevision.text,
+}
 
 
 class ApplyCall(NamedTuple):
@@ -48,6 +56,12 @@ class ApplyCall(NamedTuple):
     request: Message
     needed: bool = True
     """The operation needs the response even if its client is gone."""
+    as_node: bool = False
+    """The call has the node's permissions instead of the user's."""
+
+
+class CheckWrite(NamedTuple):
+    key: bytes
 
 
 class WatchRange(NamedTuple):
@@ -73,7 +87,7 @@ class Cancelled(Exception):
 
 
 T = TypeVar("T")
-Step = ApplyCall | WatchRange | NextEvents | Send | Reply
+Step = ApplyCall | CheckWrite | WatchRange | NextEvents | Send | Reply
 Steps = Generator[Step, Any, T]
 
 
@@ -95,7 +109,7 @@ def lock(request: pb.LockRequest) -> Steps[None]:
         header = yield from _wait_for_turn(entry, "mutex: session is expired")
         yield Reply(pb.LockResponse(header=header, key=entry.key))
     except (Cancelled, errors.KvorumError):
-        yield _withdrawal(entry)
+        yield from _withdraw(entry)
         raise
 
 
@@ -115,7 +129,7 @@ def campaign(request: pb.CampaignRequest) -> Steps[None]:
         leader = pb.LeaderKey(name=request.name, key=entry.key, rev=entry.created, lease=lease)
         yield Reply(pb.CampaignResponse(header=entry.header, leader=leader))
     except (Cancelled, errors.KvorumError):
-        yield _withdrawal(entry)
+        yield from _withdraw(entry)
         raise
 
 
@@ -227,7 +241,19 @@ def _wait_for_turn(entry: _Entry, if_gone: str) -> Steps[pb.ResponseHeader]:
     found: pb.RangeResponse = yield _read(pb.RangeRequest(key=entry.key))
     if not found.kvs or found.kvs[0].create_revision != entry.created:
         raise failure(if_gone)
+    yield CheckWrite(entry.key)  # otherwise the user would hold a lock that it cannot release
     return found.header
+
+
+def _withdraw(entry: _Entry) -> Steps[None]:
+    """Withdraw the key as the user if possible, so that the audit log has the name."""
+    withdrawal = _withdrawal(entry)
+    try:
+        yield withdrawal
+    except errors.KvorumError as error:
+        if error.text not in _UNAUTHORIZED:
+            raise
+        yield withdrawal._replace(as_node=True)
 
 
 def _withdrawal(entry: _Entry) -> ApplyCall:

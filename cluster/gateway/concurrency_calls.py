@@ -5,6 +5,9 @@ error is etcd's "connection lost" if the process that it waits for exits. If the
 cleans up and leaves neither a call here nor a stream in the watch process. If the client of an observe call reads too
 slowly, its watch is paused like that of any slow watcher.
 
+The first step runs with the client's token, and the later ones as the owner of the call (cluster/ipc/owners.py). So a
+call can wait for longer than its token lasts.
+
 A step builds and parses messages, so it waits for its connection's share of the time (cluster/gateway/jobs.py). The
 steps of a connection run in the order of their causes.
 """
@@ -15,9 +18,21 @@ from collections.abc import Callable
 
 from google.protobuf.message import Message
 
-from cluster.gateway.concurrency import ApplyCall, Cancelled, NextEvents, Reply, Send, Step, Steps, WatchRange, failure
+from cluster.gateway.concurrency import (
+    ApplyCall,
+    Cancelled,
+    CheckWrite,
+    NextEvents,
+    Reply,
+    Send,
+    Step,
+    Steps,
+    WatchRange,
+    failure,
+)
 from cluster.gateway.internal_calls import CONNECTION_LOST, InternalCalls
 from cluster.gateway.responses import Responses
+from cluster.ipc import owners
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
@@ -57,9 +72,17 @@ class ConcurrencyCalls:
         return len(self._operations) + self._cleaning_up
 
     def begin(self, id: int, steps: Steps[None], token: bytes = b"") -> None:
-        """Start an operation. All its steps run with the client's `token`."""
+        """Start an operation with the client's `token`."""
         operation = self._operations[id] = _Operation(id, steps, token)
-        self._later(id, lambda: self._continue(operation, None))
+        self._later(id, lambda: self._start(operation))
+
+    def _start(self, operation: _Operation) -> None:
+        def continue_with(token: bytes) -> None:
+            operation.token = token
+
+        if operation.token:  # apply responds at once, so the first step need not wait
+            self._internal.find_owner(operation.token, continue_with, operation.id)
+        self._continue(operation, None)
 
     def cancel(self, id: int) -> None:
         """Cancel the operation of a client that has disconnected."""
@@ -125,16 +148,18 @@ class ConcurrencyCalls:
 
     def _begin_step(self, operation: _Operation, step: Step) -> None:
         match step:
-            case ApplyCall(method, request, needed):
+            case ApplyCall(method, request, needed, as_node):
                 self._unwatch(operation)
                 id = self._internal.call(
                     method,
                     request,
                     lambda status, body: self._on_response(operation, method, status, body),
-                    operation.token,
+                    self._internal.node if as_node else operation.token,
                     operation.id,
                 )
                 operation.read = 0 if needed else id
+            case CheckWrite(key):
+                self._check_write(operation, key)
             case WatchRange(key, range_end, start):
                 self._unwatch(operation)
                 create = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start)
@@ -152,6 +177,21 @@ class ConcurrencyCalls:
             case _:
                 assert isinstance(step, NextEvents), step
                 assert operation.watch
+
+    def _check_write(self, operation: _Operation, key: bytes) -> None:
+        def resume(status: int, body: bytes) -> None:
+            if status:
+                self._throw(operation, _error(status, body))
+            else:
+                self._continue(operation, None)
+
+        def on_response(status: int, body: bytes) -> None:
+            self._later(operation.id, lambda: resume(status, body))
+
+        if operation.token:
+            self._internal.call(owners.CHECK_WRITE, key, on_response, operation.token, operation.id)
+        else:  # the earlier steps have succeeded without a user, so auth is off
+            self._continue(operation, None)
 
     def _cancelled(self, operation: _Operation) -> Cancelled:
         operation.notified = True

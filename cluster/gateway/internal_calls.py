@@ -15,7 +15,9 @@ from google.protobuf.message import Message
 from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.responses import INTERNAL
 from cluster.gateway.tokens import Tokens
+from cluster.ipc import owners
 from cluster.ipc.origins import JSON_CALL
+from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from kvorum import errors, wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
@@ -68,6 +70,17 @@ class InternalCalls:
         slot = self.tokens["apply"].slot(token)
         self._outgoing.to_apply.append(wire.encode(method, Kind.CALL, slot, id, payload))
         return id
+
+    def find_owner(self, token: bytes, callback: Callable[[bytes], None], client: int) -> None:
+        """Ask apply who begins an operation with `token`. If that is a user, `callback` gets a token for the rest of
+        the operation, which does not expire (cluster/ipc/owners.py)."""
+
+        def on_response(status: int, owner: bytes) -> None:
+            lasting = self.node + owners.SEPARATOR + owner
+            if owner and not status and len(lasting) <= TOKEN_BYTES_MAX:
+                callback(lasting)
+
+        self.call(owners.FIND_OWNER, b"", on_response, token, client)
 
     def report_size(self, id: int, callback: Callable[[int], None]) -> None:
         """If the response comes in parts, pass its size to `callback` when it begins."""

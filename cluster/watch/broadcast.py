@@ -82,10 +82,11 @@ class ParsedChange:
 
 class Reader(NamedTuple):
     """A user who was given a topic. `password`: the fingerprint of the user's password at that time
-    (storage.state.auth.packed)."""
+    (storage.state.auth.packed). `added`: the auth revision that added the user."""
 
     user: str
     password: bytes
+    added: int = 0
 
 
 class WatchSpec(NamedTuple):

@@ -6,15 +6,17 @@
                                                                       watches when the rules have changed
 
 Rules are numbered like changes and come in the same order. So after a revocation, a watcher gets nothing that was
-written afterwards. A watch on a stream lasts as long as its user has the permission, even if the token has expired, as
-in etcd. The topic of a broadcast is also revoked when the password of one of its readers changes: clients then need a
-valid token to get the new topic. For that reason, a change of the rules invalidates all cached token lookups. Pure.
+written afterwards. A new watch needs a valid token. It then lasts as long as its owner has the permission
+(cluster/ipc/owners.py). The topic of a broadcast is also revoked when the password of one of its readers changes:
+clients then need a valid token to get the new topic. For that reason, a change of the rules invalidates all cached
+token lookups. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from cluster.ipc.owners import Owner
 from cluster.ipc.token_limits import SLOTS_MAX, TOKEN_BYTES_MAX
 from cluster.watch.broadcast import Reader, WatchSpec
 from kvorum import errors
@@ -31,6 +33,10 @@ _CODES = {
     errors.Code.PERMISSION_DENIED: "PermissionDenied",
     errors.Code.UNAUTHENTICATED: "Unauthenticated",
 }
+
+
+def _reason(error: errors.KvorumError) -> str:
+    return f"rpc error: code = {_CODES[error.code]} desc = {error.text}"
 
 
 ANONYMOUS = Reader("", b"")
@@ -140,38 +146,50 @@ class Guard:
         unbounded."""
         if not self.on:
             return ""
-        try:
-            self._check(login, start, end)
-        except errors.KvorumError as error:
-            return f"rpc error: code = {_CODES[error.code]} desc = {error.text}"
-        return ""
-
-    def _check(self, login: Login | None, start: bytes, end: bytes | None) -> None:
         if login is None:
-            raise errors.UserEmpty
-        if not login.user:
-            raise errors.InvalidAuthToken
-        if not self._may_read(login.user, start, end):
-            raise errors.PermissionDenied
+            return _reason(errors.UserEmpty())
+        owner = self.owner(login)
+        if owner is None:
+            return _reason(errors.InvalidAuthToken())
+        return self.owner_refusal(owner, start, end)
 
-    def _may_read(self, user: str, start: bytes, end: bytes | None) -> bool:
-        if user == auth.NODE:
+    def owner(self, login: Login | None) -> Owner | None:
+        """The owner of a watch that is authorized now. None if auth is off, or if the client has no user."""
+        if login is None or not login.user or not self.on:
+            return None
+        assert self._auth is not None
+        return Owner(login.user, self._auth.revision)
+
+    def owner_refusal(self, owner: Owner, start: bytes, end: bytes | None) -> str:
+        """Like `refusal`, for a running watch."""
+        if not self.on or self._may_read(owner, start, end):
+            return ""
+        return _reason(errors.PermissionDenied())
+
+    def _may_read(self, owner: Owner, start: bytes, end: bytes | None) -> bool:
+        if owner.user == auth.NODE:
             return True
         assert self._auth is not None
-        rights = self._permissions.of(self._auth, user)
+        if auth.is_replaced(self._auth, owner.user, owner.auth_revision):
+            return False
+        rights = self._permissions.of(self._auth, owner.user)
         return rights.root or rights.read.cover(start, end)
 
     # ---- topics of broadcasts
 
     def reader(self, login: Login | None) -> Reader:
         """The reader to record when an authorized client is given a topic. `permits` checks it later."""
-        return ANONYMOUS if login is None or not self.on else Reader(login.user, self._password(login.user))
+        if login is None or not self.on:
+            return ANONYMOUS
+        assert self._auth is not None
+        return Reader(login.user, self._password(login.user), self._auth.added.get(login.user, 0))
 
     def permits(self, reader: Reader, spec: WatchSpec) -> bool:
         """Whether a reader is still authorized after a change of the rules."""
         if not self.on:
             return True
-        return reader.password == self._password(reader.user) and self._may_read(reader.user, spec.key, spec.stop)
+        owner = Owner(reader.user, reader.added)
+        return reader.password == self._password(reader.user) and self._may_read(owner, spec.key, spec.stop)
 
     def _password(self, name: str) -> bytes:
         user = self._auth.users.get(name) if self._auth is not None else None

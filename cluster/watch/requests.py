@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from cluster.ipc.origins import Origins
+from cluster.ipc.owners import Owner
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.delivery import Delivery
 from cluster.watch.guard import Guard
@@ -87,11 +88,16 @@ class RequestHandler:
         if not self._guard.ready:
             return False  # a new session has begun, and its rules are on their way
         spec = watcher.spec
-        refusal = self._guard.refusal(watcher.stream.login, spec.key, spec.stop)
+        if watcher.owner is None:  # it was created while auth was off
+            watcher.owner = self._guard.owner(watcher.stream.login)
+        if watcher.owner is None:
+            refusal = self._guard.refusal(watcher.stream.login, spec.key, spec.stop)
+        else:
+            refusal = self._guard.owner_refusal(watcher.owner, spec.key, spec.stop)
         if refusal:
             if self._audit is not None:
                 ended = pb.WatchCreateRequest(key=spec.key, range_end=b"" if spec.end is None else spec.end or b"\0")
-                self._audit_create(self._audit, watcher.stream, ended, refusal)
+                self._audit_create(self._audit, watcher.stream, watcher.owner, ended, refusal)
             self._delivery.cancel(watcher, pb.WatchResponse(header=self._delivery.header(), cancel_reason=refusal))
         return True
 
@@ -142,6 +148,7 @@ class RequestHandler:
         return self._guard.refusal(stream.login, start, exclusive_end(start, request.range_end))
 
     def _create(self, stream: Stream, request: pb.WatchCreateRequest) -> None:
+        owner = self._guard.owner(stream.login)
         refusal = None
         if denied := self._refusal(stream, request):
             refusal = denied
@@ -152,7 +159,7 @@ class RequestHandler:
         elif request.watch_id and request.watch_id in stream.watchers:
             refusal = "mvcc: duplicate watch ID provided on the WatchStream"
         if self._audit is not None:
-            self._audit_create(self._audit, stream, request, refusal or "")
+            self._audit_create(self._audit, stream, owner, request, refusal or "")
         if refusal is not None:
             refused = pb.WatchResponse(header=self._delivery.header(), watch_id=-1, created=True, canceled=True)
             refused.cancel_reason = refusal
@@ -166,6 +173,7 @@ class RequestHandler:
             stream.next_id += 1
         head = self._delivery.head
         watcher = Watcher(stream, id, request, request.start_revision or head + 1)
+        watcher.owner = owner
         self._clients.add(watcher)
         created = pb.WatchResponse(header=self._delivery.header(), watch_id=id, created=True)
         if request.broadcast and self._broadcast:
@@ -185,8 +193,11 @@ class RequestHandler:
         else:
             self._delivery.place(watcher)
 
-    def _audit_create(self, audit: Audit, stream: Stream, request: pb.WatchCreateRequest, refusal: str) -> None:
+    def _audit_create(
+        self, audit: Audit, stream: Stream, owner: Owner | None, request: pb.WatchCreateRequest, refusal: str
+    ) -> None:
         origin = self._origins.of(stream.connection.identity, stream.id)
         if origin is not None:  # None: an internal watch of this node, which is not audited
-            user = "" if stream.login is None else stream.login.user
+            client = owner or stream.login
+            user = "" if client is None else client.user
             audit.add(origin, user, Method.WATCH, pb.WatchRequest(create_request=request), refusal)

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
+from cluster.ipc.owners import Owner
 from cluster.scheduler import Share
 from cluster.serving.budget import Holder
 from cluster.serving.connection import Connection
@@ -51,9 +52,22 @@ class WatcherState(Enum):
 
 
 class Watcher:
-    """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py)."""
+    """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py).
+    `owner` is None until the watch has been authorized, which does not happen while auth is off."""
 
-    __slots__ = ("bundle", "fragment", "id", "next", "prev_kv", "progress", "spec", "state", "stream", "written")
+    __slots__ = (
+        "bundle",
+        "fragment",
+        "id",
+        "next",
+        "owner",
+        "prev_kv",
+        "progress",
+        "spec",
+        "state",
+        "stream",
+        "written",
+    )
 
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
         self.stream, self.id, self.next = stream, id, next
@@ -62,6 +76,7 @@ class Watcher:
         filters = frozenset(request.filters)  # EventType has the numbers of FilterType
         self.spec = WatchSpec(request.key or b"\0", bound, filters, request.prev_kv)
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
+        self.owner: Owner | None = None
         self.state = WatcherState.NEW
         self.bundle: Bundle | None = None
         self.written = NEVER  # Ring.added when it last joined a pass (cluster/watch/catch_up.py)

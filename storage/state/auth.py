@@ -50,13 +50,15 @@ _ENABLED, _REVISION = _SETTINGS + b"authEnabled", _SETTINGS + b"authRevision"
 
 class Auth(NamedTuple):
     """The auth store. `on` is true if auth is enabled. `revision` increases with each change of users, roles or
-    permissions."""
+    permissions. `added` has the auth revision that added each user. It is not stored, so it lacks the users who existed
+    when the store was opened."""
 
     on: bool = False
     revision: int = 1
     users: Mapping[str, pb.User] = {}
     roles: Mapping[str, pb.Role] = {}
     secret: bytes = b""
+    added: Mapping[str, int] = {}
 
 
 _Users = dict[str, pb.User | None]
@@ -103,7 +105,23 @@ def edited(auth: Auth, changes: _Changes, batch: Batch) -> Auth:
     users = _written(batch, _USERS, auth.users, changes[0])
     roles = _written(batch, _ROLES, auth.roles, changes[1])
     batch.put(_REVISION, (auth.revision + 1).to_bytes(8, "big"))
-    return Auth(auth.on, auth.revision + 1, users, roles, auth.secret)
+    return Auth(auth.on, auth.revision + 1, users, roles, auth.secret, _added(auth, changes[0]))
+
+
+def _added(auth: Auth, changes: _Users) -> Mapping[str, int]:
+    added = dict(auth.added)
+    for name, user in changes.items():
+        if user is None:
+            added.pop(name, None)
+        elif name not in auth.users:
+            added[name] = auth.revision + 1
+    return added
+
+
+def is_replaced(auth: Auth, name: str, revision: int) -> bool:
+    """Whether the user who had this name at that auth revision has been deleted, and another one has the name now.
+    Members can disagree about this, so the outcome of a log entry must not depend on it."""
+    return auth.added.get(name, 0) > revision
 
 
 NODE, NOBODY = "\0", "\0\0"
@@ -112,11 +130,13 @@ users cannot have these names."""
 
 
 def packed(auth: Auth) -> bytes:
-    """Encode the users and roles for the watch process. Each password hash is replaced by a short fingerprint."""
-    users = [
-        pb.User(name=user.name, roles=user.roles, password=sha256(user.password).digest()[:_MARK_BYTES])
-        for user in auth.users.values()
-    ]
+    """Encode the users and roles for the watch process. Each password hash is replaced by a short fingerprint, which
+    is followed by the revision that added the user."""
+    users = []
+    for name, user in auth.users.items():
+        fingerprint = sha256(user.password).digest()[:_MARK_BYTES]
+        added = auth.added.get(name, 0).to_bytes(8, "big")
+        users.append(pb.User(name=user.name, roles=user.roles, password=fingerprint + added))
     rules = pb.AuthRules(enabled=auth.on, revision=auth.revision, users=users, roles=auth.roles.values())
     return rules.SerializeToString()
 
@@ -124,7 +144,12 @@ def packed(auth: Auth) -> bytes:
 def unpacked(data: bytes) -> Auth:
     rules = pb.AuthRules.FromString(data)
     users = {user.name.decode(): user for user in rules.users}
-    return Auth(rules.enabled, rules.revision, users, {role.name.decode(): role for role in rules.roles})
+    roles = {role.name.decode(): role for role in rules.roles}
+    added = {}
+    for name, user in users.items():
+        added[name] = int.from_bytes(user.password[_MARK_BYTES:], "big")
+        user.password = user.password[:_MARK_BYTES]
+    return Auth(rules.enabled, rules.revision, users, roles, added=added)
 
 
 def login(auth: Auth, request: pb.Login) -> None:

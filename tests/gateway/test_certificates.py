@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from cluster.ipc.owners import FIND_OWNER
 from cluster.ipc.token_limits import PINNED_MAX, SLOTS_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -83,7 +84,7 @@ def test_watches_locks_and_renewals_are_for_the_certificates_user(certified: Wor
     certified.event(edge.CALL, CALL + 4, method=local("/v3lockpb.Lock/Lock"), payload=lock)
     slots = {record.id for record in certified.link.apply if record.kind == Kind.TOKEN}
     calls = [record for record in certified.link.apply if record.kind == Kind.CALL]
-    assert [record.method for record in calls] == [Method.LEASE_KEEP_ALIVE, Method.TXN]
+    assert [record.method for record in calls] == [Method.LEASE_KEEP_ALIVE, FIND_OWNER, Method.TXN]
     assert {record.status for record in calls} <= slots
 
 

@@ -72,6 +72,8 @@ class Call:
                 return True
             elif isinstance(step, ApplyCall):
                 self.step = self.steps.send(store.run(step.request))
+            elif isinstance(step, concurrency.CheckWrite):
+                self.step = self.steps.send(None)
             elif (kv := store.kvs.get(step.key)) is None or kv.create_revision >= step.start:
                 self.step = self.steps.send(pb.WatchResponse(events=[pb.Event(type=pb.Event.DELETE)]))
         except (Cancelled, errors.KvorumError):

@@ -28,6 +28,7 @@ from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.local_calls import LOCAL
 from cluster.gateway.outgoing import UNSENT_TICKS
 from cluster.ipc.message_types import Tick
+from cluster.ipc.owners import FIND_OWNER
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
@@ -149,9 +150,13 @@ def test_no_library_resends_a_write_that_has_reached_apply(
     if fault is deadline_passes:
         metadata = {**metadata, "grpc_timeout": "500m"}
     streams = {name: client.call(request_of(name), PATHS[name], **metadata) for name in WRITES}
-    client.until(lambda: sum(record.kind == Kind.CALL for record in node.link.apply) == len(WRITES))
+
+    def writes() -> list[wire.Record]:
+        return [record for record in node.link.apply if record.kind == Kind.CALL and record.method != FIND_OWNER]
+
+    client.until(lambda: len(writes()) == len(WRITES))
     client.h2.receive_data = without_goaway(client.h2.receive_data)  # type: ignore[method-assign]
-    fault(node, [record for record in node.link.apply if record.kind == Kind.CALL])
+    fault(node, writes())
     endings = {name: ending_of(client, stream) for name, stream in streams.items()}
     assert {name: resenders(name, ending) for name, ending in endings.items() if resenders(name, ending)} == {}
     for ending in endings.values():

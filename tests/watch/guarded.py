@@ -46,6 +46,14 @@ class Guarded(World):
         self.keyspace.commit(turn)
         self.feed._send_rules()
 
+    def replace_user(self, name: str) -> None:
+        """Delete the user, and add another one with the same name and role, while the feed has no session."""
+        self.feed.end_session()
+        self.admin(Method.USER_DELETE, pb.AuthUserDeleteRequest(name=name))
+        self.admin(Method.USER_ADD, pb.AuthUserAddRequest(name=name))
+        self.admin(Method.USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
+        self.settle(3)
+
     def put(self, key: bytes, value: bytes) -> None:
         record = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
         put = wire.encode(Method.PUT, Kind.CALL, 0, 1, pb.PutRequest(key=key, value=value).SerializeToString())

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.ipc.token_limits import SLOTS_MAX
 from cluster.watch.clients import WAIT_TICKS
-from cluster.watch.guard import Guard
+from cluster.watch.guard import TOKEN_CACHE_TICKS, Guard
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -148,3 +148,66 @@ def test_a_stream_without_a_token_is_for_the_user_of_the_connections_key() -> No
     assert login.user == "ada"
     assert not guard.must_wait(login, 0), "nobody is asked who that is"
     assert guard.login(b"another", 0) is None
+
+
+def send_as_ada(world: Guarded, request: pb.WatchRequest) -> None:
+    world.ask(b"token of ada", wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, 1, request.SerializeToString()))
+    world.settle(2)
+
+
+def expire_adas_token(world: Guarded) -> None:
+    del world.users[b"token of ada"]
+    world.settle(TOKEN_CACHE_TICKS + 1)
+
+
+@pytest.mark.parametrize(
+    "later",
+    [
+        pb.WatchRequest(progress_request=pb.WatchProgressRequest()),
+        pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=5)),
+        pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"b")),
+    ],
+    ids=["progress", "cancel", "create"],
+)
+def test_a_watch_outlives_its_token_but_not_its_permission(world: Guarded, later: pb.WatchRequest) -> None:
+    """A later request makes the watch process notice that the stream's token has expired."""
+    world.watch_as(b"token of ada", key=b"a")
+    expire_adas_token(world)
+    send_as_ada(world, later)
+    world.admin(Method.USER_ADD, pb.AuthUserAddRequest(name="bob"))
+    world.admin(Method.USER_CHANGE_PASSWORD, pb.AuthUserChangePasswordRequest(name="ada", hashedPassword="bmV3"))
+    world.watchd._session.restart()
+    world.settle(3)
+    world.put(b"a", b"permitted")
+    world.put(b"b", b"not watched")
+    world.admin(Method.USER_REVOKE_ROLE, pb.AuthUserRevokeRoleRequest(name="ada", role="ada"))
+    world.put(b"a", b"revoked")
+    world.settle(3)
+    responses = world.responses(b"token of ada")
+    assert [event.kv.value for response in responses for event in response.events] == [b"permitted"]
+    assert (responses[-1].watch_id, responses[-1].cancel_reason) == (0, DENIED)
+
+
+def test_a_watch_from_before_auth_gets_its_owner_when_auth_is_enabled() -> None:
+    world = Guarded()
+    world.watch_as(b"token of ada", key=b"a")
+    world.enable()
+    expire_adas_token(world)
+    send_as_ada(world, pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+    world.admin(Method.USER_ADD, pb.AuthUserAddRequest(name="bob"))
+    world.put(b"a", b"permitted")
+    world.settle(3)
+    assert [event.kv.value for event in world.responses(b"token of ada")[-1].events] == [b"permitted"]
+
+
+def test_a_watch_does_not_pass_to_a_later_user_of_the_same_name(world: Guarded) -> None:
+    """The watch process never sees the rules without the user. A watch of the new user on the same stream continues."""
+    world.watch_as(b"token of ada", key=b"a")
+    world.replace_user("ada")
+    send_as_ada(world, pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a", watch_id=7)))
+    world.admin(Method.USER_ADD, pb.AuthUserAddRequest(name="bob"))
+    world.put(b"a", b"1")
+    world.settle(3)
+    responses = world.responses(b"token of ada")
+    assert [(response.watch_id, response.cancel_reason) for response in responses if response.canceled] == [(0, DENIED)]
+    assert [response.watch_id for response in responses if response.events] == [7]

@@ -171,3 +171,17 @@ def test_a_topic_that_was_exposed_without_auth_is_renamed_when_auth_begins() -> 
     world.enable()
     heal(world, clients, 5)
     assert world.topics() != [old]
+
+
+def test_a_topic_does_not_pass_to_a_later_user_of_the_same_name() -> None:
+    """Neither user has a password, as is usual with CURVE keys."""
+    world = Members()
+    world.enable()
+    clients = world.subscribed("ada", "bob")
+    before = world.topics()
+    world.replace_user("bob")
+    del world.users[b"token of bob"]
+    world.put(b"a", b"after")
+    heal(world, clients, 60)
+    assert [values(client) for client in clients] == [[b"after"], []]
+    assert world.topics() != before

@@ -17,6 +17,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import DEFINITIONS, Access, Method
 from storage.keyspace import Keyspace
 from storage.state import methods, requests
+from storage.state.auth import is_replaced
 from storage.state.permissions import Ranges, Rights, check
 
 
@@ -47,6 +48,12 @@ class Guard:
         elif access is not Access.USER:
             check(rights, methods.parse(caller.method, payload), self._keyspace.attached)
 
+    def check_write(self, principal: Principal, key: bytes) -> None:
+        """Check that the user may write a key now, without writing it."""
+        rights = self._rights(principal, Access.KEYS)
+        if rights is not None and not rights.write.has(key):
+            raise errors.PermissionDenied
+
     def readable(self, caller: Caller) -> Ranges | None:
         """The keys that the caller may read, or None if it is unrestricted."""
         if not self._keyspace.auth.on:
@@ -58,6 +65,8 @@ class Guard:
 
     def _rights(self, principal: Principal, access: Access) -> Rights | None:
         """The permissions that restrict the request, or None for root and for members, which are unrestricted."""
+        if principal.began and is_replaced(self._keyspace.auth, principal.user, principal.began):
+            raise errors.PermissionDenied
         rights = None if principal.node else self._keyspace.permissions.of(self._keyspace.auth, principal.user)
         if rights is None or rights.root:
             return None

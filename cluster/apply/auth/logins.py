@@ -18,7 +18,8 @@ them would wait. Tokens are therefore signed with the cluster's secret, and a fo
 With --auth-token=jwt, tokens are JWTs and do not go through the log (cluster/apply/auth/jwt_tokens.py).
 
 A client without a token can be identified by its certificate. This node's gateway then sends a token that consists of
-the node's secret, a NUL and the user name (cluster/gateway/certificate_users.py). That user need not exist.
+the node's secret, a NUL and the user name (cluster/gateway/certificate_users.py). That user need not exist. A
+similar token names the owner of a running lock or election call (cluster/ipc/owners.py).
 
 The members' own processes have tokens with unrestricted access. The processes of this node use a secret that is new at
 every start, and the HTTP pages of other members use the cluster's secret (cluster/runtime/secret_file.py).
@@ -32,6 +33,8 @@ from typing import Final
 
 from cluster.apply.auth.jwt_tokens import Claims, JwtTokens
 from cluster.apply.proposer.callers import Principal
+from cluster.ipc import owners
+from cluster.ipc.owners import Owner
 from cluster.ipc.token_limits import HIGHEST_SLOT, TOKEN_BYTES_MAX
 from kvorum import errors
 from storage.keyspace import Commit, Keyspace
@@ -46,12 +49,16 @@ NODE = Principal("", 0, node=True)
 
 class _Login:
     """The state of a token. `used` is the time of its last use, in seconds. `password` is None for a certificate, which
-    stays valid as long as its connection. A JWT has `claims` instead of a password."""
+    stays valid as long as its connection. A JWT has `claims` instead of a password. The token of a running operation
+    has no password either, and `began` is that of its Principal."""
 
-    __slots__ = ("auth", "claims", "password", "principal", "used", "user")
+    __slots__ = ("auth", "began", "claims", "password", "principal", "used", "user")
 
-    def __init__(self, user: str, password: bytes | None, used: float, claims: Claims | None = None) -> None:
+    def __init__(
+        self, user: str, password: bytes | None, used: float, claims: Claims | None = None, began: int = 0
+    ) -> None:
         self.user, self.password, self.used, self.claims = user, password, used, claims
+        self.began = began
         self.auth: Auth | None = None  # `principal` was made from this state
         self.principal = NODE
 
@@ -121,9 +128,14 @@ class Logins:
         for secret in (self._secret, self._keyspace.auth.secret):
             if secret and hmac.compare_digest(secret, token):
                 return self._own
-        secret, named, user = token.partition(b"\0")
-        if named and self._secret and hmac.compare_digest(self._secret, secret):
-            return _Login(user.decode(), None, 0.0)
+        length = len(self._secret)
+        if length and hmac.compare_digest(self._secret, token[:length]):
+            separator, rest = token[length : length + 1], token[length + 1 :]
+            if separator == b"\0":
+                return _Login(rest.decode(), None, 0.0)
+            if separator == owners.SEPARATOR:
+                owner = owners.decode(rest)
+                return _Login(owner.user, None, 0.0, began=owner.auth_revision)
         if self._jwt is not None:
             self.checked += 1
             claims = self._jwt.read(token) if len(token) <= TOKEN_BYTES_MAX else None
@@ -141,7 +153,21 @@ class Logins:
             return ""
         if principal.node:
             return auth.NODE
+        if principal.began and auth.is_replaced(self._keyspace.auth, principal.user, principal.began):
+            return auth.NOBODY
         return auth.NOBODY if principal.user in ("", auth.NODE) else principal.user
+
+    def find_owner(self, identity: bytes, slot: int) -> Owner | None:
+        """The owner of an operation that begins now with this token slot. None if auth is off, or if the token does not
+        belong to a user."""
+        current = self._keyspace.auth
+        principal = self.try_authenticate(identity, slot) if current.on else None
+        if principal is None or principal.node:
+            return None
+        is_ahead = principal.auth_revision > current.revision  # a JWT can name a user who is not known here yet
+        if principal.user not in current.users and not is_ahead:
+            return None
+        return Owner(principal.user, principal.auth_revision)
 
     def authenticate(self, identity: bytes, slot: int) -> Principal:
         """The user of a token slot, which a call gives in its `status` field. Raises UserEmpty or InvalidAuthToken."""
@@ -182,7 +208,8 @@ class Logins:
             user = current.users.get(login.user)
             if login.password is not None and (user is None or user.password != login.password):
                 raise errors.InvalidAuthToken
-            login.auth, login.principal = current, Principal(login.user, current.revision)
+            login.auth = current
+            login.principal = Principal(login.user, max(current.revision, login.began), began=login.began)
         login.used = self._now
         return login.principal
 

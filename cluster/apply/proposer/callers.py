@@ -11,11 +11,13 @@ from kvorum import wire
 
 class Principal(NamedTuple):
     """The user on whose behalf a request runs, as of this revision of the auth store. If `node` is true, a member
-    itself makes the request, with unrestricted access."""
+    itself makes the request, with unrestricted access. If the request continues a running operation, `began` is the
+    auth revision at which this user began it (cluster/ipc/owners.py)."""
 
     user: str
     auth_revision: int
     node: bool = False
+    began: int = 0
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)

@@ -7,6 +7,8 @@ All parts have the same revision: the requested one, or the newest when the firs
 stream holds only its request, and no iterator or snapshot. So a stream that its client does not read costs little,
 however long it stays open. If its revision is compacted meanwhile, it ends with that error.
 
+The token is checked when the stream is opened, and the permissions of its owner for each part (cluster/ipc/owners.py).
+
 Each part is a read of its own (cluster/apply/reads/reader.py), so it gets its client's share of time and memory. A
 client can apply backpressure in three ways: it pauses the stream (as the gateway does when its own client reads
 slowly), it stops reading, or it limits the number of parts that it accepts.
@@ -18,6 +20,7 @@ Range, with a Range's limits.
 from __future__ import annotations
 
 import struct
+from dataclasses import replace
 
 from cluster.apply.calls.builder import Calls
 from cluster.apply.calls.clients import Client
@@ -150,6 +153,9 @@ class RangeStreams:
         stream = self._find(caller)
         if stream is None:
             return None
+        principal = caller.principal
+        if principal is not None and not principal.began:
+            stream.caller = replace(caller, principal=principal._replace(began=self._keyspace.auth.revision))
         if stream.paused:
             stream.reading = False
             return None

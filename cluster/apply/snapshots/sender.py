@@ -154,7 +154,8 @@ class Snapshots:
         is_node = caller.principal is not None and caller.principal.node
         if snapshot is None or not is_node or snapshot.order.member or request.cancel:
             return caller.principal
-        return snapshot.principal
+        owner = snapshot.principal
+        return None if owner is None else owner._replace(began=owner.auth_revision)
 
     def read(self, caller: Caller, payload: bytes) -> None:
         """Respond to a SnapshotRequest, now or later. Raises KvorumError for the caller."""

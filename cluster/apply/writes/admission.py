@@ -35,6 +35,7 @@ from cluster.apply.writes.entries import act_for
 from cluster.apply.writes.lanes import classified
 from cluster.apply.writes.transactions import Transactions
 from cluster.apply.writes.write_queue import WriteQueue
+from cluster.ipc import owners
 from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
@@ -95,6 +96,7 @@ class Admission:
         self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
         self._quota, self._limits, self._audited, self._root = quota, limits, audited, auth.root
         self._client_sessions, self._clients = client_sessions, calls.clients
+        self._outbox = calls.outbox
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
@@ -211,6 +213,9 @@ class Admission:
                 continue
             if record.kind == Kind.UNREAD and self._clients.report_unread(identity, record.id, record.payload):
                 continue
+            if record.method in owners.METHODS and self._origins.is_local(identity):
+                self._serve_owner_call(identity, record)
+                continue
             caller = Caller(identity, record.id, record.method)
             if self._audited:
                 caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
@@ -227,6 +232,22 @@ class Admission:
                     self._defer_records(identity, records[number:], session)
                     break
                 self._replies.fail(caller, error)
+
+    def _serve_owner_call(self, identity: bytes, call: wire.Record) -> None:
+        """Respond to a gateway's call (cluster/ipc/owners.py). It is not a client's request, so it is not audited."""
+        status = 0
+        payload = b""
+        if call.method == owners.FIND_OWNER:
+            owner = self._logins.find_owner(identity, call.status)
+            if owner is not None:
+                payload = owners.encode(owner)
+        elif self._logins.on:
+            try:
+                self._guard.check_write(self._logins.authenticate(identity, call.status), call.payload)
+            except errors.KvorumError as error:
+                status = int(error.code)
+                payload = error.text.encode()
+        self._outbox.put_to(identity, wire.encode(call.method, Kind.REPLY, status, call.id, payload))
 
     def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
         """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""

@@ -333,3 +333,28 @@ def test_range_stream_ends_when_its_user_loses_the_permission(member: Member) ->
     member.send(wire.encode(Method.RANGE_STREAM, Kind.STREAM_RESUME, 1, 99, b""))
     records = [(one.kind, one.status, one.payload.decode()) for one in member.inbox[b"c"] if one.id == 99]
     assert records == [(Kind.STREAM_CLOSE, *DENIED)]
+
+
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_range_stream_outlives_its_token_but_not_its_user(member: Member, is_replaced: bool) -> None:
+    member.login("ada")
+    member.send(put_in(2, SECRET))
+    opened = wire.encode(Method.RANGE_STREAM, Kind.STREAM_OPEN, 1, 99, get(b"r").SerializeToString())
+    member.send(opened, wire.encode(Method.RANGE_STREAM, Kind.STREAM_PAUSE, 1, 99, b""))
+    member.finish()
+    changes: list[Message] = [pb.AuthUserChangePasswordRequest(name="ada", password="new")]
+    if is_replaced:
+        changes = [
+            pb.AuthUserDeleteRequest(name="ada"),
+            pb.AuthUserAddRequest(name="ada", password="secret"),
+            pb.AuthUserGrantRoleRequest(user="ada", role="ada"),
+        ]
+    for change in changes:
+        assert member.ask(change, 2)[0] == 0
+    assert member.ask(get(b"r")) == INVALID
+    member.send(wire.encode(Method.RANGE_STREAM, Kind.STREAM_RESUME, 1, 99, b""))
+    records = [(record.kind, record.status) for record in member.inbox[b"c"] if record.id == 99]
+    if is_replaced:
+        assert records == [(Kind.STREAM_CLOSE, Code.PERMISSION_DENIED)]
+    else:
+        assert records == [(Kind.STREAM_MESSAGE, 0), (Kind.STREAM_CLOSE, 0)]

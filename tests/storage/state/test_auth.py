@@ -202,5 +202,5 @@ def test_a_turn_that_is_dropped_has_changed_nobody(store: Store) -> None:
 
 def test_a_store_that_is_opened_again_has_the_same_users(store: Store) -> None:
     store.write(grant(b"k", b"\0"))
-    assert Keyspace(store.engine).auth == store.keyspace.auth == auth.stored(store.engine)
+    assert Keyspace(store.engine).auth == store.keyspace.auth._replace(added={}) == auth.stored(store.engine)
     assert auth.stored(Store().engine) == Auth()

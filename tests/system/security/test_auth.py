@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import urllib.error
 import urllib.request
 from base64 import b64encode
 from contextlib import closing
@@ -27,20 +26,8 @@ from kvorum.wire import Method
 from tests.conftest import slowness
 from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.users import enable
+from tests.system.harness.users import enable, post
 from tests.system.security.self_signed import SelfSignedCluster
-
-
-def post(gateway: str, path: str, request: object, token: str = "") -> tuple[int, Any]:
-    """The status and the answer of a call in JSON."""
-    call = urllib.request.Request(f"http://{gateway}/v3/{path}", json.dumps(request).encode())
-    if token:
-        call.add_header("Authorization", f"Bearer {token}")
-    try:
-        with urllib.request.urlopen(call, timeout=20) as answer:
-            return answer.status, json.load(answer)
-    except urllib.error.HTTPError as error:
-        return error.code, json.load(error)
 
 
 def expect_no_snapshot_for_strangers(cluster: Cluster, patch: pytest.MonkeyPatch) -> None:

@@ -227,6 +227,15 @@ def test_a_snapshot_outlives_a_pause_and_its_token(node: Node, seconds: int) -> 
     assert hashlib.sha256(data[:-32]).digest() == data[-32:]
 
 
+@pytest.mark.soak
+def test_a_snapshot_does_not_pass_to_a_later_user_of_the_same_name(node: Node) -> None:
+    with paused_snapshot(node, "reused") as pieces:
+        node.root.ask(pb.AuthUserDeleteRequest(name="reused"))
+        node.add_user("reused", role="root")
+        with pytest.raises(grpc.RpcError, match=DENIED):
+            list(pieces)
+
+
 def test_a_snapshot_ends_when_its_user_loses_the_root_role(node: Node) -> None:
     with paused_snapshot(node, "former") as pieces:
         node.root.ask(pb.AuthUserRevokeRoleRequest(name="former", role="root"))
