@@ -17,7 +17,16 @@ SOURCES_MAX: int = lib.POLLER_MAX
 CHUNK_BYTES: int = lib.ZMTP_CHUNK_BYTES
 STATE_BYTES: int = lib.ZMTP_STATE_BYTES
 _CURVE_KEY_BYTES = 32
-_OPTIONS = ("message_max", "queue_max", "queue_offline", "discard_input", "notify_disconnect", "notify_closed_port")
+_OPTIONS = (
+    "message_max",
+    "queue_max",
+    "queue_offline",
+    "discard_input",
+    "notify_disconnect",
+    "notify_closed_port",
+    "silence_ms_max",
+    "ttl_ms",
+)
 
 
 def _load() -> None:
@@ -72,6 +81,8 @@ class Dealer(NamedTuple):
     discard_input: drop received messages.
     notify_disconnect: `Poller.wait` also reports a lost connection (see `Poller.disconnected`).
     notify_closed_port: it also reports a refused attempt to connect (see `Poller.closed_ports`).
+    silence_ms_max: send heartbeats, and reconnect if the peer sends nothing for this time; 0 means neither.
+    ttl_ms: ask the peer to end the connection if nothing arrives there for this time. The owner must poll more often.
     """
 
     host: str
@@ -84,6 +95,8 @@ class Dealer(NamedTuple):
     notify_disconnect: bool = False
     notify_closed_port: bool = False
     tls: TlsConfig | None = None
+    silence_ms_max: int = 0
+    ttl_ms: int = 0
 
 
 class Poller:
@@ -249,11 +262,11 @@ class Poller:
         found: int = lib.poller_disconnected(self._poller, source)
         return bool(found)
 
-    def retransmissions(self, source: int) -> int | None:
-        """How many of TCP's retransmission timeouts have passed on a Dealer's connection since its peer last
-        acknowledged data. None if it has no open connection."""
-        count: int = lib.poller_retransmissions(self._poller, source)
-        return None if count < 0 else count
+    def silence_ms(self, source: int, name: bytes = b"") -> int | None:
+        """For how long nothing has arrived on a Dealer's connection, or on this connection of a Router. It is 0 on a
+        connection without a limit on silence, and None if there is no such connection."""
+        silence: int = lib.poller_silence_ms(self._poller, source, name, len(name))
+        return None if silence < 0 else silence
 
     def closed_ports(self, source: int) -> int:
         """How many of a Dealer's attempts to connect have found nobody listening since the last call."""

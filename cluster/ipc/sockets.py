@@ -4,7 +4,8 @@
     peers, listening   ROUTER tcp :2380   ignores the identities that peers choose: otherwise a connection with a
                                           member's identity would cut that member off
     peers, calling     DEALER tcp         a short queue, and none without a connection. Raft resends its messages, and a
-                                          peer that returns must not get a flood of old ones
+                                          peer that returns must not get a flood of old ones. A connection on which
+                                          nothing comes back is replaced (PEER_SILENCE_MS)
     clients            ROUTER tcp         reports a full queue or a missing client instead of dropping messages. The
                                           queue is short, and very short for responses, which can be large: a client
                                           that never reads costs little memory (cluster/serving/outbox.py)
@@ -56,6 +57,10 @@ from native.poller import Dealer, Router, TlsConfig
 
 PEER_BYTES_MAX = 64 << 20
 """The size of a WAL segment. Another member might allow larger requests than this one."""
+PEER_SILENCE_MS = 3000
+"""A connection to a peer is stuck after this time without a byte from it. A working peer responds twice a second, also
+while a large message arrives slowly (native/src/zmtp/zmtp_heartbeat.c). If only one direction stops, one end may notice
+that only after the other has given up. So twice this time and an election must fit into the 10 s that are promised."""
 RESPONSES_MAX = 2
 """Messages with responses queued for each client, in addition to the buffer of its connection."""
 BROADCAST_MAX = 256
@@ -133,16 +138,23 @@ def peer_dealer(url: str, tls: PeerTls, *, notify: bool = False) -> Dealer:
     """`notify`: report lost connections and refused attempts, which come 5, 15, 35, 75 ms and so on after a loss
     (cluster/replica/crash_detector.py)."""
     return peer_request_socket(url, tls)._replace(
-        queue_max=256, discard_input=True, retry_ms=(5, 500), notify_disconnect=notify, notify_closed_port=notify
+        queue_max=256,
+        discard_input=True,
+        retry_ms=(5, 500),
+        notify_disconnect=notify,
+        notify_closed_port=notify,
+        ttl_ms=PEER_SILENCE_MS,
     )
 
 
 def peer_request_socket(url: str, tls: PeerTls) -> Dealer:
     """A socket for occasional requests to a peer: joining a cluster, and fetching a snapshot. Sends
-    fail while it is not connected."""
+    fail while it is not connected. It sets no time to live, because its owner may wait for the disk."""
     host, port = _address(url)
     own = _tls(url, tls, tls.client_certificate, tls.client_key)
-    return Dealer(host, port, message_max=PEER_BYTES_MAX, queue_max=4, retry_ms=(50, 500), tls=own)
+    return Dealer(
+        host, port, message_max=PEER_BYTES_MAX, queue_max=4, retry_ms=(50, 500), tls=own, silence_ms_max=PEER_SILENCE_MS
+    )
 
 
 class Refusals:

@@ -62,6 +62,10 @@ class Link(Protocol):
         """Whether the WAL's eventfd is readable. It stays readable until `Wal.durable` is called."""
         ...
 
+    def stuck_peers(self) -> Sequence[int]:
+        """The members with which entries cannot be exchanged, even if some of their messages arrive."""
+        ...
+
     def send(self, messages: Sequence[peer.Message]) -> None:
         """Send each message to its receiver. Any of them may get lost."""
         ...

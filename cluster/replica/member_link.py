@@ -6,7 +6,11 @@
 
 Dialling and probing continue meanwhile, so messages return to the member's URL once it is right again. An open
 connection that stays unconfirmed is dialled again, which resolves the name again. Each message takes one connection,
-and Raft tolerates the reordering at a switch. A return path has no express connection.
+and Raft tolerates the reordering at a switch.
+
+Only responses show that a connection works. The sockets end one that stays silent (cluster/ipc/sockets.py), whichever
+member has dialled it, and then the rules above apply. A path can also pass probes and stop at the first large message.
+So if the dialled connection gets stuck repeatedly, the return path is preferred for a while.
 
 A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
 of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
@@ -25,7 +29,7 @@ from cluster.ipc.message_types import PeerLost
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.ipc.transport import Sockets
 from cluster.replica.peer_codec import encode_control
-from cluster.replica.peer_connections import UNCONFIRMED_SECONDS, PeerConnections
+from cluster.replica.peer_connections import UNCONFIRMED_SECONDS, PeerConnections, is_suspect
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.return_path import ReturnPath
@@ -33,6 +37,8 @@ from cluster.replica.return_path import ReturnPath
 REDIAL_SECONDS: Final = 2.0
 """How long an open connection may stay unconfirmed while the member is silent, or is reached on the return path.
 Otherwise the probe or its response may only be queued behind entries, and UNCONFIRMED_SECONDS apply."""
+AVOID_SECONDS: Final = 60.0
+"""How long the return path is preferred after the dialled connection has got stuck twice within twice this time."""
 _IDS: Final = slice(2, HEAD.size)
 
 
@@ -55,6 +61,12 @@ class MemberLink:
         self._has_used_return = False  # the member has sent on the connection that this one has dialled
         self._dialled_sent = self._dialled_failed = False  # since the last tick
         self._heard_at = 0.0
+        self.is_stuck = False
+        """A connection with entries, to or from the member, has gone silent, and no other has replaced it yet."""
+        self._was_suspect = False  # the dialled connection, at the last tick
+        self._stuck_at: float | None = None  # when it was last lost in that state
+        self._avoid_until = 0.0
+        self._avoids_dialled = False
         self.connections = self._dial()
 
     def head(self, kind: int) -> bytes:
@@ -68,14 +80,23 @@ class MemberLink:
         dealer = dealer._replace(discard_input=not self._is_two_way())
         return PeerConnections(self._sockets, dealer, self.head(protocol.PING))
 
+    def _wants_return(self) -> bool:
+        return self._avoids_dialled or not self.connections.probe.confirmed
+
+    def _uses_return(self) -> bool:
+        return self._return.is_proven and self._wants_return()
+
     def send(self, head: bytes, body: bytes, express: bool) -> bool:
         """Returns False if the message was not sent: the queue is full, or there is no connection."""
-        if self._return.is_proven and not self.connections.probe.confirmed:
+        if express and self.connections.send_express(head, body):
+            return True
+        if self._uses_return():
             if self._return.send(head, body):
                 return True
             if self._return.is_proven:
                 return False
-        if self.connections.send(head, body, express):
+            self.connections.suspend_express()
+        if self.connections.send(head, body):
             self._dialled_sent = True
             return True
         self._dialled_failed = True
@@ -95,9 +116,17 @@ class MemberLink:
         has_ended, refusals = poller.disconnected(main), poller.closed_ports(main)
         if not has_ended and not refusals:
             return None
-        self.connections.lost(now)
+        if self._was_suspect:
+            self._on_stuck(now)
+        self.connections.lost()
         self._has_used_return = False
         return PeerLost(self._id, refusals)
+
+    def _on_stuck(self, now: float) -> None:
+        if self._stuck_at is not None and now - self._stuck_at < 2 * AVOID_SECONDS:
+            self._avoid_until = now + AVOID_SECONDS
+        self._stuck_at = now
+        self._was_suspect = False
 
     def is_at_port(self) -> bool:
         """Whether the member has a connection at the peer port."""
@@ -109,8 +138,11 @@ class MemberLink:
 
     def on_offer(self, identity: bytes) -> None:
         """A new connection of the member may come from a new address, while the old one still looks open."""
+        used_return = self._uses_return()
         if self._is_two_way() and self._return.on_offer(identity):
             self.connections.doubt()
+            if used_return:
+                self.connections.suspend_express()
 
     def on_introduction(self, identity: bytes, log_id: int) -> None:
         if identity:
@@ -126,6 +158,7 @@ class MemberLink:
         """Call this before `received` is cleared."""
         if self.received:
             self._heard_at = now
+        self._avoids_dialled = now < self._avoid_until
         probe = self.connections.probe
         if reason := self._sockets.poller.refusal(self.connections.main):
             self._failures.failed(for_clients(self.route.address), reason)
@@ -133,7 +166,7 @@ class MemberLink:
             self._failures.connected()
         probed = probe.tick(self.connections.main, now)
         is_first_probe = bool(probed) and not probe.unanswered_seconds(now)
-        if not probe.confirmed and not is_first_probe:
+        if self._wants_return() and not is_first_probe:
             self._return.ask(self.head(protocol.PING) + encode_control(protocol.PING, protocol.ASKS_INTRODUCTION)[1])
         sent, failed = self._dialled_sent or bool(probed), self._dialled_failed or probed is False
         self._dialled_sent = self._dialled_failed = False
@@ -142,7 +175,17 @@ class MemberLink:
             self.connections = self._dial()
             if not self._is_two_way():
                 self._return = ReturnPath(self._sockets, self._listener)
-        self.connections.tick(now)
+        self._check_silence(now)
+
+    def _check_silence(self, now: float) -> None:
+        self._was_suspect = is_suspect(self._sockets, self.connections.main)
+        is_return_suspect = self._return.is_suspect()
+        uses_return = self._uses_return()
+        if is_return_suspect or (self._was_suspect and not uses_return):
+            self.is_stuck = True
+        elif uses_return or self.connections.probe.confirmed:
+            self.is_stuck = False
+        self.connections.tick(now, is_stuck=is_return_suspect if uses_return else self._was_suspect)
 
     def _give_up_address(self, now: float) -> bool:
         """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long."""

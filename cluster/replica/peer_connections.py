@@ -6,10 +6,10 @@
 Both lead to the same port, where members of all releases accept any message on any connection. Raft tolerates the
 reordering, and no message is sent on both. A message that the express connection refuses takes the main one.
 
-The express connection is closed when either connection stalls or the main one is lost, and is opened again once the
-main one has worked for PROBATION_SECONDS. Otherwise heartbeats would keep a leader in office whose entries never
-arrive, for example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that
-has not joined a cluster yet sees one connection of each member, as cluster/replica/listening.py expects.
+The express connection is closed when the connection that carries the entries is lost, and is opened again once the main
+one has worked for PROBATION_SECONDS. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
+example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that has not
+joined a cluster yet sees one connection of each member, as cluster/replica/listening.py expects.
 
 Each connection resolves the member's name by itself, and DNS servers can disagree. So the express connection carries
 messages only after its own probe has confirmed it (cluster/replica/peer_probe.py).
@@ -20,15 +20,16 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.ipc.peer_protocol import OFFERS_RETURN
+from cluster.ipc.sockets import PEER_SILENCE_MS
 from cluster.ipc.transport import Sockets
 from cluster.raft.message import MessageType
 from cluster.replica.peer_probe import Probe
 from native.poller import Dealer
 
-STALLED_TIMEOUTS: Final = 3
-"""A connection stalls with so many of TCP's retransmission timeouts in a row: after 1.4 s on a LAN."""
-PROBATION_SECONDS: Final = 1.0
-"""Long enough for a new connection to carry entries, and to retransmit them if they are lost."""
+SUSPECT_MS: Final = PEER_SILENCE_MS // 2
+"""After this much silence, a connection counts as stuck, although it is not given up yet."""
+PROBATION_SECONDS: Final = 2.5
+"""Long enough for a new connection to carry entries, and to become suspect if they do not arrive."""
 UNCONFIRMED_SECONDS: Final = 20.0
 """A connection whose probes get no response is replaced after this time. A slow link can delay one by many seconds."""
 EXPRESS_TYPES: Final = frozenset(
@@ -41,6 +42,11 @@ EXPRESS_TYPES: Final = frozenset(
     }
 )
 _NONE: Final = -1
+
+
+def is_suspect(sockets: Sockets, socket: int, identity: bytes = b"") -> bool:
+    """Whether this connection is open, and has been silent for longer than a working one."""
+    return (sockets.poller.silence_ms(socket, identity) or 0) >= SUSPECT_MS
 
 
 class PeerConnections:
@@ -57,13 +63,16 @@ class PeerConnections:
         self.wants_express = False
         """Set this at each message of the peer's core."""
         self._express = _NONE
+        self._has_failed = False  # until the main connection is confirmed again
         self._probation_until = 0.0
 
-    def send(self, head: bytes, body: bytes, express: bool) -> bool:
-        """Returns False if the message was not sent: the queue is full, or there is no connection."""
-        if express and self._express_probe.confirmed and self._sockets.send(self._express, head, body):
-            return True
+    def send(self, head: bytes, body: bytes) -> bool:
+        """Send on the main connection. Returns False if the queue is full, or there is no connection."""
         return self._sockets.send(self.main, head, body)
+
+    def send_express(self, head: bytes, body: bytes) -> bool:
+        """Returns False if the message must take another connection."""
+        return self._express_probe.confirmed and self._sockets.send(self._express, head, body)
 
     def on_pong(self, number: int) -> None:
         self.probe.on_pong(number)
@@ -74,32 +83,33 @@ class PeerConnections:
         self.probe.reset()
         self._express_probe.reset()
 
-    def tick(self, now: float) -> None:
+    def tick(self, now: float, *, is_stuck: bool) -> None:
+        """`is_stuck`: whether the connection that carries the entries is suspect."""
+        if self._has_failed or is_stuck:
+            self._probation_until = now + PROBATION_SECONDS
+        if self.probe.confirmed:
+            self._has_failed = False
         if not self.wants_express:
             return
-        poller = self._sockets.poller
-        main = poller.retransmissions(self.main)
-        express = None if self._express == _NONE else poller.retransmissions(self._express)
-        is_astray = self._express_probe.unanswered_seconds(now) >= UNCONFIRMED_SECONDS
-        if main is None or max(main, express or 0) >= STALLED_TIMEOUTS or is_astray:
-            self._suspend_express(now)
-        elif self._express == _NONE:
-            if self.probe.confirmed and not main and now >= self._probation_until:
+        if self._express == _NONE:
+            if self.probe.confirmed and now >= self._probation_until:
                 quiet = self._dealer._replace(discard_input=True, notify_disconnect=False, notify_closed_port=False)
                 self._express = self._sockets.add(quiet)
-        elif poller.disconnected(self._express):
+        elif self._express_probe.unanswered_seconds(now) >= UNCONFIRMED_SECONDS:
+            self.suspend_express()
+        elif self._sockets.poller.disconnected(self._express):
             self._express_probe.reset()
         elif not self._express_probe.confirmed:
             self._express_probe.tick(self._express, now)
 
-    def lost(self, now: float) -> None:
+    def lost(self) -> None:
         """The main connection has ended, or was refused."""
         self.probe.reset()
-        self._suspend_express(now)
+        self.suspend_express()
 
-    def _suspend_express(self, now: float) -> None:
+    def suspend_express(self) -> None:
         self.close_express()
-        self._probation_until = now + PROBATION_SECONDS
+        self._has_failed = True
 
     def close_express(self) -> None:
         if self._express != _NONE:

@@ -223,6 +223,9 @@ class RaftLink:
         returning = sum(other.is_only_on_return_path() for other in self._peers.values())
         return self._sockets.poller.connections(self._listener) + returning
 
+    def stuck_peers(self) -> list[int]:
+        return [id for id, other in self._peers.items() if other.is_stuck]
+
     def _report_dropped(self, frames: list[bytes]) -> None:
         """With --auto-join, an empty member first greets its peers under an ID that they may not know."""
         if self._node.auto_join and len(frames) > 1 and frames[1].startswith(_GREETINGS):

@@ -577,7 +577,7 @@ class Raftd:
         if self.core.leader == self.core.id and self._write_ticks >= SLOW_TICKS:
             self._feed.announce()
         self._send_status(always=True)
-        self._reporter.tick(self._ticks)
+        self._reporter.tick(self._ticks, self.link.stuck_peers())
 
     @property
     def _write_ticks(self) -> int:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Protocol
 
 from cluster.raft.core import Raft, Role
@@ -52,11 +53,11 @@ class RaftReporter:
         """Whether the WAL has no space for proposals."""
         self._counted_term = core.term  # a term has one leader, and a restart must not count it again
 
-    def tick(self, now: int) -> None:
+    def tick(self, now: int, stuck_peers: Sequence[int]) -> None:
         """`now` counts ticks."""
         self._report_free_space()
         self._report_state()
-        self._report_peers(now)
+        self._report_peers(now, stuck_peers)
         if now % SLOW_TICKS == 0:
             self._report_writes()
 
@@ -80,12 +81,13 @@ class RaftReporter:
         metrics.log_first_index.set(core.log.first_index)
         metrics.is_learner.set(core.id in self._peers.newest.learners)
 
-    def _report_peers(self, now: int) -> None:
+    def _report_peers(self, now: int, stuck_peers: Sequence[int]) -> None:
         metrics, peers = self._metrics, self._peers
         reachable = {peer_id: peers.reachable(peer_id, now) for peer_id in peers.urls}
         for peer_id, is_reachable in reachable.items():
-            metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_reachable)
-            metrics.peer_active[peer_id].set(is_reachable)
+            is_active = is_reachable and peer_id not in stuck_peers
+            metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_active)
+            metrics.peer_active[peer_id].set(is_active)
             metrics.peer_lag_entries[peer_id].set(self._lag(peer_id))
         if self._participation.participates:
             self._cluster_log.peers(peers.urls, reachable, now)

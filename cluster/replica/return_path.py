@@ -18,6 +18,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.ipc.transport import Sockets
+from cluster.replica.peer_connections import is_suspect
 
 QUEUE_BYTES_MAX: Final = 16 << 20
 """Further messages are refused. The peer port has no queue limit of its own."""
@@ -48,6 +49,10 @@ class ReturnPath:
     def _use(self, identity: bytes) -> None:
         self._identity, self._claimed_log = identity, None
         self._has_verdict = self.is_proven = False
+
+    def is_suspect(self) -> bool:
+        """Whether the member's messages have stopped on the connection that it has offered."""
+        return is_suspect(self._sockets, self._listener, self._identity)
 
     def ask(self, head: bytes) -> None:
         """Send this request for an introduction, if the offer still lacks one."""

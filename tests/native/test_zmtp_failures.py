@@ -82,18 +82,32 @@ def test_a_peer_that_closes_every_connection(place: Place) -> None:
 
 
 @pytest.mark.integration
-def test_a_connection_to_a_vanished_host_is_replaced(place: Place) -> None:
+@pytest.mark.parametrize("is_vanished", [True, False], ids=["a vanished host", "a proxy that only acknowledges"])
+def test_a_connection_without_responses_is_replaced(place: Place, is_vanished: bool) -> None:
     with place.listen() as listener:
-        client = Lone(Dealer(*place, queue_max=4))
+        client = Lone(Dealer(*place, queue_max=4, silence_ms_max=500))
         with connected(listener, client) as old:
-            drop_packets(old)
-            assert reason(client, lambda: client.send(b"ping")).startswith("the connection timed out")
+            if is_vanished:
+                drop_packets(old)
+            assert reason(client, lambda: client.send(b"ping")) == "the connection is stuck: no response for 0.5 s"
             until(client.disconnected, client)
             connected(listener, client).close()
 
 
+@pytest.mark.integration
+def test_an_idle_connection_stays_while_the_peer_responds(place: Place) -> None:
+    server, client = place.listener(), Lone(Dealer(*place, silence_ms_max=1000, ttl_ms=1000))
+    until(lambda: client.send(b"hello") == 0, client, server)
+    name = server.take(1, client)[0][0]
+    end = time.monotonic() + 2.5
+    until(lambda: time.monotonic() > end, client, server)
+    assert (client.refusal(), client.disconnected()) == ("", False)
+    assert server.address(name) == "127.0.0.1"
+    until(lambda: server.address(name) is None, server)
+
+
 @pytest.mark.soak
-def test_a_peer_that_does_not_read_keeps_its_connection(place: Place) -> None:
+def test_without_a_limit_on_silence_a_peer_that_does_not_read_keeps_its_connection(place: Place) -> None:
     with place.listen() as listener:
         client = Lone(Dealer(*place, queue_max=4))
         with connected(listener, client):

@@ -162,6 +162,9 @@ class RaftdHarness:
         self.floors.append(index)
         self.can_lead = can_lead
 
+    def stuck_peers(self) -> Sequence[int]:
+        return ()
+
     def send_quorum_silence(self, ticks: int) -> None:
         self.quorum_silences.append(ticks)
 

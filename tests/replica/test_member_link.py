@@ -13,10 +13,11 @@ import zmq
 
 from cluster.config.node import resolve
 from cluster.ipc import peer_protocol as protocol
+from cluster.ipc import sockets
 from cluster.ipc.message_types import FromRemoved, Introduced, Introduction, PeerLost, PeerRequest, Removed, Tick
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.raft.bootstrap import Verdict
-from cluster.replica import member_link, peer_probe, return_path
+from cluster.replica import member_link, peer_connections, peer_probe, return_path
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from tests.conftest import PortBlock
@@ -169,6 +170,58 @@ def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(
     mover.link.connect({}, {})
     mover.link.connect({STAYER: world.url(STAYER)}, {})
     assert world.deliver(stayer, mover) not in relay.seen
+
+
+@pytest.fixture
+def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sockets, "PEER_SILENCE_MS", 1000)
+    monkeypatch.setattr(peer_connections, "SUSPECT_MS", 500)
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("impatient")
+@pytest.mark.parametrize("direction", ["requests", "responses", "both"])
+@pytest.mark.parametrize("url_of_stayer", [STAYER, NOWHERE], ids=["both can dial", "one can dial"])
+def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: str, url_of_stayer: int) -> None:
+    relay = world.relay(MOVER)
+    stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: url_of_stayer})
+    world.deliver(stayer, mover)
+    world.deliver(mover, stayer)
+    assert not stayer.link.stuck_peers()
+    accepted = relay.accepted
+    relay.freeze(direction)
+    world.until(lambda: stayer.link.stuck_peers() == [MOVER])
+    world.deliver(stayer, mover)
+    world.deliver(mover, stayer)
+    world.until(lambda: relay.accepted > accepted and not stayer.link.stuck_peers() and not mover.link.stuck_peers())
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("impatient")
+def test_a_path_that_passes_only_probes_is_avoided_for_a_while(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member_link, "AVOID_SECONDS", 2.0)
+    relay = world.relay(MOVER)
+    stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
+    world.until(lambda: world.deliver(stayer, mover) in relay.seen)
+    relay.freezes_at = lambda data: b"request" in data
+    assert world.deliver(stayer, mover) not in relay.seen
+    relay.freezes_at = lambda data: False
+    world.until(lambda: world.deliver(stayer, mover) in relay.seen)
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("impatient")
+def test_a_message_may_take_longer_than_the_limit_on_silence(world: World) -> None:
+    relay = world.relay(MOVER)
+    stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
+    world.until(lambda: world.deliver(stayer, mover) in relay.seen)
+    relay.bytes_per_second = 32_000
+    world.deliver(stayer, mover)
+    accepted = relay.accepted
+    request = PeerRequest(STAYER, 1, bytes(100_000))
+    stayer.link.send_request(MOVER, 1, request.body)
+    world.until(lambda: request in mover.inputs)
+    assert relay.accepted == accepted
 
 
 def test_a_name_is_resolved_again_if_it_led_to_another_member(world: World) -> None:

@@ -9,9 +9,9 @@ import zmq
 
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.transport import Sockets, Ticker
-from cluster.replica.peer_connections import PROBATION_SECONDS, STALLED_TIMEOUTS, UNCONFIRMED_SECONDS, PeerConnections
+from cluster.replica.peer_connections import PROBATION_SECONDS, UNCONFIRMED_SECONDS, PeerConnections
 from cluster.replica.peer_probe import RETRY_SECONDS
-from native.poller import Dealer, Poller
+from native.poller import Dealer
 from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS
 
@@ -30,7 +30,8 @@ class Link:
     def carrier(self, *, express: bool) -> bytes:
         """The peer's name for the connection that a message takes now; empty if there is none."""
         self.sockets.wait(idle=True)
-        if not self.connections.send(b"x", b"", express):
+        is_sent = express and self.connections.send_express(b"x", b"")
+        if not is_sent and not self.connections.send(b"x", b""):
             return b""
         while (frames := self.peer.recv_multipart())[1] != b"x":
             self.probed.add(frames[0])
@@ -38,9 +39,9 @@ class Link:
                 self.connections.on_pong(int.from_bytes(frames[1][HEAD.size :], "little"))
         return frames[0]
 
-    def uses_express(self, now: float, *, heard: bool = True) -> bool:
+    def uses_express(self, now: float, *, heard: bool = True, is_stuck: bool = False) -> bool:
         self.connections.wants_express = heard
-        self.connections.tick(now)
+        self.connections.tick(now, is_stuck=is_stuck)
         return self.carrier(express=True) != self.main
 
 
@@ -63,20 +64,18 @@ def test_an_express_connection_to_another_member_is_not_used_and_is_replaced(lin
     link.express_leads_elsewhere = True
     eventually(lambda: not link.uses_express(0) and len(link.probed) == 2)
     assert not any(link.uses_express(RETRY_SECONDS * step) for step in range(10))
-    assert not link.uses_express(UNCONFIRMED_SECONDS)
+    assert not any(link.uses_express(UNCONFIRMED_SECONDS) for _ in range(10))
     link.express_leads_elsewhere = False
     eventually(lambda: link.uses_express(UNCONFIRMED_SECONDS + PROBATION_SECONDS))
     assert len(link.probed) == 3
 
 
-@pytest.mark.parametrize("is_main", [True, False])
-def test_after_a_stall_all_messages_take_the_main_connection_for_a_while(link: Link, is_main: bool) -> None:
-    def retransmissions(_: Poller, source: int) -> int:
-        return STALLED_TIMEOUTS if (source == link.connections.main) == is_main else 0
-
+def test_after_a_loss_all_messages_take_the_main_connection_until_it_has_worked_for_a_while(link: Link) -> None:
     eventually(lambda: link.uses_express(0))
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(Poller, "retransmissions", retransmissions)
-        assert not link.uses_express(0)
-    assert not any(link.uses_express(PROBATION_SECONDS / 2) for _ in range(10))
-    eventually(lambda: link.uses_express(PROBATION_SECONDS))
+    link.connections.lost()
+    assert not any(link.uses_express(100) for _ in range(10)), "it is not confirmed"
+    link.connections.probe.tick(link.connections.main, 100)
+    assert not any(link.uses_express(100) for _ in range(10))
+    assert not link.uses_express(101, is_stuck=True)
+    assert not any(link.uses_express(100 + PROBATION_SECONDS) for _ in range(10))
+    eventually(lambda: link.uses_express(101 + PROBATION_SECONDS))

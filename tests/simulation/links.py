@@ -90,6 +90,9 @@ class RaftLink:
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self._broadcast(codec.encode_durable_index(index, can_lead))
 
+    def stuck_peers(self) -> Sequence[int]:
+        return ()
+
     def send_quorum_silence(self, ticks: int) -> None:
         self._broadcast(encode_control(protocol.QUORUM_SILENCE, ticks))
 

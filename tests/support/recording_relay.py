@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 import socket
 import threading
+import time
+from collections.abc import Callable
 
 
 class Relay:
@@ -13,6 +15,10 @@ class Relay:
     def __init__(self, port: int, to: int) -> None:
         self.seen = bytearray()
         self.to = to
+        self.freezes_at: Callable[[bytes], bool] = lambda data: False
+        """A direction of a connection freezes at the first data for which this is true."""
+        self.bytes_per_second = 0
+        """The limit for each direction of each connection; 0 means none."""
         self._frozen: set[socket.socket] = set()
         self._listener = socket.create_server(("127.0.0.1", port))
         self._open: list[socket.socket] = []
@@ -33,19 +39,28 @@ class Relay:
 
     def _pass(self, one: socket.socket, other: socket.socket) -> None:
         with contextlib.suppress(OSError):
-            while data := one.recv(1 << 16):
+            while data := one.recv(self.bytes_per_second // 20 or 1 << 16):
+                if self.freezes_at(data):
+                    self._frozen.add(one)
                 if one not in self._frozen:
                     self.seen += data
                     other.sendall(data)
-        if one in self._frozen:
+                if rate := self.bytes_per_second:
+                    time.sleep(len(data) / rate)
+        if one in self._frozen or other in self._frozen:
             return
         for end in (one, other):
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
 
-    def freeze(self) -> None:
-        """The open connections stay open, and pass nothing on, not even their end."""
-        self._frozen.update(self._open)
+    def freeze(self, direction: str = "both") -> None:
+        """The open connections stay open, and pass on neither their end nor their "requests", "responses" or "both"."""
+        ends = {"requests": self._open[::2], "responses": self._open[1::2], "both": self._open}
+        self._frozen.update(ends[direction])
+
+    @property
+    def accepted(self) -> int:
+        return len(self._open) // 2
 
     def cut(self) -> None:
         """End all connections; new ones are passed on."""

@@ -134,7 +134,8 @@ class PeerLink:
 
     def __init__(self, config: NodeConfig, source: Source) -> None:
         self._poller = Poller()
-        self._socket = self._poller.add(sockets.peer_request_socket(source.url, config.peer_tls))
+        dealer = sockets.peer_request_socket(source.url, config.peer_tls)
+        self._socket = self._poller.add(dealer._replace(notify_disconnect=True))
         head = HEAD.pack(VERSION, FETCH, config.history_id, config.member_id, source.member)
         self._head = head + make_ticket(config.node_token)
 
@@ -153,7 +154,10 @@ class PeerLink:
         return records
 
     def _wait(self, deadline: float, problem: str, ms_max: int = 1 << 30) -> None:
-        """Wait for input. Raises SourceFailed after the deadline."""
+        """Wait for input. Raises SourceFailed after the deadline, and if the connection is lost, because the snapshot
+        belongs to it."""
+        if self._poller.disconnected(self._socket):
+            raise SourceFailed(self._poller.refusal(self._socket) or "the connection has ended")
         left = deadline - time.monotonic()
         if left <= 0:
             raise SourceFailed(self._poller.refusal(self._socket) or problem)

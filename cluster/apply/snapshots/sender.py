@@ -170,6 +170,8 @@ class Snapshots:
         if not self._flushes.possible:
             raise NO_SPACE
         self._end_abandoned()
+        if request.member:
+            self._end_earlier(request.member)
         alike = [one for one in self._snapshots.values() if bool(one.order.member) == bool(request.member)]
         if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SIZES.exports):
             raise TOO_MANY
@@ -232,6 +234,12 @@ class Snapshots:
                 while snapshot.callers:
                     self._send_piece(snapshot, pb.SnapshotResponse(version=version.ETCD))
             elif not snapshot.callers and tick - snapshot.since >= self._silence_ticks:
+                self._end(id)
+
+    def _end_earlier(self, member: int) -> None:
+        """A member fetches one snapshot at a time. The connection of an earlier one may be stuck and look open."""
+        for id, snapshot in list(self._snapshots.items()):
+            if snapshot.order.member == member:
                 self._end(id)
 
     def _end_abandoned(self) -> None:

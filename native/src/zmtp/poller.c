@@ -360,8 +360,8 @@ int poller_disconnected(struct poller *p, int source) {
     return zmtp_disconnected(p->sources[source].zmtp);
 }
 
-int poller_retransmissions(struct poller *p, int source) {
-    return zmtp_retransmissions(p->sources[source].zmtp);
+int poller_silence_ms(struct poller *p, int source, const char *name, size_t name_size) {
+    return zmtp_silence_ms(p->sources[source].zmtp, name, name_size);
 }
 
 uint32_t poller_closed_ports(struct poller *p, int source) {

@@ -84,8 +84,8 @@ int poller_wait(struct poller *p, uint64_t which, int timeout_ms, uint64_t *read
 int poller_take(struct poller *p, int source, const struct zmtp_part **parts, int *dry);
 /* Whether a DEALER of zmtp.h has lost its connection since the last call. */
 int poller_disconnected(struct poller *p, int source);
-/* See zmtp_retransmissions. */
-int poller_retransmissions(struct poller *p, int source);
+/* See zmtp_silence_ms. */
+int poller_silence_ms(struct poller *p, int source, const char *name, size_t name_size);
 /* See zmtp_closed_ports. */
 uint32_t poller_closed_ports(struct poller *p, int source);
 

@@ -269,14 +269,6 @@ bool zmtp_has_something(const struct zmtp *z) {
     return zmtp_has_messages(z) || (z->broken && z->limits.notify_disconnect) || z->closed_ports;
 }
 
-int zmtp_retransmissions(const struct zmtp *z) {
-    const struct connection *c = z->peer;
-    if (!c) return -1;
-    struct tcp_info info = {0};
-    socklen_t size = sizeof info;
-    return getsockopt(c->fd, IPPROTO_TCP, TCP_INFO, &info, &size) ? 0 : info.tcpi_retransmits;
-}
-
 uint32_t zmtp_closed_ports(struct zmtp *z) {
     uint32_t count = z->closed_ports;
     z->closed_ports = 0;

@@ -57,6 +57,8 @@ struct zmtp_limits {
     uint32_t discard_input;    /* DEALER: drop received messages */
     uint32_t notify_disconnect; /* DEALER: a lost connection counts as something to report */
     uint32_t notify_closed_port; /* DEALER: so does an attempt to connect that finds nobody listening at the TCP port */
+    uint32_t silence_ms_max; /* DEALER: send PINGs, and reconnect if the peer sends nothing for so long. 0: neither */
+    uint32_t ttl_ms; /* DEALER: the time to live in those PINGs, after which the peer ends a silent connection. 0: none */
 };
 
 /* cdef: end */
@@ -122,9 +124,9 @@ bool zmtp_has_messages(const struct zmtp *z);
 bool zmtp_has_something(const struct zmtp *z);
 /* Whether a DEALER has lost its connection since the last call. All messages that it received were taken before. */
 bool zmtp_disconnected(struct zmtp *z);
-/* How many of TCP's retransmission timeouts have passed on a DEALER's connection since the peer last acknowledged data.
- * A peer that only does not read causes none. -1: there is no open connection. */
-int zmtp_retransmissions(const struct zmtp *z);
+/* For how long nothing has arrived on the connection of a DEALER with silence_ms_max, or on the connection `name` of a
+ * ROUTER, whose peer has set a time to live. 0 on other connections. -1: there is no such open connection. */
+int zmtp_silence_ms(const struct zmtp *z, const void *name, size_t name_size);
 /* With notify_closed_port: how many attempts to connect have found nobody listening since the last call. */
 uint32_t zmtp_closed_ports(struct zmtp *z);
 

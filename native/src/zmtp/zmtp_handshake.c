@@ -167,6 +167,7 @@ static void opened(struct zmtp *z, struct connection *c) {
     if (!z->dial) return;
     z->peer = c;
     dial_done(z->dial);
+    zmtp_begin_pings(z, c);
     queue_move(&z->waiting, &c->out);
     zmtp_flush(z, c);
 }

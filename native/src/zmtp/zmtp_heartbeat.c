@@ -7,13 +7,18 @@
  * Our liveness. On a slow link, a peer's PING waits behind its requests while its timeout runs. So a peer that keeps
  * sending and gets nothing back receives a PONG without a PING. ZeroMQ counts it as traffic, and hides it from the program.
  *
+ * A DEALER with silence_ms_max uses both from the other side: it sends the PINGs, and reconnects after that much silence.
+ * TCP's acknowledgements would prove less, because a proxy sends them also when it forwards nothing.
+ *
  * The owner can also be busy for seconds, for example with joining a response of a gigabyte. With `pongs_while_busy`, a
  * thread then sends PONGs in its place. It does so only while the owner's thread uses CPU time, and for a limited time, so
  * peers still leave an owner that is blocked or in an endless loop. It begins with the first peer that has a time to live. */
 #define _GNU_SOURCE
 #include <signal.h>
+#include <stdio.h>
 #include <string.h>
 #include <sys/ioctl.h>
+#include <sys/socket.h>
 
 #include "zmtp_inside.h"
 
@@ -33,6 +38,29 @@ static void send_pong(struct zmtp *z, struct connection *c, const void *context,
         zmtp_push(z, c, &all, 1, false);
 }
 
+/* Queued output is a sign of life too, and causes a PONG when it arrives. */
+static void send_ping(struct zmtp *z, struct connection *c) {
+    if (!STAILQ_EMPTY(&c->out.pieces)) return;
+    uint32_t ttl = z->limits.ttl_ms / TTL_UNIT_MS;
+    unsigned char ping[2 + CONTEXT_AT] = {COMMAND, CONTEXT_AT, 4, 'P', 'I', 'N', 'G', (unsigned char)(ttl >> 8), (unsigned char)ttl};
+    struct iovec all = {ping, sizeof ping};
+    zmtp_push(z, c, &all, 1, false);
+}
+
+void zmtp_begin_pings(struct zmtp *z, struct connection *c) {
+    if (!z->limits.silence_ms_max) return;
+    c->knows_pong = true;
+    c->ttl_ms = z->limits.silence_ms_max;
+    zmtp_note_input(z, c);
+    send_ping(z, c);
+}
+
+int zmtp_silence_ms(const struct zmtp *z, const void *name, size_t name_size) {
+    const struct connection *c = z->dial ? z->peer : zmtp_named(z, name, name_size);
+    if (!c) return -1;
+    return c->has_received ? 0 : (int)c->silent_ms;
+}
+
 void zmtp_note_input(struct zmtp *z, struct connection *c) {
     if (!c->knows_pong) return;
     c->has_received = true;
@@ -41,7 +69,7 @@ void zmtp_note_input(struct zmtp *z, struct connection *c) {
 
 void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size) {
     if (size < CONTEXT_AT || size > CONTEXT_AT + CONTEXT_BYTES_MAX || memcmp(body, "\4PING", NAME_BYTES)) return;
-    c->ttl_ms = (uint32_t)(body[NAME_BYTES] << 8 | body[NAME_BYTES + 1]) * TTL_UNIT_MS;
+    if (!z->limits.silence_ms_max) c->ttl_ms = (uint32_t)(body[NAME_BYTES] << 8 | body[NAME_BYTES + 1]) * TTL_UNIT_MS;
     c->knows_pong = true;
     zmtp_note_input(z, c);
     send_pong(z, c, body + CONTEXT_AT, size - CONTEXT_AT);
@@ -55,6 +83,7 @@ static bool has_unhandled_input(const struct connection *c) {
 
 /* `passed_ms`: since the last check. False: the peer's time to live has run out. */
 static bool check(struct zmtp *z, struct connection *c, uint32_t passed_ms) {
+    bool needs_ping = z->limits.silence_ms_max && !(c->has_received && c->has_sent);
     if (c->has_received) {
         if (c->is_unanswered && !c->has_sent) send_pong(z, c, "", 0);
         c->is_unanswered = !c->has_sent;
@@ -64,9 +93,21 @@ static bool check(struct zmtp *z, struct connection *c, uint32_t passed_ms) {
         if (c->ttl_ms) c->silent_ms += passed_ms;
     }
     c->has_received = c->has_sent = false;
+    if (needs_ping) send_ping(z, c);
     if (!c->ttl_ms || c->silent_ms < c->ttl_ms) return true;
     c->silent_ms = 0;
     return has_unhandled_input(c);
+}
+
+static void end_silent(struct zmtp *z, struct connection *c) {
+    if (z->dial) {
+        char reason[ZMTP_REASON_BYTES];
+        snprintf(reason, sizeof reason, "the connection is stuck: no response for %g s", c->ttl_ms / 1000.0);
+        zmtp_refuse(z, c, reason);
+        struct linger reset = {.l_onoff = 1}; /* discard the unsent data instead of delivering it late */
+        setsockopt(c->fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
+    }
+    zmtp_end(z, c);
 }
 
 static void start_stand_in(struct zmtp *z);
@@ -83,7 +124,7 @@ void zmtp_check_heartbeats(struct zmtp *z) {
         if (check(z, c, passed_ms))
             has_ttls |= c->ttl_ms > 0;
         else
-            zmtp_end(z, c);
+            end_silent(z, c);
     }
     z->heartbeats_at = has_ttls ? now + CHECK_MS : 0;
     if (has_ttls && z->limits.pongs_while_busy && !z->stand_in.runs) start_stand_in(z);

@@ -79,10 +79,10 @@ struct connection {
     bool chunks; /* see zmtp_enable_chunks */
     struct backlog backlog;
 
-    bool knows_pong;            /* it has sent a PING, or has asked for chunks */
+    bool knows_pong;            /* it has sent a PING or asked for chunks, or it gets PINGs */
     bool has_received, has_sent; /* since the last check of heartbeats */
     bool is_unanswered;         /* it had sent something by that check, and has got nothing since */
-    uint32_t ttl_ms, silent_ms; /* ttl_ms: of its last PING; 0: no limit */
+    uint32_t ttl_ms, silent_ms; /* ttl_ms: of its last PING, or a DEALER's silence_ms_max; 0: no limit */
 };
 
 /* The thread that sends PONGs while the owner is busy. */
@@ -114,7 +114,6 @@ struct zmtp {
     struct queue waiting;    /* messages of a DEALER with queue_offline, while it has no peer */
     bool broken;
     uint32_t closed_ports; /* see zmtp_closed_ports */
-    int64_t stall_check_at;  /* of a DEALER: when zmtp_send next checks that its peer acknowledges data */
 
     struct zmtp_tls *tls; /* NULL: connections are not encrypted */
     struct curve_keys *curve; /* NULL: clients need none */
@@ -172,6 +171,8 @@ void zmtp_push_backlog(struct zmtp *z, struct connection *c);
 void zmtp_clear_backlog(struct connection *c);
 
 /* zmtp_heartbeat.c */
+/* The connection of a DEALER has opened. */
+void zmtp_begin_pings(struct zmtp *z, struct connection *c);
 /* Bytes have arrived, whether or not they are read now. */
 void zmtp_note_input(struct zmtp *z, struct connection *c);
 /* Handle a command of an open connection, if it is a PING. */

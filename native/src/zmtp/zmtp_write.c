@@ -2,7 +2,6 @@
 #define _GNU_SOURCE
 #include <endian.h>
 #include <errno.h>
-#include <netinet/tcp.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -12,7 +11,6 @@
 
 enum { PIECES_MAX = 16 }; /* of the queue, in one write */
 enum { ROUTER_QUEUE_BYTES = 16 << 20 }; /* with queue_max, a ROUTER's queue is also full at this size */
-enum { STALL_MS = 2000, STALL_RETRIES = 2, STALL_CHECK_MS = 200 }; /* see end_if_stalled */
 
 void zmtp_want(struct zmtp *z, struct connection *c, bool writable) {
     if (c->writable_wanted == writable) return;
@@ -135,24 +133,6 @@ const void *zmtp_client_key(const struct zmtp *z, const void *name, size_t name_
     return c && c->curve ? curve_client(c->curve) : NULL;
 }
 
-/* End a DEALER's connection if TCP's retransmissions go unanswered, so that the host name is resolved again: the peer may
- * have moved to another address. A short TCP_USER_TIMEOUT would also end the connection to a peer that is merely slow to
- * read; the kernel of such a peer still answers. */
-static void end_if_stalled(struct zmtp *z, struct connection *c) {
-    int64_t now = zmtp_milliseconds();
-    if (now < z->stall_check_at || c->write_failed) return;
-    z->stall_check_at = now + STALL_CHECK_MS;
-    struct tcp_info info;
-    socklen_t size = sizeof info;
-    if (getsockopt(c->fd, IPPROTO_TCP, TCP_INFO, &info, &size)) return; /* not TCP: a local socket */
-    bool unanswered = info.tcpi_retransmits >= STALL_RETRIES || info.tcpi_probes >= STALL_RETRIES;
-    if (!unanswered || info.tcpi_last_ack_recv < STALL_MS) return;
-    struct linger reset = {.l_onoff = 1}; /* discard the unsent data instead of delivering it late */
-    setsockopt(c->fd, SOL_SOCKET, SO_LINGER, &reset, sizeof reset);
-    zmtp_refuse(z, c, "the connection timed out: its host acknowledges no data");
-    zmtp_stop_writing(c);
-}
-
 bool zmtp_is_full(const struct zmtp *z, struct connection *c) {
     bool is_large = c->out.bytes + c->backlog.bytes >= ROUTER_QUEUE_BYTES;
     bool is_full = z->limits.queue_max && (c->out.messages + c->backlog.count >= z->limits.queue_max || is_large);
@@ -164,7 +144,6 @@ static int send_locked(struct zmtp *z, const void *name, size_t name_size, const
                        const void *body, size_t body_size) {
     struct connection *c = z->peer;
     struct queue *q = c ? &c->out : &z->waiting;
-    if (c) end_if_stalled(z, c);
     if (!z->dial) {
         c = zmtp_named(z, name, name_size);
         if (!c) return EHOSTUNREACH;

@@ -127,11 +127,19 @@ def test_too_many_at_once_are_refused() -> None:
 def test_clients_and_members_have_separate_limits(members: tuple[int, int]) -> None:
     harness = SenderHarness()
     for member in members:
-        for _ in range(MEMBER_SNAPSHOTS_MAX if member else SIZES.exports):
-            harness.begin(member=member)
+        for number in range(MEMBER_SNAPSHOTS_MAX if member else SIZES.exports):
+            harness.begin(member=member * (number + 2))
         with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
             harness.begin(member=member)
     assert len(harness.exports) == SIZES.exports + MEMBER_SNAPSHOTS_MAX
+
+
+def test_a_member_that_begins_again_frees_the_slot_of_its_earlier_transfer() -> None:
+    harness = SenderHarness()
+    harness.begin(member=4)
+    for _ in range(2 * MEMBER_SNAPSHOTS_MAX):
+        harness.begin(member=5)
+    assert len(harness.snapshots) == 2
 
 
 @pytest.mark.parametrize("member", [0, 5])

@@ -9,6 +9,8 @@ FAILOVER_ELECTIONS = 3
 """D5: election timeouts from the loss of a leader until writes are acknowledged again."""
 SPLIT_VOTE_ELECTIONS = 2
 """D5: what each split vote adds (Raft paper 5.2)."""
+STUCK_SECONDS = 10
+"""D5: from the moment when peer connections stop forwarding until every member serves again."""
 LEASE_LATE_SECONDS = 3
 """L2: how long after its TTL a lease may still exist under one leader."""
 COMPLETE_SECONDS = 20.0

@@ -12,34 +12,12 @@ import pytest
 
 import kvorum
 from cluster.cli import local
-from tests.support.recording_relay import Relay
-from tests.system.harness.catch_up import SETTINGS, expect_same_contents, fill, received, shorten_logs
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.catch_up import expect_same_contents, fill, received, shorten_logs
+from tests.system.harness.cluster import eventually
+from tests.system.harness.relayed_cluster import RelayedCluster
 from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.soak
-
-STEP_URL = 10
-"""Added to a node's port. The relay there stands for the address that DNS has for the node."""
-
-
-class RelayedCluster(Cluster):
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory, settings=SETTINGS | {"election-timeout": "1500"})
-        self.relays = {node: self.relay(node, node) for node in range(3)}
-        self.settings["initial-cluster"] = ",".join(f"{one.name}={one.url(STEP_URL, 'http')}" for one in self.places)
-
-    def relay(self, node: int, to: int) -> Relay:
-        return Relay(self.places[node].port + STEP_URL, self.places[to].port + local.STEP_PEER)
-
-    def start(self, node: int, *, wait: bool = True, settings: dict[str, str] | None = None, **more: str) -> None:
-        own = {"initial-advertise-peer-urls": self.places[node].url(STEP_URL, "http")}
-        super().start(node, wait=wait, settings=own | (settings or {}), **more)
-
-    def close(self) -> None:
-        for relay in self.relays.values():
-            relay.close()
-        super().close()
 
 
 @contextmanager
