@@ -29,8 +29,8 @@ DENIED = (Code.PERMISSION_DENIED, errors.PermissionDenied.text)
 
 def test_a_login_of_nobody_takes_as_long_as_one_with_a_wrong_password(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the time would tell who is a user. The hashes are older than the setting."""
-    member, costs, check = Member(bcrypt_cost=5), [], bcrypt.checkpw
-    monkeypatch.setattr(bcrypt, "checkpw", lambda word, hash: costs.append(hash[:7]) or check(word, hash))
+    member, costs, check = Member(bcrypt_cost=5), [], bcrypt.hashpw
+    monkeypatch.setattr(bcrypt, "hashpw", lambda word, hash: costs.append(hash[:7]) or check(word, hash))
     for name in ("ada", "nobody", "another"):
         assert member.ask(pb.AuthenticateRequest(name=name, password="wrong"), 0)[1] == errors.AuthFailed.text
     assert costs == [HASH[:7]] * 3
