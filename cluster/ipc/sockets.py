@@ -42,7 +42,6 @@ import contextlib
 import os
 import resource
 import socket as system
-import time
 from collections.abc import Sequence
 
 import zmq
@@ -73,7 +72,6 @@ SUBSCRIBERS_MAX, PEERS_MAX = 10_000, 1_000
 """Connection limits per port. A subscriber's connection uses 25 KB before it has subscribed to anything."""
 FILES_RESERVED = 2048
 """Descriptors for the store, for local sockets and for connections in their handshake."""
-REASON_SECONDS, REASONS_MAX = 3600.0, 100
 BACKLOG = 1024
 """Connections that wait to be accepted."""
 
@@ -163,8 +161,7 @@ class Refusals:
 
     def __init__(self, counter: Counter | None = None) -> None:
         self._counter, self._counted = counter, 0
-        self._log = log.RateLimited(60.0, 10)  # unauthenticated clients can cause any number of reasons
-        self._next_log_at: dict[str, float] = {}
+        self._log = log.Hourly()
 
     def count(self, total: int) -> None:
         """`total`: refusals since the start of the process."""
@@ -173,12 +170,6 @@ class Refusals:
             self._counted = total
 
     def log_reason(self, reason: str) -> None:
-        now = time.monotonic()
-        if now < self._next_log_at.get(reason, 0.0):
-            return
-        if len(self._next_log_at) == REASONS_MAX:
-            self._next_log_at.clear()
-        self._next_log_at[reason] = now + REASON_SECONDS
         self._log.warn(reason)
 
 

@@ -145,17 +145,41 @@ class RateLimited:
     def info(self, text: str) -> None:
         self._line(info, text)
 
-    def _line(self, emit: Callable[[str], None], text: str) -> None:
+    def try_warn(self, text: str) -> bool:
+        """Like `warn`. Returns False if the message was suppressed."""
+        return self._line(warn, text)
+
+    def _line(self, emit: Callable[[str], None], text: str) -> bool:
         now = self._clock()
         if now >= self._since + self._seconds:
             self._since, self._logged = now, 0
         if self._logged >= self._lines:
             self._suppressed += 1
-            return
+            return False
         if self._suppressed:
             text, self._suppressed = f"{text} (and {self._suppressed} similar messages were suppressed)", 0
         self._logged += 1
         emit(text)
+        return True
+
+
+class Hourly:
+    """Logs each distinct warning once, and again if it recurs after an hour. Unauthenticated clients can cause any
+    number of different ones, so there is also a limit per minute. A warning that this limit suppresses is not
+    remembered, so a burst of others, as from a port scan, only delays it."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._limit = RateLimited(60.0, 10, clock)
+        self._quiet_until: dict[str, float] = {}  # the lines of the last hour, so the limit bounds it
+
+    def warn(self, text: str) -> None:
+        now = self._clock()
+        if now < self._quiet_until.get(text, now):
+            return
+        if self._limit.try_warn(text):
+            self._quiet_until = {logged: until for logged, until in self._quiet_until.items() if now < until}
+            self._quiet_until[text] = now + 3600.0
 
 
 def _line(level: int, text: str, wait_ms: int = 0) -> None:

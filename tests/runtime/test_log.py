@@ -107,3 +107,29 @@ def test_what_anybody_can_cause_is_said_seldom_and_counted(capfd: pytest.Capture
     first, second = capfd.readouterr().err.splitlines()
     assert first.endswith(": at 0.0")
     assert second.endswith(": at 10.0 (and 2 similar messages were suppressed)")
+
+
+def test_a_burst_of_other_warnings_only_delays_an_hourly_one(capfd: pytest.CaptureFixture[str]) -> None:
+    now = 0.0
+    hourly = log.Hourly(lambda: now)
+    for host in range(20):
+        hourly.warn(f"10.0.0.{host}: http request")
+    hourly.warn("certificate has expired")
+    assert len(capfd.readouterr().err.splitlines()) == 10
+    now = 60.0
+    hourly.warn("certificate has expired")
+    assert "certificate has expired" in capfd.readouterr().err
+
+
+def test_each_of_many_misconfigured_hosts_is_logged_once_an_hour(capfd: pytest.CaptureFixture[str]) -> None:
+    now = 0.0
+    hourly = log.Hourly(lambda: now)
+    hosts = [f"host-{number}" for number in range(150)]
+    for minute in range(120):
+        now = 60.0 * minute
+        for host in hosts:
+            hourly.warn(host)
+    assert [line.split()[3] for line in capfd.readouterr().err.splitlines()] == hosts * 2
+    now += 3600.0
+    hourly.warn("the last")
+    assert len(hourly._quiet_until) == 1
