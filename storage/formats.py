@@ -22,7 +22,7 @@ STORES: Final = (STORE, STORE_SHARED, STORE_DESCRIBED)
 """The formats that need no migration before the store is opened."""
 
 DIRECTORY: Final = 1
-"""The layout of the data directory (cluster/startup/data_dir.py)."""
+"""The layout of the data directory (cluster/datadir/data_dir.py)."""
 
 WAL: Final = 2
 """The segments of the WAL: WAL_VERSION in native/src/wal/wal.h."""

@@ -28,9 +28,9 @@ from urllib.parse import urlsplit
 from cluster.config import node
 from cluster.config.curve import Curve
 from cluster.config.sources import gather
+from cluster.datadir.data_dir import has_member
 from cluster.runtime.metrics import metrics_socket_path
 from cluster.runtime.secret_file import SecretFile
-from cluster.startup.data_dir import has_member
 from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

@@ -25,11 +25,12 @@ from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
+from cluster.datadir import data_dir
+from cluster.datadir.data_dir import UnusableDataDir
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import certificates, data_dir, initial_backup, service, setting_warnings
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.startup import certificates, initial_backup, service, setting_warnings
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 

@@ -14,8 +14,8 @@ import sys
 from pathlib import Path
 
 from cluster.cli.wal import format_obstacle
+from cluster.datadir.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
 from kvorum._cli import progress
 from kvorum._files import sync_dir
 from storage.engine import blob_files, copies

@@ -1,7 +1,7 @@
 """`kvorum export --whole-log`: exports a stopped or killed member as --force-new-cluster would continue it.
 
 The log's last entries may be uncommitted, so the member's own store must never apply them. They are applied to a copy
-in a temporary directory beside the snapshot (cluster/startup/whole_log.py). The data directory and the WAL are only
+in a temporary directory beside the snapshot (cluster/datadir/whole_log.py). The data directory and the WAL are only
 read, so a crash cannot harm them. Their locks keep the node from starting meanwhile.
 """
 
@@ -15,9 +15,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from cluster.cli import export
+from cluster.datadir import whole_log
+from cluster.datadir.data_dir import UnusableDataDir
 from cluster.runtime.exits import Exit
-from cluster.startup import whole_log
-from cluster.startup.data_dir import UnusableDataDir
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace

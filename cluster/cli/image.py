@@ -14,7 +14,8 @@ from cluster.config import sources
 from cluster.config.bitnami import Bitnami
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
-from cluster.startup import configuration, data_dir, initial_backup
+from cluster.datadir import data_dir
+from cluster.startup import configuration, initial_backup
 
 VOLUME = Path("/bitnami")
 """Users mount it, its folder etcd, or etcd/data."""

@@ -472,8 +472,8 @@ def _restore(arguments: dict[str, Any]) -> int:
     from native import compile
 
     compile.prefer()
-    from cluster.cli.restore import from_snapshot as restore
-    from cluster.cli.restore.initial_members import inherits_members
+    from cluster.datadir.restore import from_snapshot as restore
+    from cluster.datadir.restore.initial_members import inherits_members
     from kvorum.backup.store import is_bucket
 
     if arguments["initial_memory_map_size"] is not None:
@@ -483,7 +483,7 @@ def _restore(arguments: dict[str, Any]) -> int:
     options = restore.Options(**{name: given[name] for name in restore.Options._fields if name in given})
     source = arguments["file"]
     if is_bucket(source) or os.path.isdir(source):
-        from cluster.cli.restore import from_archive
+        from cluster.datadir.restore import from_archive
 
         flags = from_archive.PointFlags(*(arguments[name] for name in from_archive.PointFlags._fields))
         return from_archive.main(settings, source, arguments["age_identity"] or (), flags, options)
@@ -497,7 +497,7 @@ def _verify(arguments: dict[str, Any]) -> int:
     from native import compile
 
     compile.prefer()
-    from cluster.cli.restore.verify_archive import main as verify
+    from cluster.datadir.restore.verify_archive import main as verify
 
     return verify(arguments["archive"], arguments["age_identity"] or (), arguments["temp_dir"])
 

@@ -20,8 +20,8 @@ import bcrypt
 
 from cluster.apply.proposer import high_water
 from cluster.cli import export
+from cluster.datadir.data_dir import UnusableDataDir
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import UnusableDataDir
 from kvorum._printable import printable
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged

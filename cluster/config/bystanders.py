@@ -1,7 +1,7 @@
 """Recognises unrelated files ("bystanders") in a data directory, which do not prevent a new member from starting.
 
 etcd keeps its data in a subdirectory and ignores the rest, and deployers put their own files there. Any other entry
-suggests a wrong --data-dir, and is refused (cluster/startup/data_dir.py). kvorum never changes a bystander's content.
+suggests a wrong --data-dir, and is refused (cluster/datadir/data_dir.py). kvorum never changes a bystander's content.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ its peer URLs and the cluster's token; the id of the cluster is a hash of the id
 use the same ports by mistake, the members detect it by the differing ids before they mix data.
 
 The list matters only for a first start. Afterwards, the members recorded in the data directory take precedence
-(cluster/startup/ownership.py).
+(cluster/datadir/ownership.py).
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
+from cluster.datadir import provisional
+from cluster.datadir.data_dir import UnusableDataDir, is_vacant
+from cluster.datadir.own_log import OwnLog
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
@@ -31,10 +34,7 @@ from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
-from cluster.startup import provisional
-from cluster.startup.data_dir import UnusableDataDir, is_vacant
 from cluster.startup.join import BootstrapCheck
-from cluster.startup.own_log import OwnLog
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog

@@ -42,7 +42,7 @@ class LogLost(Exception):
     """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one.
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
-    (cluster/startup/own_log.py).
+    (cluster/datadir/own_log.py).
     """
 
     def __init__(self, reason: str, by_peers: bool = False) -> None:

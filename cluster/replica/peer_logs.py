@@ -11,9 +11,9 @@ import errno
 import json
 import os
 
+from cluster.datadir.data_dir import UnusableDataDir, replace_file
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import UnusableDataDir, replace_file
 
 NAME = "peers.json"
 

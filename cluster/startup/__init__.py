@@ -1,1 +1,1 @@
-"""Prepares a node for its start: the data directory, joining, migration, ports and certificates."""
+"""Prepares a node for its start: the settings, joining, ports, certificates, logging and the start-up processes."""

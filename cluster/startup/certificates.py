@@ -16,12 +16,11 @@ import sys
 import time
 from collections.abc import Sequence
 
-from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
 from cluster.runtime import log
-from cluster.runtime.child import die_with_parent
 from cluster.runtime.exits import Exit, exit_for_setting
+from cluster.startup.entry import enter
 from cluster.startup.tls_watch import TlsWatch
 from native._edge import ffi, lib
 from native.edge import Edge, TlsError
@@ -61,9 +60,7 @@ class TlsLog:
 
 
 def main(argv: Sequence[str]) -> int:
-    die_with_parent()
-    config = NodeConfig.load(argv[0])
-    log.inherit(config.name)
+    config = enter(argv)
     tls, peers = config.tls, config.peer_tls
     front = Edge([])
     try:

@@ -13,7 +13,8 @@ from cluster.config.discovery import find_members
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
-from cluster.startup import data_dir, etcd_files, places
+from cluster.datadir import data_dir, places
+from cluster.datadir.etcd import etcd_files
 
 RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 """As in etcd: the name of a new pod appears in DNS some seconds after its start."""

@@ -4,8 +4,8 @@
     a member in --initial-cluster runs a cluster        ──▶ it joins that cluster, and gets the data from there
     otherwise                                           ──▶ it restores the backup, or exits
 
-So it never founds an empty cluster. This is the supervisor's side. cluster/cli/restore/first_start.py is the process
-that asks the peers and restores, because the supervisor must not load RocksDB.
+So it never founds an empty cluster. This is the supervisor's side. cluster/datadir/restore/first_start.py is the
+process that asks the peers and restores, because the supervisor must not load RocksDB.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ import os
 from collections.abc import Mapping
 
 from cluster.config.node import NodeConfig
+from cluster.datadir import data_dir, provisional
 from cluster.runtime import log
-from cluster.startup import data_dir, migration, provisional
+from cluster.startup import launcher
 
 
 def is_due(config: NodeConfig) -> bool:
@@ -29,14 +30,12 @@ def is_due(config: NodeConfig) -> bool:
     return not data_dir.has_member(path) and not data_dir.is_import_due(config)
 
 
-def prepare(config: NodeConfig, environment: Mapping[str, str]) -> NodeConfig | int:
+def prepare(config: NodeConfig, environment: Mapping[str, str]) -> NodeConfig:
     """Restore the backup if that is due. The data directory must not be locked. Returns the settings with which to
     open it, or the node's exit code."""
     if not is_due(config):
         if config.initial_backup:
             log.info(f"{config.initial_backup} is not restored: only an empty member of a new cluster does that")
         return config
-    what = f"the restore of {config.initial_backup}"
-    if (ended := migration.run_unlocked("cluster.cli.restore.first_start", what, config, environment)) is not None:
-        return ended
+    launcher.run(launcher.RESTORE, config, environment)
     return config if data_dir.has_member(config.data_dir) else config._replace(initial_cluster_state="existing")

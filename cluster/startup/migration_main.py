@@ -13,6 +13,7 @@ from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import Process, exit_for
+from cluster.startup.entry import enter
 from storage import formats
 from storage.engine.rocks_errors import StoreDamaged
 from storage.migrations import detection, driver
@@ -67,8 +68,8 @@ def explain(error: Exception, config: NodeConfig) -> tuple[Exit, str]:
 
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
-    process, config = Process("migration"), NodeConfig.load(argv[0])
-    log.inherit(f"{config.name}/migration")
+    process = Process("migration")
+    config = enter(argv, "migration")
     data_dir, reporter = Path(config.data_dir), Reporter(process, config.data_dir)
     member = driver.Member(
         data_dir, Path(config.store_dir), Path(config.wal_dir), (config.cluster_id, config.member_id)

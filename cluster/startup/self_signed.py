@@ -25,7 +25,7 @@ from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
 from cluster.runtime import log
-from cluster.runtime.child import die_with_parent
+from cluster.startup.entry import enter
 from kvorum._files import sync_dir
 from native.edge import TlsError
 
@@ -96,9 +96,7 @@ def _hosts(urls: Sequence[str]) -> list[str]:
 
 
 def main(argv: Sequence[str]) -> int:
-    die_with_parent()
-    config = NodeConfig.load(argv[0])
-    log.inherit(config.name)
+    config = enter(argv)
     try:
         maintain(config, time.time())
     except (TlsError, OSError) as error:

@@ -8,7 +8,7 @@
              └─────── restart ─────┘ ended
 
 It starts raft, apply, watch and the gateways, each as a process with an epoch that was never used before
-(cluster/startup/data_dir.py), and restarts those that end. If an exit code indicates that a restart cannot help
+(cluster/datadir/data_dir.py), and restarts those that end. If an exit code indicates that a restart cannot help
 (cluster/runtime/exits.py), it stops the whole node: after a failed fsync, for example, the same disk must not be used
 again. It also serves /metrics and /health, in threads (cluster/supervisor/monitoring/server.py). Clients' requests
 don't pass through it.
@@ -37,29 +37,21 @@ from pathlib import Path
 
 from cluster.config import exposure, listeners
 from cluster.config.node import NodeConfig
+from cluster.datadir import provisional, succession
+from cluster.datadir.data_dir import DataDir, UnusableDataDir, is_import_due
 from cluster.runtime import crash_loops, log, memory_limit, systemd
 from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
-from cluster.runtime.spawning import spawn
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
-from cluster.startup import (
-    initial_backup,
-    lost_member,
-    migration,
-    node_key,
-    node_log,
-    provisional,
-    setting_warnings,
-    succession,
-)
-from cluster.startup.data_dir import DataDir, UnusableDataDir
+from cluster.startup import initial_backup, launcher, lost_member, node_key, node_log, setting_warnings
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from cluster.supervisor.monitoring.server import MonitoringServer
 from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, RESTART, STEADY_SECONDS, CannotStart, ProcessManager
 from storage.failpoint import hit
+from storage.migrations import detection
 from storage.sizes.measuring import disk_sizes
 from storage.snapshot import store_dir
 
@@ -104,11 +96,11 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         return Exit.USAGE
     try:
         succession.settle(config)
-        if (ended := migration.import_restored(config, environment)) is not None:
-            return ended
-        if isinstance(prepared := initial_backup.prepare(config, environment), int):
-            return prepared
-        data = DataDir.open(prepared)
+        if is_import_due(config):
+            launcher.run(launcher.IMPORT, config, environment)
+        data = DataDir.open(initial_backup.prepare(config, environment))
+    except launcher.NodeEnds as ended:
+        return ended.code
     except UnusableDataDir as unusable:
         log.error(str(unusable))
         return unusable.code
@@ -157,17 +149,11 @@ class Supervisor:
 
     def run(self) -> int:
         self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
-        if self.config.tls is not None or self.config.peer_tls.certificate:
-            checked = self._run_first("cluster.startup.certificates")
-            if checked:
-                return checked
-        ended = migration.run(self.data, self._node_json, self._environment)
-        if ended is not None:
-            return ended
-        if self.config.force_new_cluster or store_dir.forced(Path(self.config.store_dir)).exists():
-            forced = self._run_first("cluster.startup.force_new_cluster")
-            if forced:
-                return forced
+        try:
+            for job in self._preparations():
+                launcher.run(job, self.config, self._environment)
+        except launcher.NodeEnds as ended:
+            return ended.code
         if not self.config.force_new_cluster and not lost_member.may_start(self.config):
             return Exit.REMOVED
         self._open_monitoring()
@@ -271,9 +257,16 @@ class Supervisor:
                 log.info(f"{name} has stopped crashing")
         self._crash_loops = looping
 
-    def _run_first(self, module: str) -> int:
-        """Run a module to completion before the node's processes start. Returns its exit code."""
-        return spawn([module, self._node_json], environment=self._environment).wait()
+    def _preparations(self) -> Iterator[launcher.Job]:
+        """The jobs that must succeed before the node's processes start. Each is chosen after the previous has run."""
+        config = self.config
+        store = Path(config.store_dir)
+        if config.tls is not None or config.peer_tls.certificate:
+            yield launcher.CERTIFICATES
+        if not detection.is_current(Path(config.data_dir), store, Path(config.wal_dir)):
+            yield launcher.MIGRATION
+        if config.force_new_cluster or store_dir.forced(store).exists():
+            yield launcher.FORCE_NEW_CLUSTER
 
     def _open_monitoring(self) -> None:
         """Listen now, and start the server when its first client connects."""

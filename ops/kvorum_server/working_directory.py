@@ -2,7 +2,7 @@
 
 The image's working directory is its volume, so a file that a command writes there outlives the container. etcd's image
 works in /, so a command for it can name a mount without the leading slash. Such a command gets that directory.
-Data directories are looked for in both (cluster/startup/places.py).
+Data directories are looked for in both (cluster/datadir/places.py).
 """
 
 from __future__ import annotations

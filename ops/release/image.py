@@ -4,7 +4,7 @@ The image has no entry point, like etcd's, so a command such as `etcd --name a` 
 layout that also has Docker's manifest.json, so both `podman load` and `docker load` read it.
 
 The working directory is the volume. etcd's commands change to /, and a node finds data in both
-(cluster/startup/places.py).
+(cluster/datadir/places.py).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ They get the same positions here, so HashKV is the same. Compacted history is sw
 near the size of the original however many changes there are.
 
 What is written depends only on the calls. Until `finish` the lease index is out of date, so the caller must not let a
-node use the store after a crash (cluster/cli/restore/target_dirs.py). Memory holds the leases and one batch. Pure.
+node use the store after a crash (cluster/datadir/restore/target_dirs.py). Memory holds the leases and one batch. Pure.
 """
 
 from __future__ import annotations

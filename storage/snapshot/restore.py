@@ -15,7 +15,7 @@ The applied index of the store is RESTORED, the entry that represents the snapsh
 written depends only on the snapshot and the arguments, so members restored from one file begin with the same store.
 
 The state is written last, so a crash leaves a store without one. The caller must not let a node use such a store
-(cluster/cli/restore/from_snapshot.py). Memory holds the leases and one batch, whatever the number of keys. Pure.
+(cluster/datadir/restore/from_snapshot.py). Memory holds the leases and one batch, whatever the number of keys. Pure.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ def auxiliary(store: Path, suffix: str) -> Path:
 
 
 def forced(store: Path) -> Path:
-    """Where the survivor of a cluster builds its next store (cluster/startup/revision_bump.py)."""
+    """Where the survivor of a cluster builds its next store (cluster/datadir/revision_bump.py)."""
     return auxiliary(store, "forced")
 
 

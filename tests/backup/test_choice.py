@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from cluster.cli import main
-from cluster.cli.restore import verify_archive
+from cluster.datadir.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import choice, layout, past, point

@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import main
-from cluster.cli.restore import first_start, from_snapshot
 from cluster.config import node
 from cluster.config.node import NodeConfig
+from cluster.datadir import data_dir, provisional
+from cluster.datadir.restore import first_start, from_snapshot
 from cluster.runtime.exits import Exit
-from cluster.startup import data_dir, initial_backup, provisional
+from cluster.startup import initial_backup
 from kvorum.backup import encryption
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace

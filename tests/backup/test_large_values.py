@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.cli.restore import from_archive
-from cluster.cli.restore.from_snapshot import Options
+from cluster.datadir.restore import from_archive
+from cluster.datadir.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import point
 from kvorum.backup.point import Target

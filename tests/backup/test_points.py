@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from google.protobuf.message import Message
 
-from cluster.cli.restore import from_archive, verify_archive
-from cluster.cli.restore.from_snapshot import Options
+from cluster.datadir.restore import from_archive, verify_archive
+from cluster.datadir.restore.from_snapshot import Options
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum.backup import past, point

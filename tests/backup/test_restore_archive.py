@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import main
-from cluster.cli.restore import verify_archive
+from cluster.datadir.restore import verify_archive
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.backup import encryption, past, point

@@ -12,8 +12,8 @@ from cluster.certificates import issuing
 from cluster.cli import check
 from cluster.cli.main import main
 from cluster.config import curve, node
+from cluster.datadir.data_dir import DataDir
 from cluster.runtime import memory_limit
-from cluster.startup.data_dir import DataDir
 
 NOW = time.time()
 CA = issuing.make_ca("ca", NOW - 100 * issuing.DAY)

@@ -16,8 +16,9 @@ import pytest
 from cluster.config.discovery import find_members
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
-from cluster.startup import configuration, places
-from cluster.startup.data_dir import DataDir
+from cluster.datadir import places
+from cluster.datadir.data_dir import DataDir
+from cluster.startup import configuration
 
 RECORDS = {
     "_etcd-server._tcp.example.com.": ["0 0 2380 infra0.example.com.", "0 0 2380 localhost."],

@@ -16,8 +16,8 @@ import pytest
 
 from cluster.cli import export, wal
 from cluster.config.node import resolve
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import DataDir, UnusableDataDir
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from native._wal import lib

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import local
-from cluster.cli.restore import from_archive, from_snapshot
 from cluster.config.node import resolve
+from cluster.datadir.restore import from_archive, from_snapshot
 from cluster.runtime.exits import Exit
 from kvorum.wire import Method
 from tests.releases import archives, contents, format_5, trees

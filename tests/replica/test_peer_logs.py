@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.datadir.data_dir import UnusableDataDir
 from cluster.replica import peer_logs
 from cluster.replica.peer_logs import PeerLogs
 from cluster.runtime.exits import Exit
-from cluster.startup.data_dir import UnusableDataDir
 
 
 def test_the_first_log_of_a_peer_is_remembered(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig, resolve
+from cluster.datadir import force_new_cluster, whole_log
 from cluster.runtime import last_quorum
-from cluster.startup import force_new_cluster, whole_log
 from kvorum import etcd_pb2 as pb
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import resolve
-from cluster.startup.data_dir import DataDir, UnusableDataDir
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 
 
 def start(data: Path, files: list[str], settings: dict[str, str]) -> None:

@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import NodeConfig, resolve
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime.exits import Exit
 from cluster.runtime.run_dir import RunDir
-from cluster.startup.data_dir import DataDir, UnusableDataDir
 from storage import failpoint
 from tests.conftest import environment
 
@@ -183,7 +183,7 @@ def test_epochs_rise_over_the_life_of_the_directory(tmp_path: Path) -> None:
 def test_a_crash_in_the_middle_of_an_epoch_never_gives_it_out_twice(tmp_path: Path, where: str) -> None:
     """An epoch is returned only when it is durable. The crash is a real SIGKILL."""
     script = (
-        "import sys; from cluster.config.node import resolve; from cluster.startup.data_dir import DataDir\n"
+        "import sys; from cluster.config.node import resolve; from cluster.datadir.data_dir import DataDir\n"
         "data = DataDir.open(resolve({'data-dir': sys.argv[1]}))\n"
         "while True: print(data.next_epoch(), flush=True)\n"
     )

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import NodeConfig, resolve
+from cluster.datadir import data_dir
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime.exits import Exit
-from cluster.startup import data_dir
-from cluster.startup.data_dir import DataDir, UnusableDataDir
 from tests.support.os_errors import failing
 
 

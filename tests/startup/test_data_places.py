@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from cluster.config.settings import ConfigError
-from cluster.startup import places
+from cluster.datadir import places
+from cluster.datadir.data_dir import DataDir
 from cluster.startup.configuration import configuration
-from cluster.startup.data_dir import DataDir
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.startup.force_new_cluster import open_store
+from cluster.datadir.force_new_cluster import open_store
 from storage import failpoint
 from storage.engine.rocks_errors import StoreDamaged
 from storage.snapshot import damage, replacement

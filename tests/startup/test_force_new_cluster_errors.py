@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.datadir import revision_bump, whole_log
 from cluster.runtime.exits import Exit
-from cluster.startup import revision_bump, whole_log
 from storage.engine.rocks_errors import StoreDamaged
 from storage.log.wal import TEST_VARIABLE
 from storage.snapshot import replacement, store_dir

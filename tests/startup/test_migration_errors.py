@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import NodeConfig, resolve
+from cluster.datadir.data_dir import DataDir
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import Process
-from cluster.startup import migration, migration_main
-from cluster.startup.data_dir import DataDir
+from cluster.startup import launcher, migration_main
 from storage.engine.rocks_errors import StoreDamaged
 from storage.migrations import detection, driver
 from storage.migrations.old_log import OldLogDamaged
@@ -79,8 +79,8 @@ def test_a_stop_is_not_a_failure(config: NodeConfig, monkeypatch, capfd) -> None
     ids=["not started", "killed"],
 )
 def test_the_node_does_not_start_without_the_outcome(config: NodeConfig, monkeypatch, capfd, spawn, text) -> None:
-    monkeypatch.setattr(migration, "spawn", spawn)
-    with closing(DataDir.open(config)) as data:
-        Path(config.data_dir, detection.MEMBER_MIGRATING).touch()
-        assert migration.run(data, "node.json", {}) == 1
+    monkeypatch.setattr(launcher, "spawn", spawn)
+    with closing(DataDir.open(config)), pytest.raises(launcher.NodeEnds) as ended:
+        launcher.run(launcher.MIGRATION, config._replace(run_dir=config.data_dir), {})
+    assert ended.value.code == 1
     assert text in capfd.readouterr().err

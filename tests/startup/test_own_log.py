@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from cluster.datadir import own_log
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.own_log import OwnLog
 from cluster.runtime.exits import Exit
-from cluster.startup import own_log
-from cluster.startup.data_dir import UnusableDataDir
-from cluster.startup.own_log import OwnLog
 
 
 @pytest.mark.parametrize(("log_id", "is_new", "lost"), [(5, True, False), (5, False, False), (6, True, True)])

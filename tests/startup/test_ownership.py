@@ -10,10 +10,10 @@ import pytest
 
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.node import NodeConfig, resolve
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.startup import configuration
-from cluster.startup.data_dir import DataDir, UnusableDataDir
 
 Settings = dict[str, str]
 

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import resolve
-from cluster.startup import data_dir, provisional, succession
-from cluster.startup.data_dir import DataDir
-from cluster.startup.own_log import OwnLog
+from cluster.datadir import data_dir, provisional, succession
+from cluster.datadir.data_dir import DataDir
+from cluster.datadir.own_log import OwnLog
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 

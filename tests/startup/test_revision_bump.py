@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.startup import revision_bump
+from cluster.datadir import revision_bump
 from storage.engine.rocks import RocksEngine
 from storage.log import wal
 from storage.snapshot import replacement, store_dir

@@ -4,7 +4,7 @@
               ◀── Response, with the membership ───────
     a majority of the voters consents, and the leader is among them
               ── approved Application ─▶ the leader     removes the old member; in the next round it adds a learner
-    the membership lists the applicant ─▶ it restarts under the new ID (cluster/startup/provisional.py)
+    the membership lists the applicant ─▶ it restarts under the new ID (cluster/datadir/provisional.py)
     its store has caught up ── ChangeRequest ─▶ the leader promotes it
 
 An empty member first runs under the ID that --initial-cluster gives it, and founds a cluster only if all listed members

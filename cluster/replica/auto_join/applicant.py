@@ -52,7 +52,7 @@ class Records(Protocol):
 
 
 class Applicant:
-    """Acts for a provisional member (cluster/startup/provisional.py), until it is admitted or has a new identity.
+    """Acts for a provisional member (cluster/datadir/provisional.py), until it is admitted or has a new identity.
 
     Args:
       new_id: random, and the same after a restart.

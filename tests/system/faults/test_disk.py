@@ -197,7 +197,7 @@ def test_a_sync_of_the_store_that_fails_ends_the_node_and_loses_nothing_acknowle
 
 
 def test_when_the_epoch_cannot_be_synced_the_node_ends(tmp_path: Path) -> None:
-    """cluster/startup/data_dir.py: if an epoch were used twice, messages of a dead process could not be recognised."""
+    """cluster/datadir/data_dir.py: if an epoch were used twice, messages of a dead process could not be recognised."""
     with Disks(tmp_path, nodes=1) as cluster:
         cluster.fail(0, "/epoch", 1)
         cluster.kill(0, "watch")

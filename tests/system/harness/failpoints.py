@@ -15,14 +15,14 @@ RUN_BY = {
     "cluster/apply/space/sweeper.py": "apply",
     "cluster/watch/delivery.py": "watch",
     "cluster/supervisor/supervisor.py": "supervisor",
-    "cluster/startup/data_dir.py": "supervisor",
+    "cluster/datadir/data_dir.py": "supervisor",
 }
 """The process that runs the code of a file."""
 TESTED_ELSEWHERE = {
     "cluster/apply/snapshots/exporter.py": "test_snapshot.py",
-    "cluster/cli/restore/target_dirs.py": "test_restore_refusals.py",
-    "cluster/startup/revision_bump.py": "test_revision_bump.py",
-    "cluster/startup/provisional.py": "tests/system/members/test_auto_join.py",
+    "cluster/datadir/restore/target_dirs.py": "test_restore_refusals.py",
+    "cluster/datadir/revision_bump.py": "test_revision_bump.py",
+    "cluster/datadir/provisional.py": "tests/system/members/test_auto_join.py",
     "cluster/replica/auto_join/applicant.py": "tests/simulation/test_auto_join.py",
     "cluster/replica/auto_join/sponsor.py": "tests/simulation/test_auto_join.py",
     "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",

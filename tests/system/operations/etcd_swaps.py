@@ -16,10 +16,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from cluster.cli.restore.from_etcd import import_etcd
 from cluster.config.node import NodeConfig
+from cluster.datadir.data_dir import DataDir
+from cluster.datadir.restore.from_etcd import import_etcd
 from cluster.startup import configuration
-from cluster.startup.data_dir import DataDir
 from tests import etcd_build
 from tests.support import etcds
 

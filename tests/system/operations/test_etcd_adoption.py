@@ -17,11 +17,11 @@ from collections import Counter
 import pytest
 
 from cluster.cli import main
-from cluster.cli.restore import from_snapshot
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
-from cluster.startup import etcd_files, etcd_receipt
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.etcd import etcd_files, etcd_receipt
+from cluster.datadir.restore import from_snapshot
 from tests import etcd_build
 from tests.conftest import environment
 from tests.releases import trees
@@ -163,7 +163,7 @@ def test_an_interrupted_import_is_repeated_with_etcds_later_writes(tmp_path):
     for key, point in zip("ab", ("datadir.epoch.before_rename", "restore.before_rename"), strict=True):
         with running("3.5", data) as api:
             api.put(key)
-        command = [sys.executable, "-m", "cluster.cli.restore.from_etcd", tmp_path / "node.json"]
+        command = [sys.executable, "-m", "cluster.datadir.restore.from_etcd", tmp_path / "node.json"]
         env = environment(KVORUM_FAILPOINT=f"{point}:panic")
         assert subprocess.run(command, env=env, cwd=ROOT, timeout=60, check=False).returncode == -signal.SIGKILL
     with Cluster(tmp_path / "cluster", 1, {"data-dir": str(data)}) as cluster:

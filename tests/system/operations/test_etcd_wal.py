@@ -9,7 +9,7 @@ from collections import Counter
 
 import pytest
 
-from cluster.startup import etcd_files, etcd_state, etcd_wal
+from cluster.datadir.etcd import etcd_files, etcd_state, etcd_wal
 from kvorum._bbolt import Damaged, Database
 from native._wal import lib
 from tests.system.operations.etcd_swaps import LAZY, VERSIONS, b64, running

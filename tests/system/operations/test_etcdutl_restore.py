@@ -13,10 +13,11 @@ import sys
 import pytest
 
 from cluster.cli import local
-from cluster.cli.restore import from_snapshot
 from cluster.config.node import resolve
-from cluster.startup import data_dir, etcd_files
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.datadir import data_dir
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.etcd import etcd_files
+from cluster.datadir.restore import from_snapshot
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.snapshot import export
@@ -174,7 +175,7 @@ def test_the_next_start_repeats_an_interrupted_import(data, tmp_path, points):
     before = etcds_files(data)
     resolve({"data-dir": str(data)}).save(str(tmp_path / "node.json"))
     for point in points:
-        command = [sys.executable, "-m", "cluster.cli.restore.from_etcd", tmp_path / "node.json"]
+        command = [sys.executable, "-m", "cluster.datadir.restore.from_etcd", tmp_path / "node.json"]
         env = environment(KVORUM_FAILPOINT=f"{point}:panic")
         assert subprocess.run(command, env=env, cwd=ROOT, timeout=60, check=False).returncode == -signal.SIGKILL
     with Cluster(tmp_path / "cluster", 1, {"data-dir": str(data)}) as cluster:

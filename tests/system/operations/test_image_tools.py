@@ -14,7 +14,8 @@ import pytest
 import kvorum
 from cluster.certificates import issuing
 from cluster.config.node import resolve
-from cluster.startup import configuration, data_dir
+from cluster.datadir import data_dir
+from cluster.startup import configuration
 from storage.snapshot import export
 from tests import etcd_build
 from tests.conftest import environment

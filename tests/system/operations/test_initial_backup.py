@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import kvorum
+from cluster.datadir import provisional
+from cluster.datadir.data_dir import MEMBER_RESTORING
 from cluster.runtime.exits import Exit
-from cluster.startup import provisional
-from cluster.startup.data_dir import MEMBER_RESTORING
 from kvorum import errors
 from tests.backup.archived import Archived
 from tests.support.backup_agents import agent, await_backup

@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import main
-from cluster.cli.restore import from_snapshot
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
+from cluster.datadir import data_dir
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
+from cluster.datadir.restore import from_snapshot
 from cluster.runtime.exits import Exit
-from cluster.startup import configuration, data_dir
-from cluster.startup.data_dir import DataDir, UnusableDataDir
+from cluster.startup import configuration
 from storage import failpoint
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace

@@ -234,7 +234,7 @@ def open_files(pid: int, prefix: str) -> set[str]:
 
 
 def test_a_child_is_not_started_beside_a_predecessor_that_still_holds_its_lock(node: Node) -> None:
-    """cluster/startup/data_dir.py: a process in an uninterruptible fsync could still write."""
+    """cluster/datadir/data_dir.py: a process in an uninterruptible fsync could still write."""
     node.start()
     os.kill(node.pids()["supervisor"], signal.SIGTERM)
     node.wait()

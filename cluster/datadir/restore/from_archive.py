@@ -3,7 +3,7 @@
     snapshot ──decrypt──▶ a file without a name in DATA-DIR ──storage.snapshot.restore──▶ DATA-DIR/store
     changes up to the point (kvorum/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
 
-The rest is as for a snapshot file (cluster/cli/restore/from_snapshot.py), including the safety against crashes. The
+The rest is as for a snapshot file (cluster/datadir/restore/from_snapshot.py), including the safety against crashes. The
 point is known only after the changes have been read, so `snapshot_id` is set last. It covers the history, the point and
 the flags, but not the chain, because all chains lead to the same data. Members that were restored to different points,
 for example while an agent was still writing, therefore ignore each other.
@@ -25,13 +25,13 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.cli.restore import from_snapshot as restore
-from cluster.cli.restore import target_dirs
-from cluster.cli.restore.from_snapshot import Options, Refused
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
+from cluster.datadir import data_dir
+from cluster.datadir.restore import from_snapshot as restore
+from cluster.datadir.restore import target_dirs
+from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.runtime.exits import Exit
-from cluster.startup import data_dir
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from kvorum._cli import progress, times

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Any
 
-from cluster.startup.etcd_wal import fields
+from cluster.datadir.etcd.etcd_wal import fields
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 

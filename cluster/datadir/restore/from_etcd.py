@@ -1,8 +1,8 @@
-"""The process that imports etcd's data at a node's first start (cluster/startup/etcd_data.py has the rule).
+"""The process that imports etcd's data at a node's first start (cluster/datadir/etcd/etcd_data.py has the rule).
 
 It is `kvorum snapshot restore` of member/snap/db, with the ids and members in etcd's files. Those are only read, so the
-next start can repeat an interrupted import (cluster/cli/restore/target_dirs.py). etcd is locked out from the check of
-its files to the commit.
+next start can repeat an interrupted import (cluster/datadir/restore/target_dirs.py). etcd is locked out from the check
+of its files to the commit.
 
 The members that etcdutl has restored must agree on a `snapshot_id`. Each has its own run of etcdutl, which does not lay
 out the file in the same way every time. So the id is a checksum of the imported entries, not of the file.
@@ -18,14 +18,15 @@ from native import compile
 if __name__ == "__main__":
     compile.prefer()  # before the imports that it applies to
 
-from cluster.cli.restore import from_snapshot, target_dirs
 from cluster.config.node import NodeConfig
-from cluster.runtime import log, memory_limit
-from cluster.runtime.child import die_with_parent
+from cluster.datadir import access, data_dir
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.etcd import etcd_files, etcd_state
+from cluster.datadir.restore import from_snapshot, target_dirs
+from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup import access, data_dir, etcd_files, etcd_state
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.startup.entry import enter
 from kvorum._bbolt import Damaged
 from kvorum.backup import snapshot_file
 
@@ -51,10 +52,7 @@ def import_etcd(config: NodeConfig) -> None:
 
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
-    die_with_parent()
-    memory_limit.fit()
-    config = NodeConfig.load(argv[0])
-    log.inherit(f"{config.name}/import")
+    config = enter(argv, "import")
     try:
         import_etcd(config)
     except UnusableDataDir as unusable:

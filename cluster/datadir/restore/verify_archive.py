@@ -20,8 +20,8 @@ from dataclasses import asdict, dataclass, field
 from itertools import groupby, islice
 from pathlib import Path
 
-from cluster.cli.restore import from_archive
-from cluster.cli.restore.from_snapshot import Options, Refused
+from cluster.datadir.restore import from_archive
+from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum._bbolt import Damaged

@@ -16,7 +16,7 @@ If a crash interrupted the installation of a snapshot, the installation is compl
 that opens is used as it is, and the node keeps reporting the damage.
 
 The supervisor runs this module before the node's processes start, in a separate process because it opens the store.
-It also does so without the flag if a revision bump was interrupted (cluster/startup/revision_bump.py).
+It also does so without the flag if a revision bump was interrupted (cluster/datadir/revision_bump.py).
 """
 
 from __future__ import annotations
@@ -29,13 +29,14 @@ from pathlib import Path
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
-from cluster.runtime import last_quorum, log, memory_limit
+from cluster.datadir import revision_bump
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.own_log import OwnLog
+from cluster.runtime import last_quorum, log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup import revision_bump
-from cluster.startup.data_dir import UnusableDataDir
+from cluster.startup.entry import enter
 from cluster.startup.join import is_running
-from cluster.startup.own_log import OwnLog
 from kvorum import etcd_pb2 as pb
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -156,8 +157,7 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
 
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
-    config = NodeConfig.load(argv[0])
-    memory_limit.fit(config)
+    config = enter(argv, "recovery")
     try:
         wal, found = WriteAheadLog.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)
         with closing(wal):

@@ -28,7 +28,7 @@ SUCCESSOR = "successor.json"
 NO_SUCCESSOR = "null\n"
 ADMITTED = "log.json"
 REFUSED = "refused.json"
-"""For these two, see cluster/startup/own_log.py."""
+"""For these two, see cluster/datadir/own_log.py."""
 _RECORDS = ("peers.json", "quorum.json", "reserve", "pids.json", "kvorum-native.key", REFUSED)
 
 

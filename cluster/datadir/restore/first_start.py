@@ -1,6 +1,6 @@
 """The process that restores --initial-backup at a node's first start (cluster/startup/initial_backup.py has the rule).
 
-The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/cli/restore/target_dirs.py). If a
+The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/datadir/restore/target_dirs.py). If a
 cluster is running, the process also exits with 0, and leaves the data directory without a member.
 
 The members cannot exchange a point, as an operator does between machines, and yet must restore the same one. A file or
@@ -24,13 +24,14 @@ from native import compile
 if __name__ == "__main__":
     compile.prefer()  # before the imports that it applies to
 
-from cluster.cli.restore import from_archive, from_snapshot, target_dirs
-from cluster.cli.restore.from_snapshot import Options, Refused
 from cluster.config.node import NodeConfig
-from cluster.runtime import log, memory_limit
-from cluster.runtime.child import die_with_parent
+from cluster.datadir import data_dir
+from cluster.datadir.restore import from_archive, from_snapshot, target_dirs
+from cluster.datadir.restore.from_snapshot import Options, Refused
+from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import data_dir, join
+from cluster.startup import join
+from cluster.startup.entry import enter
 from kvorum.backup import point
 from kvorum.backup.archive import Archive
 from kvorum.backup.layout import Point
@@ -112,10 +113,7 @@ def _restore_reading(config: NodeConfig, options: Options, base: int | None, rea
 
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
-    die_with_parent()
-    memory_limit.fit()
-    config = NodeConfig.load(argv[0])
-    log.inherit(f"{config.name}/restore")
+    config = enter(argv, "restore")
     try:
         restore_or_join(config)
     except from_snapshot.ERRORS as error:

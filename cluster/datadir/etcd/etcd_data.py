@@ -23,15 +23,16 @@ from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
+from cluster.datadir import places
+from cluster.datadir.etcd import etcd_files, etcd_receipt
+from cluster.datadir.etcd.etcd_files import DATABASE, Files, Refused
+from cluster.datadir.etcd.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
+from cluster.datadir.ownership import Owner, own_entry
 from cluster.runtime import log
-from cluster.startup import etcd_files, etcd_receipt, places
-from cluster.startup.etcd_files import DATABASE, Files, Refused
-from cluster.startup.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
-from cluster.startup.ownership import Owner, own_entry
 from storage.log.configuration import MEMBERS_MAX
 
 if TYPE_CHECKING:
-    from cluster.startup.etcd_state import State
+    from cluster.datadir.etcd.etcd_state import State
 
 _CATCH_UP = (
     "Stop etcd's clients, start etcd on this data, wait until it is healthy, and stop it with SIGTERM. With etcd 3.4, "
@@ -87,7 +88,7 @@ def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
 
 
 def _checked_state(files: Files) -> State:
-    from cluster.startup import etcd_state  # loads protobuf
+    from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._bbolt import Damaged
     from kvorum.backup import snapshot_file
 

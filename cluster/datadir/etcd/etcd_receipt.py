@@ -21,7 +21,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.startup.etcd_files import Files
+from cluster.datadir.etcd.etcd_files import Files
 from kvorum._files import sync_dir
 
 NAME = "etcdutl.json"
@@ -70,7 +70,7 @@ def identify(files: Files, receipt: Receipt | None) -> Data:
 
 
 def _read(files: Files, stamp: str) -> Data:
-    from cluster.startup import etcd_state  # loads protobuf
+    from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._bbolt import Damaged
     from kvorum.backup import snapshot_file
 
@@ -115,7 +115,7 @@ def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
     etcdutl since its import. Raises OSError."""
     receipt, member, epoch = (Path(data_dir, name) for name in (NAME, "member.json", "epoch"))
     if not data.restored_at:
-        from cluster.startup import etcd_state  # loads protobuf
+        from cluster.datadir.etcd import etcd_state  # loads protobuf
 
         return epoch.exists() and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
     if not receipt.exists():

@@ -2,7 +2,7 @@
 
     FILE ──sha256──▶ storage.snapshot.restore ──▶ DATA-DIR/store
                      a new log       ──▶ DATA-DIR/wal, or WAL-DIR
-                     member.json     ──▶ DATA-DIR, last (cluster/cli/restore/target_dirs.py)
+                     member.json     ──▶ DATA-DIR, last (cluster/datadir/restore/target_dirs.py)
 
 All members are restored from the same file. They form a new cluster: their ids follow from the settings, as for members
 that start empty. Their Raft logs are empty, and begin after the placeholder entry that represents the snapshot
@@ -26,14 +26,15 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.cli.restore import target_dirs
-from cluster.cli.restore.initial_members import stale_members
 from cluster.config import node
 from cluster.config.node import NodeConfig
+from cluster.datadir import places
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.etcd import etcd_data, etcd_files
+from cluster.datadir.restore import target_dirs
+from cluster.datadir.restore.initial_members import stale_members
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup import etcd_data, etcd_files, places
-from cluster.startup.data_dir import UnusableDataDir
 from kvorum._bbolt import Damaged, Database
 from kvorum._cli import progress
 from kvorum.backup import snapshot_file

@@ -13,9 +13,9 @@ from __future__ import annotations
 import contextlib
 
 from cluster.config.node import NodeConfig
+from cluster.datadir import data_dir, provisional
+from cluster.datadir.data_dir import DataDir
 from cluster.runtime import log
-from cluster.startup import data_dir, provisional
-from cluster.startup.data_dir import DataDir
 
 
 def settle(config: NodeConfig) -> None:

@@ -25,7 +25,7 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
-from cluster.startup import whole_log
+from cluster.datadir import whole_log
 from kvorum._files import sync_dir
 from storage import row_keys, store_state
 from storage.engine.base import Batch

@@ -8,16 +8,16 @@
       epoch              how many processes have been started since the directory was created
       peers.json         the id of each peer's log (cluster/replica/peer_logs.py)
       quorum.json        when this member last had a leader (cluster/runtime/last_quorum.py)
-      log.json           the id of this member's log (cluster/startup/own_log.py)
+      log.json           the id of this member's log (cluster/datadir/own_log.py)
       refused.json       a log that the peers have refused, if there is one
-      provisional        the member has not been admitted yet (cluster/startup/provisional.py)
+      provisional        the member has not been admitted yet (cluster/datadir/provisional.py)
       successor.json     the identity that is about to replace that of a provisional member
-      etcdutl.json       the data of etcd that the member has imported (cluster/startup/etcd_receipt.py)
+      etcdutl.json       the data of etcd that the member has imported (cluster/datadir/etcd/etcd_receipt.py)
       pids.json          the running processes, for operators and tests; nothing depends on it
       wal/  store/       the log and the keyspace, which have checks of their own
       store.*            a received snapshot that is about to replace store/ (storage/snapshot/replacement.py)
       member.json.migrating   member.json, while migrated data replaces the old (storage/migrations/driver.py)
-      member.json.restoring   member.json, until a restore is complete (cluster/cli/restore/target_dirs.py)
+      member.json.restoring   member.json, until a restore is complete (cluster/datadir/restore/target_dirs.py)
 
 Locks. The supervisor's lock keeps a second supervisor out. That is not enough after a supervisor was killed: its
 processes receive SIGKILL too, but one of them may be in an uninterruptible fsync, and would finish its write while its
@@ -47,10 +47,11 @@ from typing import Any
 from cluster.config import bystanders
 from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
+from cluster.datadir import access, ownership, provisional
+from cluster.datadir.etcd import etcd_data, etcd_files
+from cluster.datadir.ownership import Owner
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.startup import access, etcd_data, etcd_files, ownership, provisional
-from cluster.startup.ownership import Owner
 from kvorum._files import sync_dir
 from storage import formats
 from storage.failpoint import hit
@@ -135,7 +136,7 @@ class DataDir:
 
         Raises BlockingIOError while an earlier process called `child` has not completely ended.
         """
-        return lock(os.path.join(self.path, f"LOCK.{child}"))
+        return lock_process(self.path, child)
 
     def children(self) -> list[str]:
         """The names of all processes that were ever started here."""
@@ -566,6 +567,11 @@ def _restrict(path: str) -> None:
             log.info(f"{path} was accessible to other users (mode {mode:o}); the mode is 700 now")
         except PermissionError:
             log.warn(f"{path} is accessible to other users (mode {mode:o}), and this user cannot change its mode")
+
+
+def lock_process(data_dir: str, name: str) -> int:
+    """Like `DataDir.lock_for`."""
+    return lock(os.path.join(data_dir, f"LOCK.{name}"))
 
 
 def lock(path: str) -> int:

@@ -9,7 +9,7 @@ file is durable leaves only the other checks, and the next start writes it.
 
 refused.json keeps a refused member stopped, although the peers that refused it may be down at its next start. It
 applies to the refused log and to any new log. After a crash before the file is durable, the next start asks the peers
-again. With --auto-join, it only keeps a provisional member from being admitted (cluster/startup/provisional.py).
+again. With --auto-join, it only keeps a provisional member from being admitted (cluster/datadir/provisional.py).
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ import json
 import os
 
 from cluster.config.node import NodeConfig
+from cluster.datadir import provisional
+from cluster.datadir.data_dir import UnusableDataDir, record_successor, replace_file
+from cluster.datadir.provisional import ADMITTED, REFUSED
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import provisional
-from cluster.startup.data_dir import UnusableDataDir, record_successor, replace_file
-from cluster.startup.provisional import ADMITTED, REFUSED
 
 
 class OwnLog:

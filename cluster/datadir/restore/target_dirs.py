@@ -10,7 +10,7 @@ marker and removes what the interrupted one has left; the marker goes last, so t
 The marker names the WAL directory. Another member may have begun to use that one since, so a WAL that is locked or has
 entries is never removed. A restore writes no entries.
 
-The restore of --initial-backup first marks the member as provisional (cluster/startup/provisional.py), and any other
+The restore of --initial-backup first marks the member as provisional (cluster/datadir/provisional.py), and any other
 restore first removes that mark. So an operator's restore is never mistaken for an automatic one.
 """
 
@@ -22,8 +22,9 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.startup import data_dir, etcd_files, etcd_receipt, provisional
-from cluster.startup.data_dir import MEMBER_RESTORING
+from cluster.datadir import data_dir, provisional
+from cluster.datadir.data_dir import MEMBER_RESTORING
+from cluster.datadir.etcd import etcd_files, etcd_receipt
 from native import segments
 from storage.failpoint import hit
 from storage.log import wal as journal

@@ -18,9 +18,9 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from cluster.startup import etcd_replay
-from cluster.startup.etcd_files import Files
-from cluster.startup.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
+from cluster.datadir.etcd import etcd_replay
+from cluster.datadir.etcd.etcd_files import Files
+from cluster.datadir.etcd.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
 from kvorum._bbolt import Damaged, Database
 from storage import row_keys
 from storage.snapshot.export import DELETIONS

@@ -1,0 +1,1 @@
+"""The data directory: its files, the decision of how a node starts from it, and the operations that fill it."""
