@@ -127,6 +127,8 @@ class MemberOptions(NamedTuple):
     lease_seconds_min: int
     strict_reconfig: bool
     learners_max: int
+    promotes_itself: bool
+    """As a learner, this member asks to become a voter (--auto-join)."""
     corruption_check: tuple[int, bool]
     """The interval in seconds, and whether to check at start-up."""
     measure: Callable[[], Sequence[pb.Metric]]
@@ -181,14 +183,25 @@ class Applyd:
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies, calls.origins)
-        audited = self._audit is not None
-        self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
         request_bytes_max = member.limits.max_request_bytes
         self._maintenance = maintenance = Maintenance(
-            session, calls, reads, space, catch_up, auth.root, request_bytes_max, member.measure, link.share_trouble
+            session,
+            calls,
+            reads,
+            space,
+            catch_up,
+            auth.root,
+            request_bytes_max,
+            member.measure,
+            link.share_trouble,
+            member.promotes_itself,
         )
-        self._readiness = maintenance.readiness
+        self._readiness = readiness = maintenance.readiness
+        audited = self._audit is not None
+        self._admission = Admission(
+            session, calls, auth, reads, readiness, space.quota, sessions, member.limits, audited
+        )
         self._membership = changes = MembershipChanges(
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )

@@ -168,6 +168,7 @@ def _options(
             lease_seconds_min=-(-3 * config.election_ms // 2000),
             strict_reconfig=config.strict_reconfig_check,
             learners_max=config.max_learners,
+            promotes_itself=config.auto_join,
             corruption_check=(config.corrupt_check_seconds, config.initial_corrupt_check),
             measure=measurements.read,
         ),

@@ -39,7 +39,8 @@ _VERSION = re.compile(r"\d+\.\d+(\.\d+)?")
 
 
 class Maintenance:
-    """`request_bytes_max` is the limit that Hello reports to clients. `measure` returns this node's metrics."""
+    """`request_bytes_max` is the limit that Hello reports to clients. `measure` returns this node's metrics.
+    `share_trouble` and `promotes_itself`: see Readiness."""
 
     def __init__(
         self,
@@ -52,6 +53,7 @@ class Maintenance:
         request_bytes_max: int,
         measure: Callable[[], Sequence[pb.Metric]],
         share_trouble: Callable[[int], None],
+        promotes_itself: bool,
     ) -> None:
         self._keyspace, self._node, self._raft = session.keyspace, session.node, session.raft
         self._reader, self._replies, self._catch_up = reads.reader, calls.replies, catch_up
@@ -62,7 +64,7 @@ class Maintenance:
         self._members: list[pb.MemberPublish] = []  # at the last tick
         self.is_published = False
         self.readiness = Readiness(
-            session, reads.pending, space, catch_up, root, lambda: self.is_published, share_trouble
+            session, reads.pending, space, catch_up, root, lambda: self.is_published, share_trouble, promotes_itself
         )
         self.cluster_version = ""
 
@@ -96,7 +98,8 @@ class Maintenance:
         applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
-        if self.readiness.availability.has_left and self.readiness.problem:
+        availability = self.readiness.availability
+        if self.readiness.problem and (availability.has_left or availability.waits):
             problems.append(self.readiness.refusal)
         reply = pb.StatusResponse(
             version=node.etcd_version,
@@ -115,7 +118,7 @@ class Maintenance:
             cluster_version=self.cluster_version if request.cluster else "",
         )
         if request.cluster:
-            reply.not_ready, reply.redirects = self.readiness.problem, self.readiness.availability.redirects
+            reply.not_ready, reply.redirects = self.readiness.problem, availability.redirects
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)

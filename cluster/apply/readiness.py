@@ -2,11 +2,18 @@
 
 A member is *ready* if it has applied a read index, and can write. /readyz, the log and systemd's notification report
 that. The read index must be applied within an election timeout of its request, because a long catch-up leaves a new
-backlog. A member that has been out of touch (cluster/replica/leader_contact.py) needs another.
+backlog. A member that has been out of touch (cluster/replica/leader_contact.py) needs another. A learner that
+promotes itself (--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
 
 cluster/serving/availability.py decides from the trouble whether clients should use other members. Native clients move
 on after an error, so they get one if this member cannot apply their calls: it *refuses*. Status and serializable reads
-are always served on the native port, where operators look for the cause.
+are still served on the native port, where operators look for the cause.
+
+A member *waits* until it is admitted and its store has the entry that added it, and serves no data meanwhile
+(cluster/apply/reads/recovery.py). A program may start a cluster and connect at once, so at first the clients wait too.
+
+    start ──▶ WAITING: calls wait ──the recovery and a request would have timed out, or it needs a new ID──▶
+              WAITING_LONG: it *turns clients away*, as a stopped member would
 
 Safety does not depend on any of this.
 """
@@ -18,15 +25,21 @@ from collections.abc import Callable
 from cluster.apply.auth.root_password import CLOSED, RootPassword
 from cluster.apply.proposer.builder import Session
 from cluster.apply.reads.read_index import PendingReads
+from cluster.apply.reads.recovery import RECOVERY_ELECTIONS
 from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
-from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE
+from cluster.ipc.message_types import AWAITS_NEW_ID, BEHIND, DISK_FULL, NO_TROUBLE, WAITING, WAITING_LONG
 from cluster.runtime import log
 from cluster.serving.availability import Availability, out_of_touch_ticks
 
 CATCHING_UP = "it has not caught up with a leader"
 NO_SPACE = "its disk is full"
 UNPUBLISHED = "the member list does not have its name and URLs yet"
+NOT_ADMITTED = "it has never participated in its cluster, and waits until enough of its peers admit it"
+NEEDS_NEW_ID = "it is empty, and waits until a running cluster adds it (--auto-join); its log names the obstacle"
+NO_DATA = "it was added to the cluster, and has not received the cluster's data yet"
+NOT_PROMOTED = "it is a learner, and waits for its promotion (--auto-join)"
+_STEPS_OF_A_START = (NOT_ADMITTED, NO_DATA, CATCHING_UP, NOT_PROMOTED, UNPUBLISHED, CLOSED)
 GRACE_TICKS = 3
 """Calls wait this long for a member that catches up, before it refuses them."""
 
@@ -37,6 +50,7 @@ class Readiness:
     Args:
       is_published: whether the member list has this member's present name and URLs.
       share_trouble: passes the trouble to the other processes.
+      promotes_itself: as a learner, this member asks to become a voter.
     """
 
     def __init__(
@@ -48,18 +62,22 @@ class Readiness:
         root: RootPassword,
         is_published: Callable[[], bool],
         share_trouble: Callable[[int], None],
+        promotes_itself: bool,
     ) -> None:
         self._raft, self._metrics, self._reads = session.raft, session.metrics, reads
         self._space, self._catch_up, self._health = space, catch_up, catch_up.health
         self._root, self._is_published, self._share_trouble = root, is_published, share_trouble
+        self._promotes_itself = promotes_itself
+        self._waiting_ticks_max = RECOVERY_ELECTIONS * self._raft.election_ticks + session.timeout_ticks
         self._current_at = 0  # the tick of the last read index that counted
         self._served_at = 0  # the last tick at which this member could apply calls, or no other could
         self._was_ready = False
         self.problem = CATCHING_UP
         """Why this member is not ready; "" if it is."""
         self.refuses = False
+        self.turns_away = False
         self.availability = Availability(self._raft.election_ticks)
-        self._set_trouble(BEHIND)
+        self._set_trouble(WAITING if self._waits else BEHIND)
 
     @property
     def is_impaired(self) -> bool:
@@ -70,6 +88,10 @@ class Readiness:
     def refusal(self) -> str:
         return f"kvorum: this member is not ready: {self.problem}"
 
+    @property
+    def _waits(self) -> bool:
+        return not self._raft.is_admitted or self._raft.lacks_own_addition
+
     def update(self) -> None:
         """Call it at every tick, and when a read index has been applied."""
         raft, reads, availability = self._raft, self._reads, self.availability
@@ -78,18 +100,35 @@ class Readiness:
         if reads.wants_index and reads.applied_request_at >= raft.ticks - raft.election_ticks:
             reads.wants_index, self._current_at = False, raft.ticks
         trouble, problem = self._trouble()
+        if self._waits:
+            trouble, reason = self._waiting_trouble()
+            if not problem or problem in _STEPS_OF_A_START:
+                problem = reason
         self._set_trouble(trouble)
         can_apply = not (reads.wants_index or raft.status.full or self._health.stalled)
         if can_apply or not (availability.redirects and availability.others_serve):
             self._served_at = raft.ticks
-        self.refuses = raft.ticks - self._served_at >= GRACE_TICKS
-        self._report(problem)
+        self.refuses = trouble == WAITING_LONG or raft.ticks - self._served_at >= GRACE_TICKS
+        self._report(problem, turns_away=trouble == WAITING_LONG)
 
     def _set_trouble(self, trouble: int) -> None:
         self._share_trouble(trouble)
         self.availability.update(self._raft.ticks, self._raft.status, trouble)
         has_leader = self._raft.status.leader != 0 and not self.availability.is_raft_silent
-        self._metrics.catching_up.set(trouble == BEHIND and has_leader)
+        self._metrics.catching_up.set(has_leader and (trouble == BEHIND or self.availability.waits))
+        self._metrics.waiting.set(self.availability.waits)
+
+    def _waiting_trouble(self) -> tuple[int, str]:
+        """The trouble of a member that waits, and what it waits for."""
+        raft = self._raft
+        if raft.status.admission == AWAITS_NEW_ID:
+            return WAITING_LONG, NEEDS_NEW_ID
+        if raft.is_admitted:  # raft's age does not count: a restarted process may only be replaying the addition
+            ticks, reason = raft.ticks, NO_DATA
+        else:
+            ticks, reason = max(raft.ticks, raft.status.age), NOT_ADMITTED
+        is_long = self.turns_away or ticks >= self._waiting_ticks_max
+        return WAITING_LONG if is_long else WAITING, reason
 
     def _trouble(self) -> tuple[int, str]:
         """Apply's trouble, and why the member is not ready."""
@@ -111,15 +150,20 @@ class Readiness:
             return trouble, NO_SPACE
         if trouble:
             return trouble, CATCHING_UP
+        if self._promotes_itself and self._raft.is_learner:
+            return NO_TROUBLE, NOT_PROMOTED
         if self._root.is_closed:
             return NO_TROUBLE, CLOSED
         return NO_TROUBLE, "" if self._is_published() else UNPUBLISHED
 
-    def _report(self, problem: str) -> None:
-        if problem == self.problem:
+    def _report(self, problem: str, *, turns_away: bool) -> None:
+        if problem == self.problem and turns_away == self.turns_away:
             return
-        if problem and (self._was_ready or problem not in (CATCHING_UP, UNPUBLISHED, CLOSED)):
+        self.turns_away = turns_away
+        if problem and (self._was_ready or turns_away or problem not in _STEPS_OF_A_START):
             log.warn(f"this member is not ready: {problem}")
+        elif problem == NOT_PROMOTED:
+            log.info(f"this member is not ready yet: {problem}")
         elif self._was_ready:
             log.info("this member is ready again")
         self.problem = problem

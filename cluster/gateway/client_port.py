@@ -50,7 +50,7 @@ class ClientPort:
         availability = self.availability
         availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
         processes_work = has_apply and not availability.is_raft_silent and status.trouble in (NO_TROUBLE, WAL_STALLED)
-        self.renews_leases = processes_work and not availability.is_disk_full
+        self.renews_leases = processes_work and not (availability.is_disk_full or availability.waits)
         self.accepts_renewals = self.renews_leases and status.trouble == WAL_STALLED
         mode, reason = self._choose(has_apply)
         if mode == self.mode:
@@ -77,6 +77,8 @@ class ClientPort:
             return edge.SHUT, reason
         if "apply" in crashing and not availability.redirects:
             return edge.REFUSE, reason
+        if availability.has_left and availability.waits:
+            return edge.REFUSE, "this member does not have its cluster's data yet"
         if availability.has_left:
             return edge.REFUSE, "this member is behind, and the other members serve"
         return edge.HOLD, ""

@@ -159,7 +159,7 @@ class FromRemoved(NamedTuple):
 
 
 class FromOutsider(NamedTuple):
-    """Stands in for any message from an unknown running member, which might belong to another cluster."""
+    """Stands in for any message that an unknown member of this history has sent to this member."""
 
     sender: int
 
@@ -339,6 +339,18 @@ DISK_FULL: Final = 2
 """Trouble that needs an operator: a disk has no space for the next entries."""
 WAL_STALLED: Final = 3
 """Like BEHIND, but both processes work, and only a write to the WAL has been pending for too long."""
+WAITING: Final = 4
+"""The member is not admitted, or its store lacks the entry that added it. So it has nothing to serve, whatever the
+state of the others. It has just started, and clients may wait with it."""
+WAITING_LONG: Final = 5
+"""Like WAITING, but clients should not wait."""
+
+ADMITTED: Final = 0
+"""The member participates in Raft (cluster/replica/participation.py)."""
+AWAITS_PEERS: Final = 1
+"""Its log is empty, and its peers may still admit it under its present ID."""
+AWAITS_NEW_ID: Final = 2
+"""Its log is empty, and it can join its cluster only under a new ID (cluster/replica/auto_join/)."""
 
 
 class Status(NamedTuple):
@@ -351,7 +363,9 @@ class Status(NamedTuple):
     For cluster/serving/availability.py: `leaderless` counts the ticks since the last contact with a leader that has a
     majority, and `age` those since this raft process started. `others_can_serve` is 1 unless the other voters that can
     lead are too few for a majority. `is_overtaken` is 1 while the others commit entries that this member does not
-    apply. `trouble` is NO_TROUBLE, BEHIND, DISK_FULL or WAL_STALLED."""
+    apply. `trouble` is NO_TROUBLE, BEHIND, DISK_FULL or WAL_STALLED.
+
+    `admission` is ADMITTED, AWAITS_PEERS or AWAITS_NEW_ID."""
 
     session: int
     term: int
@@ -368,6 +382,7 @@ class Status(NamedTuple):
     is_leader: int = 0
     trouble: int = NO_TROUBLE
     age: int = 0
+    admission: int = ADMITTED
 
 
 class Upcoming(NamedTuple):

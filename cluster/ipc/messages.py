@@ -29,7 +29,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     27: (types.Replay, struct.Struct("<QQQ")),
     10: (types.Attached, struct.Struct("<Q")),
     11: (types.Fenced, struct.Struct("<Q")),
-    13: (types.Status, struct.Struct("<QQQQBBQBBQBBBBQ")),
+    13: (types.Status, struct.Struct("<QQQQBBQBBQBBBBQB")),
     14: (types.ReadReady, struct.Struct("<QQQ")),
     15: (types.ReadFailed, struct.Struct("<QQ")),
     19: (types.ChangeRefused, struct.Struct("<QQQ")),

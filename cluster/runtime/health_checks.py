@@ -82,10 +82,16 @@ class HealthChecks:
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         return os.path.exists(path) and not self._apply.value(path, "kvorum_member_ready")
 
-    def is_catching_up(self) -> bool:
-        """Whether apply reports that it is catching up, and does not hang."""
+    def awaits_data(self) -> bool:
+        """Whether apply reports that it is catching up or waiting, and does not hang."""
         path = os.path.join(metrics_directory(self._run_dir), "apply")
-        return bool(self._apply.value(path, "kvorum_member_catching_up")) and not self.does_apply_hang()
+        is_catching_up = bool(self._apply.value(path, "kvorum_member_catching_up"))
+        return (is_catching_up or self.is_waiting()) and not self.does_apply_hang()
+
+    def is_waiting(self) -> bool:
+        """Whether apply reports that this member has no place in a cluster yet (cluster/apply/readiness.py)."""
+        path = os.path.join(metrics_directory(self._run_dir), "apply")
+        return bool(self._apply.value(path, "kvorum_member_waiting"))
 
     def does_apply_hang(self) -> bool:
         return 0 < self._apply_turned_at() < time.time() - HANG_SECONDS

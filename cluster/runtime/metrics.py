@@ -179,6 +179,9 @@ class ApplyMetrics(MemberMetricSet):
         self.catching_up = self.gauge(
             "kvorum_member_catching_up", "1 while this member has a leader, and catches up or repairs its store."
         )
+        self.waiting = self.gauge(
+            "kvorum_member_waiting", "1 while this member waits for its admission or for its cluster's data, else 0."
+        )
         self.published = self.gauge(
             "kvorum_member_published", "1 once this member's name and client URLs are in the member list, else 0."
         )

@@ -11,6 +11,9 @@ if it knows no other member. A member that *has left* also ends the streams that
 connections, as a stopped etcd would. If no other member could do more, it serves what it can: serializable reads,
 Status and repairs (D6).
 
+A member that *waits* for its place in a cluster has nothing to serve, so it redirects even if no other member serves.
+It leaves once the others serve, or when apply reports that the wait is long (cluster/apply/readiness.py).
+
 A member that is *cut off* cannot tell a partition from a lost quorum. Like etcd, it ends only the streams that require
 a leader.
 
@@ -24,7 +27,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.ipc.message_types import DISK_FULL, NEVER_IN_TOUCH, Status
+from cluster.ipc.message_types import DISK_FULL, NEVER_IN_TOUCH, WAITING, WAITING_LONG, Status
 
 CUT_OFF_ELECTIONS: Final = 3
 """Election timeouts without a leader, after which a member expects none soon. etcd takes three to five."""
@@ -48,6 +51,7 @@ class Availability:
         """None until raft has had the time to find out."""
         self._had_contact = self._is_leaderless = False  # according to the last report
         self.is_raft_silent = False
+        self.waits = False
         self.redirects = False
         self.has_left = False
         self.is_disk_full = False
@@ -77,13 +81,15 @@ class Availability:
         has_trouble = is_raft_silent or bool(status.trouble or apply_trouble)
         # A leader in trouble hands over first. So an overload that slows all members down cannot make them all leave.
         leads = bool(status.is_leader) and not is_raft_silent
-        self.redirects = has_trouble and self.others_serve is not False and not leads
+        self.waits = apply_trouble in (WAITING, WAITING_LONG)
+        self.redirects = self.waits or (has_trouble and self.others_serve is not False and not leads)
         # While nothing is known about the others, clients wait, unless raft cannot find out.
-        must_leave = self.redirects and (self.others_serve is True or is_raft_silent)
+        waits_long = apply_trouble == WAITING_LONG
+        must_leave = self.redirects and (self.others_serve is True or is_raft_silent or waits_long)
         if not must_leave:
             self._stayed_at = now
         # Raft's DISK_FULL can be brief, while it allocates a segment. Apply's is confirmed by the file system.
-        is_lasting = self.has_left or apply_trouble == DISK_FULL or now - self._stayed_at >= election
+        is_lasting = self.has_left or waits_long or apply_trouble == DISK_FULL or now - self._stayed_at >= election
         self.has_left = must_leave and is_lasting
         self.is_cut_off = self._is_leaderless and not must_leave
 

@@ -10,8 +10,8 @@ As in etcd, /health reports "true" if no alarm is active, there is a leader, and
 requires a quorum, and requires this node to be applying committed entries. etcd serves nothing until the member list
 has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires it.
 
-/livez and /health?serializable=true are liveness probes. A member that is catching up passes them without a read, which
-could wait for its store, because a restart would only make it begin again.
+/livez and /health?serializable=true are liveness probes. A member that is catching up, or waits for its admission,
+passes them without a read, which could wait for its store, because a restart would only make it begin again.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
     serializable = query.get("serializable", [""])[-1] == "true"
     if results.is_apply_down():
         health = _health_page(f"RANGE ERROR:{_APPLY_DOWN}")
-    elif serializable and results.is_catching_up():
+    elif serializable and results.awaits_data():
         health = _health_page("")
     else:
         health = yield from _health(query.get("exclude", []), serializable=serializable)
@@ -161,10 +161,10 @@ def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose:
     for check in checks:
         if check != "processes" and results.is_apply_down():
             why = _APPLY_DOWN
-        elif (probe, check) == ("/livez", "serializable_read") and results.is_catching_up():
+        elif (probe, check) == ("/livez", "serializable_read") and results.awaits_data():
             why = ""
         else:
-            why = yield from _run_check(check)
+            why = yield from _run_check(check, results)
             if why and results.does_apply_hang():
                 why += " (the apply process hangs)"
         results.check(probe, check, not why)
@@ -174,7 +174,7 @@ def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose:
     return 503 if failed else 200, TEXT, text.encode()
 
 
-def _run_check(check: str) -> Steps[str]:
+def _run_check(check: str, results: HealthChecks) -> Steps[str]:
     """Returns the reason that the check failed, or "" if it passed."""
     if check == "data_corruption":
         failure, status = yield StatusQuery()
@@ -187,6 +187,8 @@ def _run_check(check: str) -> Steps[str]:
         return failure or ("not supported for learner" if status.isLearner else "")
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
+    if results.is_waiting() and (reason := (yield from _check_readiness())):
+        return reason  # likewise
     failure = yield ReadQuery(check == "serializable_read")
     return failure or ("" if check == "serializable_read" else (yield from _check_readiness()))
 

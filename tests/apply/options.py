@@ -102,6 +102,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "lease_seconds_min": 2,
         "strict_reconfig": True,
         "learners_max": 1,
+        "promotes_itself": False,
         "corruption_check": (0, False),
         "measure": tuple,
         **given,

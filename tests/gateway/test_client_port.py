@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.gateway.gateway_link import Disconnected
-from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, WAL_STALLED, Tick
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, WAITING_LONG, WAL_STALLED, Tick
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -46,6 +46,7 @@ def test_lasting_trouble_ends_every_kind_of_stream_and_no_call():
         (BEHIND, NO_TROUBLE, False),
         (DISK_FULL, NO_TROUBLE, False),
         (WAL_STALLED, DISK_FULL, False),
+        (NO_TROUBLE, WAITING_LONG, False),
     ],
 )
 def test_keep_alive_streams_continue_while_renewals_can_be_passed_on(raft, apply, continues):

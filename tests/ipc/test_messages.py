@@ -78,7 +78,7 @@ any_message = st.one_of(
     st.builds(Fenced, u64),
     st.builds(Committed, u64, entries),
     st.builds(Upcoming, u64, entries),
-    st.builds(Status, u64, u64, u64, u64, bit, bit, u64, bit, bit, u64, bit, bit, bit, bit, u64),
+    st.builds(Status, u64, u64, u64, u64, bit, bit, u64, bit, bit, u64, bit, bit, bit, bit, u64, bit),
     st.builds(ReadReady, u64, u64, u64),
     st.builds(ReadFailed, u64, u64),
     st.builds(Rejected, u64, u64, st.text(max_size=20)),

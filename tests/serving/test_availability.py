@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.ipc.message_types import BEHIND, DISK_FULL, NEVER_IN_TOUCH, NO_TROUBLE, Status
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NEVER_IN_TOUCH, NO_TROUBLE, WAITING, WAITING_LONG, Status
 from cluster.ipc.shared_status import SharedStatus
 from cluster.serving.availability import Availability
 from tests.support.reports import Reports
@@ -57,6 +57,17 @@ def test_a_starting_member_refuses_no_one_before_it_knows_that_others_serve():
     member = Member()
     assert member.run(100, BEHIND, **NO_CONTACT) == "r" * 100
     assert member.run(ELECTION, BEHIND) == "r" * 9 + "l"
+
+
+@pytest.mark.parametrize("others", [{"age": 3 * ELECTION, **NO_CONTACT}, {"others_can_serve": 0}])
+def test_a_waiting_member_does_not_serve_even_if_no_other_does(others):
+    member = Member()
+    assert member.run(50, WAITING, **others) == "r" * 50
+    assert member.run(2, WAITING_LONG, **others) + member.run(1, BEHIND, **others) == "lls"
+
+
+def test_a_waiting_member_leaves_once_the_others_serve():
+    assert Member().run(ELECTION, WAITING) == "r" * 9 + "l"
 
 
 def test_clients_do_not_wait_for_a_raft_process_that_hangs_at_its_start():

@@ -14,6 +14,8 @@ from cluster.apply.proposer.features import JOURNAL, SESSIONS, Features
 from cluster.apply.proposer.high_water import HighWater
 from cluster.apply.proposer.proposals import Proposals
 from cluster.ipc.message_types import (
+    ADMITTED,
+    AWAITS_PEERS,
     REPORT_TICKS,
     Applied,
     Attach,
@@ -31,6 +33,7 @@ from kvorum.wire import Kind, Method
 from storage import formats
 from storage.keyspace import Keyspace
 from storage.log.configuration import members
+from storage.log.entry import RESTORED
 from storage.sizes.memory import SIZES
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
@@ -63,7 +66,9 @@ class RaftClient:
         self.ticks = 0
         self.session = 0
         """0 while this process is not attached."""
-        self.status = Status(0, 0, 0, 0)
+        # Only an admitted member applies entries. Any other counts as waiting until raft reports.
+        has_applied = max(high_water.index, keyspace.applied[0]) > RESTORED[0]
+        self.status = Status(0, 0, 0, 0, admission=ADMITTED if has_applied else AWAITS_PEERS)
         self.first_status: Status | None = None
         self.high_water, self._wall_clock = high_water, wall_clock
         self.features = Features(keyspace, member_id)
@@ -83,12 +88,21 @@ class RaftClient:
         self._reported_at = 0
 
     @property
+    def is_admitted(self) -> bool:
+        return self.status.admission == ADMITTED
+
+    @property
+    def lacks_own_addition(self) -> bool:
+        """Whether this member was added to a running cluster, and its store has not applied that entry yet."""
+        membership = self._keyspace.membership
+        return self.member_id not in members(membership.configuration) and self.member_id not in membership.removed
+
+    @property
     def is_learner(self) -> bool | None:
         """None if that is not known yet. Until the store has the entry that added this member, only raft can know it,
         from the peers."""
-        membership, own = self._keyspace.membership, self.member_id
-        if own in members(membership.configuration) or own in membership.removed:
-            return own in membership.configuration.learners
+        if not self.lacks_own_addition:
+            return self.member_id in self._keyspace.membership.configuration.learners
         return bool(self.status.is_learner) if self.status.is_voter or self.status.is_learner else None
 
     @property
@@ -121,7 +135,7 @@ class RaftClient:
     def attached(self, session: int) -> None:
         self.session = session
         self._reported_at = -REPORT_TICKS
-        self.status = Status(session, 0, 0, 0)
+        self.status = Status(session, 0, 0, 0, admission=self.status.admission)
         self._alone_since = NEVER
         mark = self.high_water
         if mark.index > self._keyspace.applied[0]:

@@ -16,6 +16,9 @@ checked when they are applied, and reads when they are served. The other calls t
 (`needs_current_store` in the method table). A newly added member has no mark, and is treated in the same way until it
 has applied its own addition.
 
+The store of a member that its peers have not admitted is empty or a backup, and may be no state of the cluster at all.
+So the wait for a leader begins with the admission, and reads of the store wait until then, however long that takes.
+
 After a reboot the mark is only a lower bound, so requests are held until a read index is applied. Without a leader, the
 member continues after `wait_ticks` from the commit index in its WAL, as etcd does. Only in this case can the revision
 decrease: after a power loss, by the last entries that were applied. Pure.
@@ -50,6 +53,7 @@ class Recovery:
         self._held: list[ClientFrame] = []
         self._held_bytes = 0
         self._holding = True
+        self._unadmitted_at = 0  # the last tick at which raft reported that this member was not admitted
         self.active = True
         """False once `admit` would only return its argument."""
 
@@ -72,7 +76,10 @@ class Recovery:
         """Hold or release this turn's frames, after its entries were applied. Returns those to serve now, in order."""
         keyspace, raft, mark = self._keyspace, self._raft, self._mark
         waited = raft.ticks > self._wait_ticks
-        if waited and self._replayed and self._is_member:
+        if raft.first_status is not None and not raft.is_admitted:
+            self._unadmitted_at = raft.ticks
+        waited_for_leader = raft.is_admitted and raft.ticks - self._unadmitted_at > self._wait_ticks
+        if waited_for_leader and self._replayed and self._is_member:
             self._reads.end_recovery()
         self.active = self._reads.recovering
         has_empty_log = raft.first_status is not None and raft.first_status.term == 0

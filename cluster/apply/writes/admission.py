@@ -28,6 +28,7 @@ from cluster.apply.calls.routes import Route
 from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import AfterSweep, Caller, Principal
 from cluster.apply.proposer.features import NESTED_DELETIONS
+from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
 from cluster.apply.space.quota import Quota
 from cluster.apply.writes.client_sessions import ClientSessions
@@ -36,11 +37,12 @@ from cluster.apply.writes.lanes import classified
 from cluster.apply.writes.transactions import Transactions
 from cluster.apply.writes.write_queue import WriteQueue
 from cluster.ipc import owners
+from cluster.ipc.message_types import AWAITS_NEW_ID
 from cluster.ipc.token_limits import TOKEN_BYTES_MAX
 from cluster.ipc.transport import ClientFrame
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import DEFINITIONS, Access, Kind, Method
+from kvorum.wire import DEFINITIONS, Access, Effect, Kind, Method
 from native import offsets
 from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
@@ -86,6 +88,7 @@ class Admission:
         calls: Calls,
         auth: Auth,
         reads: Reads,
+        readiness: Readiness,
         quota: Quota,
         client_sessions: ClientSessions,
         limits: Limits,
@@ -97,6 +100,7 @@ class Admission:
         self._quota, self._limits, self._audited, self._root = quota, limits, audited, auth.root
         self._client_sessions, self._clients = client_sessions, calls.clients
         self._outbox = calls.outbox
+        self._readiness = readiness
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
@@ -109,7 +113,7 @@ class Admission:
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._root.is_closed or not self._admit_plain_puts(client):
+        elif self._root.is_closed or self._readiness.turns_away or not self._admit_plain_puts(client):
             self._admit_records(client)
 
     def turn(self, applied: int) -> None:
@@ -195,6 +199,7 @@ class Admission:
             return
         session: wire.Record | None = None
         auth_enabled, is_closed = self._logins.on, self._root.is_closed
+        turns_away = self._readiness.turns_away
         users: dict[int, Principal] = {}  # by slot
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
@@ -221,6 +226,8 @@ class Admission:
                 caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
             try:
                 route = self._routes.get(record.method)
+                if turns_away and route is not None:
+                    self._admit_only_inspection(caller, record)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
                 elif is_closed:
@@ -291,6 +298,22 @@ class Admission:
             caller.principal = principal
             if route is not None:
                 self._guard.check_call(principal, record.method, record.payload)
+
+    def _admit_only_inspection(self, caller: Caller, record: wire.Record) -> None:
+        """Raise the error of a member that turns clients away, unless the call only describes the member.
+
+        A member that needs a new ID also refuses Hello and MemberList, except to its own node's tools. Its cluster ID
+        and members come from the settings, and a client that adopted them would reject the real members.
+        """
+        if record.kind not in (Kind.CALL, Kind.STREAM_OPEN) or record.method == Method.STATUS:
+            return
+        if record.method in (Method.HELLO, Method.MEMBER_LIST):
+            principal = self._logins.try_authenticate(caller.identity, record.status)
+            if self._raft.status.admission != AWAITS_NEW_ID or (principal is not None and principal.node):
+                return
+        if DEFINITIONS[record.method].effect is Effect.READ:
+            raise errors.Unavailable(self._readiness.refusal)
+        raise errors.NoLeader  # by this text, clients know that the write had no effect
 
     def _admit_only_members(self, caller: Caller, record: wire.Record) -> None:
         """Raise Unavailable for a client's call. Hello is exempt, and so is Authenticate: it waits for a read index,

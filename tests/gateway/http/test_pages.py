@@ -134,11 +134,26 @@ def test_health_with_a_leader_that_was_just_elected(world: World, client: Client
 
 @pytest.mark.parametrize("path", ["/livez", "/health?exclude=NOSPACE&serializable=true"])
 def test_a_member_that_catches_up_is_alive(client: Client, monkeypatch: pytest.MonkeyPatch, path: str) -> None:
-    monkeypatch.setattr(HealthChecks, "is_catching_up", lambda self: True)
+    monkeypatch.setattr(HealthChecks, "awaits_data", lambda self: True)
     client.get(path)
     assert said(client.got())[0] == 200
     client.get("/readyz/serializable_read")
     assert not client.got(), "it waits for the store"
+
+
+def test_a_waiting_member_is_alive_and_says_why_it_is_not_ready(
+    world: World, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(HealthChecks, "is_waiting", lambda self: True)
+    monkeypatch.setattr(HealthChecks, "is_unready", lambda self: True)
+    client.get("/livez")
+    assert said(client.got()) == (200, b"ok\n")
+    client.get("/readyz/serializable_read")
+    for _ in range(10):
+        world.arrives(Tick())
+    assert Method.RANGE not in [call.method for call in world.link.apply], "the read would wait until its timeout"
+    world.applied(world.link.apply[-1], pb.StatusResponse(not_ready="it waits").SerializeToString())
+    assert said(client.got()) == (503, b"[-]serializable_read failed: kvorum: this member is not ready: it waits\n")
 
 
 @pytest.mark.parametrize("path", ["/livez", "/readyz", "/health"])
