@@ -1,8 +1,5 @@
 """Reads what the files of a stopped member of etcd contain: its cluster, and whether its database is complete.
 
-The members are the database's, with the changes in the WAL applied. A WAL that is read from its beginning has all
-changes, and then decides alone: the restore of etcd 3.4 leaves the snapshot's members in the database.
-
 `etcdutl snapshot restore` writes N entries of term 1 that add the N members, commits them, marks a snapshot at N, and
 finally records N as the database's index. A new etcd has no such snapshot, and etcd raises the term before it votes or
 accepts an entry. So this state shows that the database is the same on all members.
@@ -18,19 +15,16 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from cluster.datadir.etcd import etcd_replay
+from cluster.datadir.etcd import etcd_members, etcd_replay
 from cluster.datadir.etcd.etcd_files import Files
+from cluster.datadir.etcd.etcd_members import Members
 from cluster.datadir.etcd.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
 from kvorum._bbolt import Damaged, Database
 from storage import row_keys
 from storage.snapshot.export import DELETIONS
 
-_REMOVE_NODE = 1
 _V2_KEYS = "/1"
 _LENGTHS = struct.Struct("<BQQ")
-
-Members = dict[int, tuple[str, list[str]]]
-"""The name and the peer URLs for each id, learners included."""
 
 
 class State(NamedTuple):
@@ -38,6 +32,8 @@ class State(NamedTuple):
     member_id: int
     members: Members
     last_index: int
+    committed: int
+    """The highest index that this member knows to be committed."""
     has_wal: bool
     """The WAL reaches the database's index. Otherwise it is missing, cut off, or not that of this database."""
     missing: str
@@ -76,31 +72,12 @@ def _read(files: Files, database: Database) -> State:
         missing = f"the state at index {wal.last}"
     else:
         missing = etcd_replay.missing_change(database, (entry.data for entry in tail if entry.type == NORMAL))
-    members = _members(database, wal, [entry for entry in kept if entry.type == CONF_CHANGE], applied)
+    changes = [entry for entry in kept if entry.type == CONF_CHANGE]
+    committed = max(applied, wal.commit)
+    members = etcd_members.replay(database, changes, is_whole=wal.is_whole, applied=applied, committed=committed)
     is_restore = wal.term == 1 and applied == wal.last == wal.commit == wal.snapshot == len(members)
     has_wal = bool(wal.member_id and wal.term) and wal.last >= applied
-    return State(wal.cluster_id, wal.member_id, members, wal.last, has_wal, missing, has_v2_keys, is_restore)
-
-
-def _members(database: Database, wal: Wal, changes: list[Entry], applied: int) -> Members:
-    stored = {int(id, 16): _member(record) for id, record in database.entries(b"members")}
-    members = {} if wal.is_whole else dict(stored)
-    for entry in changes:
-        change = fields(entry.data)
-        id = change.get(3, 0)
-        if change.get(2, 0) == _REMOVE_NODE:
-            if entry.position <= max(applied, wal.commit):
-                members.pop(id, None)
-        elif id:
-            name, urls = _member(change.get(4, b"{}"))
-            known_name, known_urls = members.get(id, ("", []))
-            members[id] = stored.get(id, ("",))[0] or name or known_name, urls or known_urls
-    return members
-
-
-def _member(record: bytes) -> tuple[str, list[str]]:
-    found = json.loads(record)
-    return str(found.get("name", "")), [str(url) for url in found.get("peerURLs") or ()]
+    return State(wal.cluster_id, wal.member_id, members, wal.last, committed, has_wal, missing, has_v2_keys, is_restore)
 
 
 def _v2_snapshot(directory: Path) -> tuple[int, bool]:

@@ -1,0 +1,111 @@
+"""The members of an etcd, from its database and the membership changes in its WAL.
+
+etcd logs a change first, and validates it when it applies it (RaftCluster.ValidateConfigurationChange). So the WAL also
+has the changes that etcd has refused, and the same rules must be applied here:
+
+    any change    the ID is not that of a removed member
+    add           the ID and the peer URLs are new; a learner does not exceed --max-learners
+    promote       the member exists
+    update        the member exists, and no other has one of the peer URLs
+    remove        the member exists
+
+No file records --max-learners, so the database shows whether a further learner was accepted. In doubt a member counts,
+because a member of a larger cluster must never pass for a single one.
+
+A WAL that is read from its beginning has all changes, and they are applied to an empty cluster: the restore of etcd 3.4
+leaves the snapshot's members in the database. Otherwise the later changes are applied to the database's members. Pure.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from cluster.datadir.etcd.etcd_wal import Entry, fields
+from kvorum._bbolt import Database
+
+ADD, REMOVE, UPDATE, ADD_LEARNER = range(4)
+
+Members = dict[int, tuple[str, list[str]]]
+"""The name and the peer URLs for each id, learners included. A member that has never started has no name."""
+
+
+class _Member(NamedTuple):
+    name: str
+    urls: list[str]
+    is_learner: bool
+
+
+class _Change(NamedTuple):
+    position: int
+    kind: int
+    id: int
+    member: _Member
+    is_promotion: bool
+
+
+def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, applied: int, committed: int) -> Members:
+    """The members after `entries`. Raises Damaged, and the errors of protobuf and JSON for malformed records.
+
+    Args:
+      is_whole: `entries` are all membership changes since the cluster began.
+      applied: the database's `consistent_index`.
+      committed: a removal after this index does not count.
+    """
+    stored = {int(id, 16): _member(record) for id, record in database.entries(b"members")}
+    stored_removed = {int(id, 16) for id, _ in database.entries(b"members_removed")}
+    changes = [_change(entry) for entry in entries]
+    applied = max(applied, _last_stored_removal(changes, stored_removed))
+    members = {} if is_whole else dict(stored)
+    removed = set() if is_whole else set(stored_removed)
+    for change in changes:
+        id, is_applied = change.id, change.position <= applied
+        if not id or id in removed or (is_applied and not is_whole):
+            continue
+        if change.kind == REMOVE:
+            if id in members and change.position <= max(applied, committed):
+                del members[id]
+                removed.add(id)
+        elif change.is_promotion:
+            if id in members:
+                members[id] = members[id]._replace(is_learner=False)
+        elif _takes_a_used_url(change, members):
+            continue
+        elif change.kind == UPDATE:
+            if id in members:
+                members[id] = members[id]._replace(urls=change.member.urls)
+        elif id not in members:
+            is_further_learner = change.kind == ADD_LEARNER and any(other.is_learner for other in members.values())
+            is_refused = is_further_learner and is_applied and id not in stored and id not in stored_removed
+            if not is_refused:
+                members[id] = change.member
+    names = {id: member.name for id, member in stored.items()}
+    return {id: (names.get(id) or member.name, member.urls) for id, member in members.items()}
+
+
+def _last_stored_removal(changes: Sequence[_Change], stored_removed: set[int]) -> int:
+    """The index of the last removal that the database has, or 0. etcd 3.4 stores one without advancing its index."""
+    first: dict[int, int] = {}  # a repeated removal is refused, so the database does not show it
+    for change in changes:
+        if change.kind == REMOVE and change.id in stored_removed:
+            first.setdefault(change.id, change.position)
+    return max(first.values(), default=0)
+
+
+def _takes_a_used_url(change: _Change, members: dict[int, _Member]) -> bool:
+    used = {url for id, member in members.items() if id != change.id for url in member.urls}
+    return not used.isdisjoint(change.member.urls)
+
+
+def _change(entry: Entry) -> _Change:
+    message = fields(entry.data)
+    context = message.get(4) or b"{}"
+    is_promotion = bool(json.loads(context).get("isPromote"))
+    return _Change(entry.position, message.get(2, ADD), message.get(3, 0), _member(context), is_promotion)
+
+
+def _member(record: bytes) -> _Member:
+    attributes = json.loads(record)
+    urls = [str(url) for url in attributes.get("peerURLs") or ()]
+    return _Member(str(attributes.get("name", "")), urls, bool(attributes.get("isLearner")))
