@@ -21,6 +21,7 @@ It also does so without the flag if a revision bump was interrupted (cluster/dat
 
 from __future__ import annotations
 
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -29,7 +30,7 @@ from pathlib import Path
 from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
-from cluster.datadir import revision_bump
+from cluster.datadir import access, revision_bump
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.own_log import OwnLog
 from cluster.runtime import last_quorum, log
@@ -118,10 +119,11 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     own, applied = config.member_id, keyspace.applied[0]
     if not found.prev[0] <= applied <= found.last_index:
         kept = damage.aside(Path(config.store_dir))
+        remedy = f". Its earlier store is in {kept}: put that in its place{access.where_to_act(kept)}. Then try again"
         log.error(
             f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} "
             f"to {found.last_index}: one of the two is incomplete, so this member can't continue alone"
-            + (f". Its earlier store is in {kept}: put that in its place, and try again" if kept.exists() else "")
+            + (remedy if kept.exists() else "")
         )
         return Exit.DAMAGED
     memberships = open_memberships(wal, found, keyspace)
@@ -155,6 +157,12 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     return 0
 
 
+def _export_arguments(config: NodeConfig) -> str:
+    """The member's directories as `kvorum export` takes them, quoted for a shell."""
+    has_default_wal = Path(config.wal_dir) == Path(config.data_dir, "wal")
+    return shlex.join([config.data_dir] if has_default_wal else ["--wal-dir", config.wal_dir, config.data_dir])
+
+
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "recovery")
@@ -175,10 +183,10 @@ def main(argv: list[str]) -> int:
         return Exit.DAMAGED
     except StoreDamaged as found_damage:
         what = f"the store in {config.store_dir} is damaged: {found_damage}"
-        log.error(f"--force-new-cluster: {what}. {damage.remedy(config.data_dir)}")
+        log.error(f"--force-new-cluster: {what}. {damage.remedy(_export_arguments(config))}")
         return Exit.DAMAGED
     except OSError as error:
-        log.error(f"--force-new-cluster: {error}")
+        log.error(f"--force-new-cluster: {error}{access.explain(error)}")
         return exit_for(error)
 
 

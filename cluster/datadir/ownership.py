@@ -13,6 +13,7 @@ as a member that may be running elsewhere:
 
 from __future__ import annotations
 
+import shlex
 from typing import NamedTuple
 
 from cluster.config.initial_cluster import DEFAULT_TOKEN, Member
@@ -50,7 +51,7 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
         )
     if is_known:
         return ""
-    remedy = f"If this is the right directory, start once with --name {owner.name}; otherwise give another --data-dir"
+    remedy = f"If this is the right directory, use --name {shlex.quote(owner.name)}; otherwise give another --data-dir"
     if any(_overlap(own, one) for one in owner.members if one.id != owner.member_id) or any(
         _overlap(owner.member, peer) for peer in config.peers
     ):

@@ -10,6 +10,7 @@ import time
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
+from cluster.datadir import access
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import Process, exit_for
@@ -53,13 +54,14 @@ def explain(error: Exception, config: NodeConfig) -> tuple[Exit, str]:
         )
     if isinstance(error, StoreDamaged):
         return Exit.DAMAGED, (
-            f"the store is damaged: {error}. If another member is intact, move {config.store_dir} away and start "
-            "again: this member then gets a new store from its peers. Otherwise restore a snapshot"
+            f"the store is damaged: {error}. If another member is intact, move {access.away(config.store_dir)}"
+            f"{access.where_to_act(config.store_dir)}. At its next start, this member then gets a new store from its "
+            "peers. Otherwise restore a snapshot"
         )
     if isinstance(error, BlockingIOError):
         return Exit.UNAVAILABLE, f"{error.strerror}. Stop it first"
     if isinstance(error, PermissionError):
-        return Exit.USAGE, str(error)
+        return Exit.USAGE, f"{error}{access.explain(error)}"
     if isinstance(error, OSError):
         code = exit_for(error)
         return code, f"the disk is full: {error}. Free some space" if code == Exit.NO_SPACE else str(error)

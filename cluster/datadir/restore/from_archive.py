@@ -31,6 +31,7 @@ from cluster.datadir import data_dir
 from cluster.datadir.restore import from_snapshot as restore
 from cluster.datadir.restore import target_dirs
 from cluster.datadir.restore.from_snapshot import Options, Refused
+from cluster.datadir.restore.space import Space
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
@@ -118,21 +119,26 @@ def restore_reading(
 ) -> tuple[from_snapshot.Found, ExactPoint]:
     """Fill the data directory. `base` is the revision to which the bump is added, by default the archive's highest."""
 
+    space = Space(config)
+    space.expect_download(reading.chain.snapshot.size)
+
     def inspect(snapshot: Database) -> None:
         restore.check_members(config, snapshot, options)
+        space.expect(snapshot)
         for key, _ in snapshot.entries(b"alarm"):
             if pb.AlarmMember.FromString(key).alarm == pb.CORRUPT:
                 _warn(f"a CORRUPT alarm was active in {reading.chain.snapshot.name}; run `kvorumctl backup verify`")
 
     base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
     store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
-    with target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
+    with space.explained(), target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
         found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
         bump = found.revision - reading.point.revision
         fingerprint += restore.lease_salt(config, options)
         checksum = hashlib.sha256(f"{history.id} {bump} ".encode() + fingerprint).digest()
         if options.new_lease_ids:
             restore.replace_lease_ids(config, checksum)
+        space.confirm()
         data_dir.begin_restored(config, layout.restored_id(history, int.from_bytes(checksum[:8], "big")))
         restore.create_log(config)
     return found, reading.point._replace(bump_base=base)

@@ -28,11 +28,12 @@ from typing import NamedTuple
 
 from cluster.config import node
 from cluster.config.node import NodeConfig
-from cluster.datadir import places
+from cluster.datadir import access, places
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.etcd import etcd_data, etcd_files
 from cluster.datadir.restore import target_dirs
 from cluster.datadir.restore.initial_members import stale_members
+from cluster.datadir.restore.space import Shortage, Space
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from kvorum._bbolt import Damaged, Database
@@ -69,7 +70,7 @@ class Refused(Exception):
         self.code = code
 
 
-ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Damaged, OSError)
+ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Shortage, Damaged, OSError)
 """What a restore raises."""
 
 
@@ -102,12 +103,14 @@ def explain(error: Exception, snapshot: str, config: NodeConfig) -> tuple[Exit, 
     """The exit code and the message for one of ERRORS."""
     if isinstance(error, Refused | UnusableDataDir):
         return error.code, str(error)
+    if isinstance(error, Shortage):
+        return Exit.NO_SPACE, str(error)
     if isinstance(error, Damaged):
         return Exit.DAMAGED, f"{snapshot} is damaged: {error}"
     if isinstance(error, FileNotFoundError | IsADirectoryError):
         return Exit.USAGE, f"cannot open {error.filename}: {error.strerror}"
     if isinstance(error, OSError):
-        return exit_for(error), f"cannot restore {snapshot} to {config.data_dir}: {error}"
+        return exit_for(error), f"cannot restore {snapshot} to {config.data_dir}: {error}{access.explain(error)}"
     return Exit.USAGE, str(error)
 
 
@@ -123,17 +126,21 @@ def _check(config: NodeConfig, options: Options) -> None:
 def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
     """Returns a summary. Raises one of ERRORS."""
     with open(snapshot, "rb") as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
-        digest = _checksum(file.fileno(), options.skip_hash_check)
+        digest = _checksum(file.fileno(), options)
         database = snapshot_file.database(file.fileno())
         check_members(config, database, options)
         changed = f"{options.bump_revision}" if options.bump_revision else ""
         if DELETIONS in database.buckets and not options.mark_compacted:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
         checksum = hashlib.sha256(digest + changed.encode() + lease_salt(config, options)).digest()
-        with target_dirs.restoring(config, int.from_bytes(checksum[:8], "big"), is_automatic=options.is_automatic):
+        snapshot_id = int.from_bytes(checksum[:8], "big")
+        space = Space(config, None if options.is_automatic else Path(snapshot))
+        space.expect(database)
+        with space.explained(), target_dirs.restoring(config, snapshot_id, is_automatic=options.is_automatic):
             found = fill(Path(config.store_dir), database, options)
             if options.new_lease_ids:
                 replace_lease_ids(config, checksum)
+            space.confirm()
             create_log(config)
     return summary(found)
 
@@ -160,20 +167,20 @@ def create_log(config: NodeConfig) -> None:
     WriteAheadLog.open(Path(config.wal_dir), **ids, prev=RESTORED)[0].close()
 
 
-def _checksum(file: int, skip_hash_check: bool) -> bytes:
+def _checksum(file: int, options: Options) -> bytes:
     """The SHA-256 of the database in a snapshot."""
     expected = snapshot_file.stored_checksum(file)
-    if not expected and not skip_hash_check:
+    if not expected and not options.skip_hash_check:
         missing = "snapshot missing hash but --skip-hash-check=false"
         if os.fstat(file).st_size % 512:
             raise Damaged(f"it is truncated, or is not a snapshot ({missing})")
         snapshot_file.database(file)  # raises Damaged if more than the hash is missing
-        raise Refused(
-            f"{missing}. Give that flag for etcd's member/snap/db; a saved snapshot without a hash is damaged"
-        )
+        flag = "--skip-hash-check"
+        remedy = f"run `kvorum snapshot restore {flag}` instead" if options.is_automatic else f"add {flag}"
+        raise Refused(f"{missing}. For etcd's member/snap/db, {remedy}. A saved snapshot without a hash is damaged")
     with progress.clock("Verifying the checksum"):
         digest = snapshot_file.sha256(file)
-    if not skip_hash_check and expected != digest:
+    if not options.skip_hash_check and expected != digest:
         raise Damaged(f"expected sha256 {expected.hex()}, got {digest.hex()}")
     return digest
 

@@ -137,7 +137,11 @@ def _data_dir(given: str, name: str) -> str:
     path = Path(given or f"{name}.etcd")
     other = Path(working_directory.OWN if os.getcwd() == "/" else "", path.parent, f"{path.stem}.kvorum")
     if path.suffix == ".etcd" and os.path.exists(other / "member.json"):
-        text = f"a node without --data-dir would find data in both {other} and {path}: move {other} away"
+        text = (
+            f"a node without --data-dir would find data in both {other} and {path}: move {other} away. The image has "
+            "no shell or file tools, so do that on the host or in another container, in the volume that is mounted "
+            f"here at {working_directory.OWN}"
+        )
         if not given:
             raise Failure(text)
         print(f"Warning: {text}", file=sys.stderr)

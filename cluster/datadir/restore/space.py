@@ -1,0 +1,263 @@
+"""Checks that a restored or imported member will have the disk space to accept writes.
+
+    the store's disk    the store + the space to rewrite it + the reserve           (storage/sizes/disk.py)
+    the WAL's disk      two segments + the reserve, which counts once if the two are the same disk
+    meanwhile           the store + a compaction's output + an archive's snapshot
+
+The store's size depends on how often keys repeat and on how well values compress, so the snapshot only gives bounds. A
+restore is refused before its first write if the lower bound does not fit. It is refused before its commit if the store
+that it has built does not fit. A refusal names the upper bound, so that freeing that much is enough.
+
+The files of an interrupted restore count as free, because the next one deletes them first.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import zlib
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from google.protobuf.message import DecodeError
+
+from cluster.config.node import NodeConfig
+from cluster.runtime import log
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Damaged, Database
+from kvorum._files import free_bytes
+from kvorum.backup import snapshot_file
+from storage.log.wal import node_segment_bytes
+from storage.migrations.detection import segments
+from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
+from storage.sizes.disk import COMPACTION_BYTES, DiskSizes, rewrite_bytes
+from storage.sizes.measuring import disk_sizes
+
+_MIB = 1 << 20
+_GROWTH_MAX = 6
+"""A store is at most this many times as large as its snapshot: a long key is in up to five rows."""
+_GROWTH_USUAL = 3
+"""The same for keys of ordinary length. A small value is in two rows."""
+_ROW_BYTES_MIN, _ROW_BYTES_MAX = 12, 40
+"""What a row takes in a table beyond its key and value, with its share of the index and the filter."""
+_EMPTY_STORE_BYTES = 64 << 10
+_UNCOMPRESSED_BYTES = 128 << 20
+"""RocksDB compresses no table of a smaller store (storage/engine/rocks_options.py)."""
+_SAMPLE_BYTES, _SAMPLE_PERIOD_BYTES = 32 << 10, 1 << 20
+
+
+class Shortage(Exception):
+    """A disk is too small or too full. The text has the amount."""
+
+
+class StoreSize(NamedTuple):
+    table_bytes: int
+    blob_bytes: int
+
+    @property
+    def file_bytes(self) -> int:
+        return self.table_bytes + self.blob_bytes
+
+
+class Bounds(NamedTuple):
+    lower: StoreSize
+    upper: StoreSize
+
+
+class Space:
+    """The disks of one restore. The methods raise Shortage and OSError.
+
+    `source` is a file that the operator can delete before the node starts. If only that makes enough space for writes,
+    the restore succeeds with a warning.
+    """
+
+    def __init__(self, config: NodeConfig, source: Path | None = None) -> None:
+        self._store, self._wal = Path(config.store_dir), Path(config.wal_dir)
+        self._shown = self._store if os.path.ismount(self._store.resolve()) else Path(config.data_dir)
+        self._shares_disk = _device(self._store) == _device(self._wal)
+        self._sizes = disk_sizes(self._store)
+        self._source = source
+        self._source_bytes = 0
+        if source is not None and _device(source) == _device(self._store):
+            self._source_bytes = _allocated([source])
+        self._free = self._measure_free()
+        self._download_bytes = 0
+        self._upper = StoreSize(0, 0)
+
+    def expect_download(self, size: int) -> None:
+        """Before a snapshot of `size` bytes is copied into the data directory."""
+        self._download_bytes = size
+        self._expect(Bounds(StoreSize(0, 0), StoreSize(_GROWTH_USUAL * size, 0)))
+
+    def expect(self, snapshot: Database) -> None:
+        """Before the store is built. It reads the keys only if space could be short. Also raises Damaged."""
+        rough = Bounds(StoreSize(0, 0), StoreSize(_GROWTH_MAX * snapshot.size, 0))
+        is_ample = self._free >= self._advised(rough.upper, self._sizes)
+        self._expect(rough if is_ample else estimate(snapshot))
+
+    def confirm(self) -> None:
+        """After the store is built and closed."""
+        built = StoreSize(_allocated(self._store.glob("*.sst")), _allocated(self._store.glob("*.blob")))
+        self._upper, self._free = built, self._measure_free()
+        self._require(built)
+        if self._sizes.total_bytes and self._free < self._for_writes(built, self._sizes):
+            log.warn(f"move {self._source} to another disk, or delete it: the member needs that space to accept writes")
+
+    @contextmanager
+    def explained(self) -> Iterator[None]:
+        """If the disk fills up in the block, the error becomes a Shortage."""
+        try:
+            yield
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            raise Shortage(f"{error}. {self._shortage()}") from error
+
+    def _expect(self, bounds: Bounds) -> None:
+        self._upper = bounds.upper
+        self._require(bounds.lower)
+        if not self._shares_disk:
+            self._require_wal()
+
+    def _require(self, store: StoreSize) -> None:
+        fits_meanwhile = self._free >= store.file_bytes + self._download_bytes
+        accepts_writes = self._free + self._source_bytes >= self._for_writes(store, self._sizes)
+        if self._sizes.total_bytes and not (fits_meanwhile and accepts_writes):
+            raise Shortage(self._shortage())
+
+    def _require_wal(self) -> None:
+        sizes, free = disk_sizes(self._wal), _free(self._wal) + _allocated(_wal_files(self._wal))
+        needed = _wal_bytes() + sizes.reserve_bytes
+        if sizes.total_bytes and free < needed:
+            advised = _wal_bytes() + _enlarged(sizes, needed - free).reserve_bytes
+            raise Shortage(_refusal(self._wal, free, f"{_whole_mib(advised)} MiB", "the WAL"))
+
+    def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
+        """Below this, the member raises NOSPACE (cluster/apply/space/quota.py) or lacks its second segment."""
+        wal = _wal_bytes() if self._shares_disk else 0
+        return wal + store.file_bytes + rewrite_bytes(store.file_bytes, store.blob_bytes) + sizes.reserve_bytes
+
+    def _advised(self, store: StoreSize, sizes: DiskSizes) -> int:
+        meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES) + self._download_bytes
+        return max(meanwhile, self._for_writes(store, sizes)) + sizes.margin_bytes
+
+    def _shortage(self) -> str:
+        lacking = self._advised(self._upper, self._sizes) - self._free
+        if lacking > 0:
+            amount = f"{_whole_mib(self._advised(self._upper, _enlarged(self._sizes, lacking)))} MiB"
+        else:  # an archive's changes, or another program, have taken the space
+            amount = "more"
+        parts = "the store, the WAL and the reserves" if self._shares_disk else "the store and the reserves"
+        return _refusal(self._shown, self._free, amount, parts)
+
+    def _measure_free(self) -> int:
+        """The free space on the store's disk without this member's files."""
+        own = _allocated(self._store.glob("*"))
+        if self._shares_disk:
+            own += _allocated(_wal_files(self._wal))
+        return _free(self._store) + own
+
+
+def forecast(config: NodeConfig, snapshot: Path) -> str:
+    """Why a start would refuse this file before it writes anything; "" if it would not, or for another reason."""
+    try:
+        with open(snapshot, "rb") as file:
+            Space(config).expect(snapshot_file.database(file.fileno()))
+    except Shortage as shortage:
+        return str(shortage)
+    except (Damaged, OSError):
+        return ""
+    return ""
+
+
+def estimate(snapshot: Database) -> Bounds:
+    """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
+    changes = large_changes = large_bytes = small_bytes = key_bytes = 0
+    compression = _Compression()
+    for _, stored in snapshot.entries(b"key"):
+        try:
+            kv = pb.KeyValue.FromString(stored)
+        except DecodeError as error:
+            raise Damaged(f"it contains invalid data: {error}") from error
+        changes += 1
+        key_rows = 2  # its history, and its latest value
+        if kv.version != 1:  # the next compaction visits it
+            key_rows += 1
+        if kv.lease:
+            key_rows += 1
+        size = len(kv.key)
+        index_bytes = size * min(size, BLOCK_BYTES) // BLOCK_BYTES  # the index has a key for each block
+        key_bytes += key_rows * (size + index_bytes + _ROW_BYTES_MAX)
+        if len(stored) >= LARGE_BYTES:
+            large_changes += 1
+            large_bytes += len(stored)
+        else:
+            small_bytes += len(stored)
+            compression.add(stored)
+    least = max(min(small_bytes, _UNCOMPRESSED_BYTES), int(small_bytes * compression.ratio()))
+    lower = StoreSize(least + changes * _ROW_BYTES_MIN, large_bytes)
+    blob_headers = large_changes * 2 * _ROW_BYTES_MAX
+    most = 2 * small_bytes + key_bytes + changes * _ROW_BYTES_MAX + _EMPTY_STORE_BYTES
+    return Bounds(lower, StoreSize(most, large_bytes + blob_headers))
+
+
+class _Compression:
+    """Compresses the beginning of each period of a stream with zlib, which does better than RocksDB's LZ4."""
+
+    def __init__(self) -> None:
+        self._compressor = zlib.compressobj()
+        self._position = self._sampled_bytes = self._compressed_bytes = 0
+
+    def add(self, data: bytes) -> None:
+        if self._position % _SAMPLE_PERIOD_BYTES < _SAMPLE_BYTES:
+            self._sampled_bytes += len(data)
+            self._compressed_bytes += len(self._compressor.compress(data))
+        self._position += len(data)
+
+    def ratio(self) -> float:
+        """Ends the stream."""
+        compressed = self._compressed_bytes + len(self._compressor.flush())
+        return min(1.0, compressed / max(self._sampled_bytes, 1))
+
+
+def _refusal(directory: Path, free: int, amount: str, parts: str) -> str:
+    return (
+        f"the disk of {directory} has {free // _MIB} MiB free, but needs {amount} for {parts}. Free some space or "
+        "enlarge the volume, and try again"
+    )
+
+
+def _enlarged(sizes: DiskSizes, lacking: int) -> DiskSizes:
+    """The reserves grow with a small disk, so advice must allow for those of the enlarged volume."""
+    return DiskSizes(sizes.total_bytes + lacking * 5 // 4)
+
+
+def _wal_bytes() -> int:
+    return 2 * node_segment_bytes()
+
+
+def _whole_mib(size: int) -> int:
+    return -(-size // _MIB)
+
+
+def _wal_files(directory: Path) -> list[Path]:
+    """kvorum's segments and spares. etcd's WAL can be in the same directory."""
+    return [*segments(directory), *directory.glob("*.spare"), *directory.glob("spare.tmp")]
+
+
+def _allocated(paths: Iterable[Path]) -> int:
+    return sum(path.stat().st_blocks * 512 for path in paths if path.is_file())
+
+
+def _existing(path: Path) -> Path:
+    return next(candidate for candidate in (path, *path.absolute().parents) if candidate.exists())
+
+
+def _device(path: Path) -> int:
+    return _existing(path).stat().st_dev
+
+
+def _free(path: Path) -> int:
+    return free_bytes(_existing(path))

@@ -1,0 +1,187 @@
+"""The space check of a restore, on disks whose free space is their size less the files on them."""
+
+from __future__ import annotations
+
+import errno
+import random
+import re
+import shutil
+import struct
+from pathlib import Path
+
+import pytest
+
+from cluster.cli import main
+from cluster.config.node import resolve
+from cluster.datadir import data_dir
+from cluster.datadir.restore import from_snapshot, space
+from cluster.runtime.exits import Exit
+from kvorum import etcd_pb2 as pb
+from kvorum._bbolt import Database
+from storage.log import wal
+from storage.sizes.disk import DiskSizes
+from storage.snapshot import bolt
+from tests.backup.archived import Archived
+from tests.support.os_errors import failing
+
+MIB = 1 << 20
+SEGMENT_MIB, RESERVE_MIB = 1, 10
+
+
+def database(
+    changes: int, *, keys: int = 0, key_bytes: int = 10, value_bytes: int = 0, bucket: bytes = b"key"
+) -> bytes:
+    """Random keys and values. Those in another bucket take space in the file only, as free pages do."""
+    keys, rows = keys or changes, []
+    for number in range(changes):
+        kv = pb.KeyValue(
+            key=random.Random(number % keys).randbytes(key_bytes),
+            value=random.Random(-number - 1).randbytes(value_bytes),
+            create_revision=number % keys + 2,
+            mod_revision=number + 2,
+            version=number // keys + 1,
+        )
+        rows.append((struct.pack(">QcQ", number + 2, b"_", 0), kv.SerializeToString()))
+    buckets = {b"key": list, bucket: lambda: rows}
+    return b"".join(bolt.pages(buckets, bolt.plan(buckets)))
+
+
+class Disks:
+    """Each folder in `root` is a file system."""
+
+    def __init__(self, root: Path, capfd: pytest.CaptureFixture[str]) -> None:
+        self.root, self._capfd = root, capfd
+        self.mebibytes = {"a": 100.0, "b": 100.0, "other": 1000.0}
+        for name in self.mebibytes:
+            (root / name).mkdir()
+
+    def device(self, path: Path) -> str:
+        return path.relative_to(self.root).parts[0]
+
+    def free(self, path: Path) -> int:
+        used = sum(file.stat().st_blocks * 512 for file in (self.root / self.device(path)).rglob("*") if file.is_file())
+        return int(self.mebibytes[self.device(path)] * MIB) - used
+
+    def sizes(self, path: Path) -> DiskSizes:
+        return DiskSizes(int(self.mebibytes[self.device(path)] * MIB))
+
+    def save(self, content: bytes, disk: str = "other") -> Path:
+        (self.root / disk / "s.db").write_bytes(content)
+        return self.root / disk / "s.db"
+
+    def restore(self, source: Path, *flags: str) -> tuple[int, str]:
+        command = ["snapshot", "restore", str(source), f"--data-dir={self.root}/a/data", "--skip-hash-check", *flags]
+        return main.main(command), self._capfd.readouterr().err
+
+    def refused(self, source: Path, *flags: str, disk: str = "a") -> int:
+        """The MiB that the refusal asks for."""
+        code, message = self.restore(source, *flags)
+        amount = re.search(rf"the disk of {self.root}/{disk}/\w+ has \d+ MiB free, but needs (\d+) MiB", message)
+        assert code == Exit.NO_SPACE, message
+        assert amount, message
+        assert not (self.root / "a/data").exists()
+        return int(amount[1])
+
+
+@pytest.fixture
+def disks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> Disks:
+    disks = Disks(tmp_path, capfd)
+    monkeypatch.setenv(wal.TEST_VARIABLE, str(SEGMENT_MIB * MIB))
+    for name, function in {"_device": disks.device, "_free": disks.free, "disk_sizes": disks.sizes}.items():
+        monkeypatch.setattr(space, name, function)
+    return disks
+
+
+@pytest.mark.parametrize(
+    "shape",
+    [
+        {"changes": 4, "value_bytes": 500_000},
+        {"changes": 1000, "value_bytes": 900},
+        {"changes": 2000, "keys": 10, "value_bytes": 300},
+        {"changes": 5000},
+        {"changes": 200, "keys": 100, "key_bytes": 5000},
+    ],
+)
+def test_the_store_is_within_the_estimate(tmp_path: Path, shape: dict[str, int]) -> None:
+    snapshot = Database.from_bytes(database(**shape))
+    from_snapshot.fill(tmp_path, snapshot, from_snapshot.Options())
+    built = sum(path.stat().st_size for path in tmp_path.iterdir() if path.suffix in (".sst", ".blob"))
+    lower, upper = space.estimate(snapshot)
+    assert lower.file_bytes <= built <= upper.file_bytes < 3 * built
+
+
+def test_a_refusal_comes_before_the_first_write_and_its_amount_is_enough(disks: Disks, monkeypatch) -> None:
+    source = disks.save(database(4, value_bytes=MIB))
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 5
+    with monkeypatch.context() as patch:
+        patch.setattr(data_dir, "begin_restored", failing(errno.EIO))
+        disks.mebibytes["a"] = disks.refused(source)
+    assert disks.mebibytes["a"] == 2 * SEGMENT_MIB + RESERVE_MIB + 4 + 2 + 3  # with the rewrite and the margin
+    assert disks.restore(source) == (0, "")
+
+
+def test_a_store_that_exceeds_the_lower_bound_is_refused_before_its_commit(disks: Disks) -> None:
+    source = disks.save(database(2000, value_bytes=900))
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 4
+    assert not space.forecast(resolve({"data-dir": f"{disks.root}/a/data"}), source)
+    disks.mebibytes["a"] = disks.refused(source)
+    assert disks.restore(source) == (0, "")
+
+
+def test_unused_pages_need_no_space(disks: Disks) -> None:
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 0.5
+    assert disks.restore(disks.save(database(4, value_bytes=MIB, bucket=b"unused"))) == (0, "")
+
+
+def test_the_files_of_an_interrupted_restore_count_as_free(disks: Disks) -> None:
+    source = disks.save(database(4, value_bytes=MIB))
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 6.5
+    assert disks.restore(source) == (0, "")
+    (disks.root / "a/data/member.json").rename(disks.root / "a/data/member.json.restoring")
+    assert disks.restore(source) == (0, "")
+
+
+def test_a_separate_wal_needs_its_space_on_its_own_disk(disks: Disks) -> None:
+    source, flag = disks.save(database(1)), f"--wal-dir={disks.root}/b/wal"
+    disks.mebibytes |= {"a": RESERVE_MIB + 0.5, "b": RESERVE_MIB + SEGMENT_MIB}
+    disks.mebibytes["b"] = disks.refused(source, flag, disk="b")
+    assert disks.restore(source, flag) == (0, "")
+
+
+def test_only_an_operator_can_delete_the_snapshot_to_make_space(disks: Disks) -> None:
+    source = disks.save(database(4, value_bytes=MIB), "a")
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 7
+    automatic = from_snapshot.Options(skip_hash_check=True, is_automatic=True)
+    with pytest.raises(space.Shortage):
+        from_snapshot.restore_file(str(source), automatic, resolve({"data-dir": f"{disks.root}/a/data"}))
+    code, message = disks.restore(source)
+    assert (code, f"move {source} to another disk" in message) == (0, True)
+
+
+def test_a_file_system_without_a_size_is_not_checked(disks: Disks) -> None:
+    disks.mebibytes["a"] = 0
+    assert disks.restore(disks.save(database(1))) == (0, "")
+
+
+def test_a_disk_that_fills_up_meanwhile_is_explained(disks: Disks, monkeypatch) -> None:
+    monkeypatch.setattr(from_snapshot, "fill", failing(errno.ENOSPC))
+    code, message = disks.restore(disks.save(database(1)))
+    assert (code, "has 100 MiB free, but needs more" in message) == (Exit.NO_SPACE, True)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("is_in_snapshot", [True, False])
+def test_an_archive_needs_space_for_its_snapshot_and_its_changes(disks: Disks, is_in_snapshot: bool) -> None:
+    original = Archived(disks.root / "other/archive", [])
+    if not is_in_snapshot:
+        original.snapshot()
+    for number in range(4):
+        original.put(b"%d" % number, random.Random(number).randbytes(MIB))
+    original.segments()
+    if is_in_snapshot:
+        original.snapshot()
+    for mebibytes in (2 * SEGMENT_MIB + RESERVE_MIB + 1, 2 * SEGMENT_MIB + RESERVE_MIB + 5):
+        disks.mebibytes["a"] = mebibytes
+        disks.mebibytes["a"] = disks.refused(original.directory)
+        assert disks.restore(original.directory)[0] == 0
+        shutil.rmtree(disks.root / "a/data")
