@@ -2,7 +2,8 @@
 
 A token is checked once, when the operation begins. From then on, the operation runs with its owner's present
 permissions, whatever happens to the token or the password. It ends if the owner is deleted, even if another user of the
-same name is added (storage.state.auth.is_replaced).
+same name is added (storage.state.auth.is_replaced). A member that learns of both changes through a snapshot cannot
+tell the two users apart, and uses the permissions of the new one.
 
 A gateway cannot read tokens, so it asks apply for the owner of a lock or election call:
 

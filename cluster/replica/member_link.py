@@ -144,6 +144,11 @@ class MemberLink:
             if used_return:
                 self.connections.suspend_express()
 
+    def introduce(self, log_id: int) -> None:
+        """Respond to the member's request on the dialled connection, because only there does the response count."""
+        kind, number, _ = encode_control(protocol.INTRODUCTION, log_id)
+        self.connections.send(self.head(kind) + number, b"")
+
     def on_introduction(self, identity: bytes, log_id: int) -> None:
         if identity:
             self._return.on_introduction(identity, log_id)

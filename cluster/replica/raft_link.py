@@ -322,7 +322,7 @@ class RaftLink:
     def _on_ping(self, ping: Ping, identity: bytes) -> None:
         if ping.number & protocol.ASKS_INTRODUCTION and not identity:
             if self._log_id is not None:
-                self.send_introduction(ping.sender, self._log_id)
+                self._peers[ping.sender].introduce(self._log_id)
             return
         if ping.number & protocol.OFFERS_RETURN and identity:
             self._peers[ping.sender].on_offer(identity)
