@@ -73,3 +73,8 @@ def unpack_proposal(data: bytes) -> Proposal:
         raise ValueError(f"{len(data)} bytes are too short for a proposal")
     origin, epoch, number = _PROPOSAL.unpack_from(data)
     return Proposal(origin, epoch, number, data[PROPOSAL_HEAD:])
+
+
+def proposer_of(data: bytes) -> int:
+    """The member that has proposed a normal entry with this data, which is not empty."""
+    return int.from_bytes(data[:8], "little")

@@ -23,12 +23,15 @@ import socket
 import subprocess
 import time
 from collections.abc import Sequence
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from cluster.config import node
 from cluster.config.curve import Curve
 from cluster.config.sources import gather
-from cluster.datadir.data_dir import has_member
+from cluster.datadir import files, places
+from cluster.datadir.decision import Action, decide
+from cluster.datadir.observation import observe
 from cluster.runtime.metrics import metrics_socket_path
 from cluster.runtime.secret_file import SecretFile
 from cluster.supervisor.monitoring.node_caller import NodeCaller
@@ -120,8 +123,12 @@ def _data_dir(config_file: str) -> str:
         with open(running[0], encoding="utf-8") as file:
             return str(json.load(file)["data_dir"])
     values = gather({"config-file": config_file or UNIT_CONFIG}, os.environ, lambda _: None)
-    path = values.get("data-dir") or f"{values.get('name') or 'default'}.kvorum"
-    return os.path.abspath(path) if has_member(path) else os.path.join(UNIT_DIRECTORY, path)
+    given, name = values.get("data-dir", ""), values.get("name") or "default"
+    for home in (None, Path(UNIT_DIRECTORY)):
+        directory = places.existing(given, name, home)
+        if directory is not None and files.has_member(directory):
+            return str(directory)
+    return str(places.candidates(given, name, Path(UNIT_DIRECTORY))[0])
 
 
 def _runs(data_dir: str) -> bool:
@@ -132,8 +139,9 @@ def _runs(data_dir: str) -> bool:
     except BlockingIOError:
         return True
     except FileNotFoundError:
-        if not has_member(data_dir):
-            raise ValueError(f"{data_dir} is not the data directory of a member") from None
+        decision = decide(observe(data_dir, os.path.join(data_dir, "wal")), None)
+        if decision.action is not Action.CONTINUE:
+            raise ValueError(f"{data_dir} is not the data directory of a member: {decision.reason}") from None
     return False
 
 

@@ -27,10 +27,12 @@ from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
 from cluster.datadir import data_dir
 from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.decision import Action, decide
+from cluster.datadir.observation import observe_node
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import certificates, initial_backup, service, setting_warnings
+from cluster.startup import certificates, service, setting_warnings
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 
@@ -109,8 +111,7 @@ class _Check:
             elif problem := self._writable("log-outputs", output, makes_parents=True):
                 self.warnings.append(f"{problem}; the log goes to stderr")
         self.errors += filter(None, errors)
-        is_interrupted = initial_backup.is_due(config) and data_dir.has_member(config.data_dir)  # a start repeats it
-        if not errors[0] and not _is_left_to_systemd(config.data_dir) and not is_interrupted:
+        if not errors[0] and not _is_left_to_systemd(config.data_dir):
             try:
                 data_dir.inspect(config)
             except UnusableDataDir as unusable:
@@ -119,8 +120,10 @@ class _Check:
     def backup(self) -> None:
         """A bucket is not contacted."""
         config = self._config
+        if decide(observe_node(config), config).action is not Action.RESTORE:
+            return
         paths = {"initial-backup": config.initial_backup, "initial-backup-key-file": config.initial_backup_key_file}
-        for setting, path in paths.items() if initial_backup.is_due(config) else ():
+        for setting, path in paths.items():
             try:
                 if path and not is_bucket(path):
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))

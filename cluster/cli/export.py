@@ -14,7 +14,9 @@ import sys
 from pathlib import Path
 
 from cluster.cli.wal import format_obstacle
-from cluster.datadir.data_dir import MEMBER_RESTORING, UnusableDataDir, recorded_ids
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.decision import decide
+from cluster.datadir.observation import Stage, Wal, observe, recorded_identity
 from cluster.runtime.exits import Exit
 from kvorum._cli import progress
 from kvorum._files import sync_dir
@@ -82,8 +84,12 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
         return f"cannot read {data_dir}: run this command as the node's user"
     if reason := format_obstacle(data_dir, wal):
         return reason
-    if (data_dir / MEMBER_RESTORING).exists():
+    # A start refuses more than this, but the other states leave data that is worth saving.
+    seen = observe(str(data_dir), str(wal))
+    if seen.stage is Stage.RESTORING:
         return f"a restore into {data_dir} is incomplete"
+    if seen.wal is Wal.FOREIGN:
+        return wal_obstacle(data_dir, wal, is_given=True) or decide(seen, None).reason
     if not (store / "CURRENT").exists() and ((data_dir / "store.old").exists() or store_dir.is_being_replaced(store)):
         why = "the installation of a snapshot was interrupted: start the node and stop it with SIGTERM"
         return f"{data_dir} contains no store, because {why}"
@@ -136,7 +142,10 @@ def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
             return f"--wal-dir {wal}: no such directory"
         print(f"kvorum: warning: {wal} contains no WAL, so the snapshot may lack the latest writes", file=sys.stderr)
     header = next((record.fields for record in journal.dump(wal) if record.type == "header"), None)
-    if is_given and header and recorded_ids(str(data_dir)) not in (None, (header["cluster"], header["member"])):
+    if not is_given or header is None:
+        return ""
+    _, identity = recorded_identity(str(data_dir))
+    if identity is not None and (identity.cluster_id, identity.member_id) != (header["cluster"], header["member"]):
         return f"{wal} is the WAL of another member, not of the one in {data_dir}"
     return ""
 

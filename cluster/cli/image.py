@@ -14,8 +14,10 @@ from cluster.config import sources
 from cluster.config.bitnami import Bitnami
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
-from cluster.datadir import data_dir
-from cluster.startup import configuration, initial_backup
+from cluster.datadir import files, places
+from cluster.datadir.decision import Action, decide
+from cluster.datadir.observation import observe_node
+from cluster.startup import configuration
 
 VOLUME = Path("/bitnami")
 """Users mount it, its folder etcd, or etcd/data."""
@@ -52,12 +54,17 @@ def _settings(
         values["data-dir"] = directory
     if (snapshot := bitnami.snapshot()) and not values.get("initial-backup"):
         values = {"initial-backup-bump-revision": "0", **values, "initial-backup": snapshot}  # Bitnami has no bump
-        if not os.path.isfile(snapshot) and initial_backup.is_due(configuration.configuration(values)):
+        if not os.path.isfile(snapshot) and _restores(values):
             raise ConfigError(
                 f"ETCD_START_FROM_SNAPSHOT: {snapshot} is not a file. Mount the snapshot in that directory, and set "
                 "ETCD_INIT_SNAPSHOT_FILENAME to its name"
             )
     return values
+
+
+def _restores(values: Mapping[str, str]) -> bool:
+    config = configuration.configuration(values)
+    return decide(observe_node(config), config).action is Action.RESTORE
 
 
 def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str, warn: Warn) -> str:
@@ -73,8 +80,8 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
         raise ConfigError(f"{volume} has data, but ETCD_DATA_DIR={wanted} has none. Remove that variable")
     if (wanted, values.get("name")) == (plain.get("data-dir", ""), plain.get("name")):
         return wanted
-    places = [plain["data-dir"]] if plain.get("data-dir") else [f"{name}.kvorum", f"{name}.etcd"]
-    paths = (os.path.abspath(home / place) for home in (Path.cwd(), *HOMES) for place in places)
+    given = plain.get("data-dir", "")
+    paths = (str(path) for home in (Path.cwd(), *HOMES) for path in places.candidates(given, name, home))
     earlier = next(filter(_has_data, paths), "")
     if not earlier or (wanted and os.path.realpath(wanted) == os.path.realpath(earlier)):
         return wanted
@@ -87,6 +94,4 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
 
 def _has_data(directory: str) -> bool:
     """Whether it has data of kvorum or etcd. An interrupted restore does not count, because it can be repeated."""
-    if os.path.exists(os.path.join(directory, data_dir.MEMBER_RESTORING)):
-        return os.path.isdir(os.path.join(directory, "member"))
-    return data_dir.has_member(directory) or os.path.isdir(os.path.join(directory, "member"))
+    return files.names_its_members(directory) or os.path.isdir(os.path.join(directory, "member"))

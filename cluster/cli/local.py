@@ -24,6 +24,7 @@ from cluster.cli import local_ports
 from cluster.cli.local_control import Control
 from cluster.config.settings import GATEWAY_PORT, ConfigError
 from cluster.config.sources import TOOL_VARIABLES
+from cluster.datadir import files
 from cluster.runtime import log
 from cluster.runtime.exits import FINAL, describe
 from cluster.runtime.spawning import spawn
@@ -86,7 +87,7 @@ def arguments(nodes: list[LocalNode], node: LocalNode, settings: Mapping[str, st
 def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapping[str, str], control: bool) -> int:
     """Raises ConfigError."""
     layout(count, "", local_ports.FIRST if base_port == 0 else base_port)  # before anything is created
-    if data_dir and os.path.exists(Path(data_dir, "member.json")) and not os.path.exists(Path(data_dir, "node1")):
+    if data_dir and files.has_member(data_dir) and not os.path.exists(Path(data_dir, "node1")):
         raise ConfigError(
             f"--data-dir {data_dir}: this is the data directory of one member. `kvorum local` takes the directory that "
             "contains node1, node2 and so on; `kvorum node` runs a single member"

@@ -13,6 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from cluster.datadir import files
 from cluster.runtime.exits import Exit
 from native.segments import Dumped, other_format
 from storage import formats
@@ -26,7 +27,7 @@ PRINTED_BYTES = 256
 def main(act: str, directory: str) -> int:
     """Verify or dump (`act`) the log in `directory`. Returns the exit code."""
     path = Path(directory)
-    if (path / "member.json").exists() and (path / "wal").is_dir():
+    if files.has_member(path) and (path / "wal").is_dir():
         path /= "wal"
     if obstacle := format_obstacle(Path(directory), path):
         print(f"kvorum: {obstacle}", file=sys.stderr)

@@ -11,7 +11,6 @@ The list matters only for a first start. Afterwards, the members recorded in the
 from __future__ import annotations
 
 import ipaddress
-import os
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha1
@@ -19,8 +18,8 @@ from typing import Any, NamedTuple
 
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.urls import for_clients, peer_address
+from cluster.datadir import files
 from storage.log.configuration import MEMBERS_MAX
-from storage.migrations.detection import MEMBER, MEMBER_MIGRATING
 
 DEFAULT_TOKEN = BY_NAME["initial-cluster-token"].default
 DEFAULT_LIST = "default=http://localhost:2380"
@@ -95,9 +94,7 @@ def resolve(name: str, advertised: Sequence[str], data_dir: str, values: Mapping
     Raises ConfigError, but only if `data_dir` has no member yet.
     """
     token = values.get("initial-cluster-token", DEFAULT_TOKEN)
-    has_member = any(
-        os.path.exists(os.path.join(data_dir, file)) for file in (MEMBER, MEMBER_MIGRATING, "member/snap/db")
-    )
+    has_member = files.names_its_members(data_dir)
     alone = {name: list(dict.fromkeys(advertised))}
     text = given_list(name, values.get("initial-cluster", ""))
     try:

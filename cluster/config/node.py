@@ -19,12 +19,12 @@ from typing import Any, NamedTuple
 
 from cluster.config import (
     addresses,
-    bystanders,
     curve,
     etcd_settings,
     initial_cluster,
     listeners,
     logging,
+    named_entries,
     peer_sockets,
     peer_tls,
     tokens,
@@ -39,6 +39,7 @@ from cluster.config.settings import BY_NAME, SETTINGS, ConfigError
 from cluster.config.tls import Tls
 from cluster.config.tracing import Tracing
 from cluster.config.values import Get, Warn, between, boolean, choice, milliseconds, number, seconds, texts, unsigned
+from cluster.datadir import files
 
 QUOTA_BYTES = 2 << 30
 """What quota-backend-bytes = 0 means."""
@@ -144,12 +145,12 @@ class NodeConfig(NamedTuple):
     initial_cluster_text: str = ""  # --initial-cluster as given; a member that has data only warns about it
     initial_peer_urls_text: str = ""  # --initial-advertise-peer-urls as given, likewise
     initial_cluster_error: str = ""  # why --initial-cluster would fail a first start; set only if the member has data
-    initial_backup: str = ""  # cluster/startup/initial_backup.py; this and the next two are checked only if needed
+    initial_backup: str = ""  # cluster/datadir/decision.py; this and the next two are checked only if needed
     initial_backup_point: str = ""
     initial_backup_key_file: str = ""
     initial_backup_bump_revision: int = 0
     log_rotation: Rotation | None = None
-    named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (cluster/config/bystanders.py)
+    named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (named_entries.py)
     warnings: tuple[str, ...] = ()  # for the log: settings that have no effect, or not the one that was asked for
 
     @property
@@ -230,7 +231,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     defaults = etcd_settings.DEFAULTS | {setting.name: moved.get(setting.name, setting.default) for setting in SETTINGS}
     get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__
     name = _name(get("name"))
-    data_dir = os.path.abspath(get("data-dir") or f"{name}.kvorum")
+    data_dir = os.path.abspath(get("data-dir") or files.default_names(name)[0])
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
 
     found = addresses.resolve(get)
@@ -324,7 +325,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         tracing=tracing.resolve(get, warn),
         audit_log=os.path.abspath(get("audit-log")) if get("audit-log") else "",
         audit_log_reads=boolean("audit-log-reads", get),
-        named_entries=bystanders.referenced_entries(values, data_dir),
+        named_entries=named_entries.referenced_entries(values, data_dir),
         warnings=tuple(warnings),
     )
 

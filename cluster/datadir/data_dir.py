@@ -1,23 +1,6 @@
-"""The data directory: the member that it belongs to, the locks of its processes, and their epochs.
+"""A data directory in use: its locks, the epochs of its processes, and the writes of member.json.
 
-    DATA-DIR/            0700, unless etcd's member/ in it is another user's
-      LOCK               flock: the supervisor holds it while it runs
-      LOCK.raft ...      flock: the process of that name holds it while it runs, even if its supervisor has ended
-      member.json        the cluster and the member that the data belong to, the members that it began with, and the
-                         snapshot that it was restored from
-      epoch              how many processes have been started since the directory was created
-      peers.json         the id of each peer's log (cluster/replica/peer_logs.py)
-      quorum.json        when this member last had a leader (cluster/runtime/last_quorum.py)
-      log.json           the id of this member's log (cluster/datadir/own_log.py)
-      refused.json       a log that the peers have refused, if there is one
-      provisional        the member has not been admitted yet (cluster/datadir/provisional.py)
-      successor.json     the identity that is about to replace that of a provisional member
-      etcdutl.json       the data of etcd that the member has imported (cluster/datadir/etcd/etcd_receipt.py)
-      pids.json          the running processes, for operators and tests; nothing depends on it
-      wal/  store/       the log and the keyspace, which have checks of their own
-      store.*            a received snapshot that is about to replace store/ (storage/snapshot/replacement.py)
-      member.json.migrating   member.json, while migrated data replaces the old (storage/migrations/driver.py)
-      member.json.restoring   member.json, until a restore is complete (cluster/datadir/restore/target_dirs.py)
+The directory has the mode 0700, unless etcd's member/ in it is another user's. files.py lists its files.
 
 Locks. The supervisor's lock keeps a second supervisor out. That is not enough after a supervisor was killed: its
 processes receive SIGKILL too, but one of them may be in an uninterruptible fsync, and would finish its write while its
@@ -34,45 +17,28 @@ the next number is larger. The lock makes the supervisor the only caller.
 from __future__ import annotations
 
 import contextlib
-import errno
 import fcntl
 import json
 import os
-import re
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
 
-from cluster.config import bystanders
-from cluster.config.initial_cluster import Member, cluster_id
 from cluster.config.node import NodeConfig
-from cluster.datadir import access, ownership, provisional
+from cluster.datadir import files, member_file, ownership, provisional
+from cluster.datadir.decision import Action, Decision, decide, decide_without_discarding, owner_of
 from cluster.datadir.etcd import etcd_data, etcd_files
-from cluster.datadir.ownership import Owner
+from cluster.datadir.member_file import Identity
+from cluster.datadir.observation import Etcd, Observation, Stage, observe_node, recorded_identity
+from cluster.datadir.unusable import UnusableDataDir as UnusableDataDir
+from cluster.datadir.unusable import cannot_use, cannot_write
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
 from kvorum._files import sync_dir
-from storage import formats
 from storage.failpoint import hit
-from storage.migrations import detection
 
-FORMAT = formats.DIRECTORY
-"""The layout described above. A directory of a newer format is refused."""
-
-MEMBER_RESTORING = "member.json.restoring"
 PREDECESSOR_SECONDS_MAX = 10.0
 """How long to wait for the processes of a supervisor that was killed."""
-
-_HARMLESS = {"LOCK", "lost+found", "member.json.new", "epoch.new", f"{MEMBER_RESTORING}.new", provisional.MARKER}
-
-
-class UnusableDataDir(Exception):
-    """This directory can't be used. `code` is the exit code for the node."""
-
-    def __init__(self, code: Exit, reason: str) -> None:
-        super().__init__(reason)
-        self.code = code
 
 
 class DataDir:
@@ -110,8 +76,8 @@ class DataDir:
             raise UnusableDataDir(Exit.UNAVAILABLE, f"{config.data_dir} is in use by another process") from None
         except OSError as error:
             # Until its file system is mounted, the directory is missing or empty, and often belongs to root.
-            code = Exit.UNAVAILABLE if is_vacant(config.data_dir) else exit_for_setting(error)
-            raise _cannot_use(config.data_dir, error, code) from error
+            code = Exit.UNAVAILABLE if files.is_vacant(config.data_dir) else exit_for_setting(error)
+            raise cannot_use(config.data_dir, error, code) from error
 
     def close(self) -> None:
         os.close(self._lock_fd)
@@ -122,13 +88,13 @@ class DataDir:
         Raises UnusableDataDir if the file holds no number, and OSError if the disk fails or is full.
         """
         epoch = self._last_epoch() + 1
-        replace_file(self.path, "epoch", f"{epoch}\n")
+        replace_file(self.path, files.EPOCH, f"{epoch}\n")
         return epoch
 
     def release_reserve(self) -> None:
         """Free the space of cluster/apply/space/reserve_file.py, while apply is not running. It reserves it again."""
         with contextlib.suppress(FileNotFoundError):
-            os.unlink(os.path.join(self.path, "reserve"))
+            os.unlink(os.path.join(self.path, files.RESERVE))
             log.warn(f"the disk is full: using the space of {self.path}/reserve to start")
 
     def lock_for(self, child: str) -> int:
@@ -156,29 +122,22 @@ class DataDir:
                 except OSError:
                     break  # the start of that process will get the same error, and report it
 
-    def is_provisional(self) -> bool:
-        """Raises UnusableDataDir."""
-        try:
-            return provisional.is_provisional(self.path, self.config.wal_dir)
-        except OSError as error:
-            raise _cannot_use(self.config.wal_dir, error, exit_for_setting(error)) from error
-
     def discard_provisional(self) -> None:
         """See `provisional.discard`. Raises UnusableDataDir."""
+        config = self.config
+        # With "existing", the cluster itself has named the successor, which may be a founder that starts late.
+        keeps_refusal = config.initial_cluster_state != "existing"
         try:
-            provisional.discard(self.path, self.config.wal_dir, self.config.store_dir)
+            provisional.discard(self.path, config.wal_dir, config.store_dir, keeps_refusal=keeps_refusal)
         except OSError as error:
-            raise _cannot_use(error.filename or self.path, error, exit_for_setting(error)) from error
+            raise cannot_use(error.filename or self.path, error) from error
 
     def with_identity(self, config: NodeConfig) -> NodeConfig:
         """These settings, with the identity that member.json has now. Raises UnusableDataDir."""
-        found = _read_member(os.path.join(self.path, detection.MEMBER))
-        if found is None:
-            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json has vanished")
-        try:
-            return ownership.with_recorded_identity(_owner(found, _members(found), config), config)
-        except (KeyError, ValueError, TypeError, AttributeError) as error:
-            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json is damaged: {error}") from error
+        identity = member_file.read(self.path, files.MEMBER)
+        if identity is None or identity.members is None:
+            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json has vanished, or names no members")
+        return ownership.with_recorded_identity(owner_of(identity, identity.members, config), config)
 
     def write_pids(self, pids: Mapping[str, int | str]) -> None:
         """Write pids.json. Errors are ignored, because nothing depends on it."""
@@ -186,7 +145,7 @@ class DataDir:
             replace_file(self.path, "pids.json", json.dumps(pids) + "\n", durable=False)
 
     def _last_epoch(self) -> int:
-        path = os.path.join(self.path, "epoch")
+        path = os.path.join(self.path, files.EPOCH)
         try:
             with open(path, encoding="ascii", errors="replace") as file:
                 text = file.read()
@@ -198,43 +157,36 @@ class DataDir:
             raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: expected a number, found {text[:40]!r}")
         return int(text)
 
-    def _inspect(self) -> tuple[dict[str, Any] | None, bool]:
-        """Check the directory and adopt its identity, without a write. Returns member.json, and whether a migration has
-        renamed it."""
-        path = os.path.join(self.path, "member.json")
-        migrating = _read_member(os.path.join(self.path, detection.MEMBER_MIGRATING))
-        found = migrating or _read_member(path)
-        if found is None:
-            try:
-                self._check_empty(self.config)
-            except OSError as error:
-                raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
-            return None, False
-        if found["format"] != FORMAT:
-            raise UnusableDataDir(
-                Exit.USAGE, f"{path} has format {found['format']}; this version reads format {FORMAT}"
-            )
-        check_etcd_data(self.config)
-        self._adopt(found)
-        self._check_wal_is_mounted()
-        if "members" not in found and not migrating:
-            self._check_first_wal()
-        return found, bool(migrating)
-
     def _claim(self) -> None:
-        path = os.path.join(self.path, "member.json")
-        found, migrating = self._inspect()
-        if found is None and self.config.initial_cluster_state == "existing":
+        """Make the directory that of the member with which the node starts."""
+        seen = observe_node(self.config)
+        decision = decide_without_discarding(seen, self.config)
+        self.config = _checked(decision, seen, self.config)
+        if decision.action in (Action.IMPORT, Action.RESTORE):  # cluster/startup/opening.py has seen another state
+            raise UnusableDataDir(Exit.UNAVAILABLE, f"{self.path} has changed: {decision.reason}. Start the node again")
+        if decision.action is Action.JOIN:
             self._join()
+        recorded = seen.identity
         with contextlib.suppress(OSError):  # a full disk must not prevent the start
-            etcd_data.renew_receipt(self.config, may_lack_receipt=_may_lack_receipt(found))
-        ours = _member(self.config) | ({"adopted": found["adopted"]} if found and "adopted" in found else {})
-        is_recorded = found is not None and ours.items() <= found.items()
-        if not is_recorded and not migrating:  # with a member.json, an older release would start on half-replaced data
-            try:
-                _write_member(self.path, ours, new=found is None)
-            except OSError as error:
-                raise _cannot_write(path, error) from error
+            etcd_data.renew_receipt(self.config, may_lack_receipt=recorded is not None and recorded.may_lack_receipt)
+        if seen.stage is Stage.MIGRATING:  # with a member.json, an older release would start on half-replaced data
+            return
+        try:
+            self._record(recorded)
+        except OSError as error:
+            raise cannot_write(os.path.join(self.path, files.MEMBER), error) from error
+
+    def _record(self, recorded: Identity | None) -> None:
+        """Write member.json, unless it is up to date."""
+        identity = Identity.of(self.config)
+        if recorded is None:  # epoch first, because a directory with member.json and without epoch counts as damaged
+            provisional.mark(self.path)
+            replace_file(self.path, files.EPOCH, "0\n")
+        else:
+            identity = identity._replace(adopted=recorded.adopted)
+            if identity == recorded._replace(restored_wal_dir=None):
+                return
+        replace_file(self.path, files.MEMBER, identity.encode())
 
     def _join(self) -> None:
         """Adopt the identity that `member add` has assigned. Without one, a member with --auto-join applies later."""
@@ -247,214 +199,57 @@ class DataDir:
                 code = Exit.USAGE if isinstance(error, CannotJoin) else Exit.NO_RESPONSE
                 raise UnusableDataDir(code, str(error)) from error
 
-    def _adopt(self, found: Mapping[str, Any]) -> None:
-        """Adopt the identity in member.json, unless the directory is another member's."""
-        try:
-            owner = _owner(found, _members(found) if "members" in found else self._first_members(found), self.config)
-        except (ValueError, TypeError, AttributeError) as error:
-            raise UnusableDataDir(Exit.DAMAGED, f"{self.path}/member.json is damaged: {error}") from error
-        if reason := ownership.mismatch_reason(owner, self.config):
-            raise UnusableDataDir(Exit.DAMAGED, f"{self.path} {reason}")
-        for difference in ownership.differences(owner, self.config):
-            log.warn(difference)
-        self.config = ownership.with_recorded_identity(owner, self.config)
-
-    def _first_members(self, found: Mapping[str, Any]) -> tuple[Member, ...]:
-        """Release 03e358d records no members, so they are taken from the settings, once.
-
-        With a wrong member list, this member could form a separate quorum. The cluster's id is a hash of the members'
-        ids, so it can verify that the settings list the original members, or that this member was the only one.
-        """
-        config, id = self.config, int(found["member_id"], 16)
-        if found["cluster_id"] == f"{config.cluster_id:x}":
-            return config.members
-        # The directory records no cluster token, so a token in the settings may belong to another cluster.
-        may_be_ours = not ownership.is_explicit(config.initial_cluster_token) and (
-            config.name == found["name"] or not config.peers
-        )
-        if found["cluster_id"] == f"{cluster_id([id]):x}" and may_be_ours:
-            return (ownership.own_entry(config)._replace(id=id),)
-        raise UnusableDataDir(
-            Exit.DAMAGED,
-            f"{self.path} belongs to cluster {found['cluster_id']} ({found['name']}), but the settings describe "
-            f"cluster {config.cluster_id:x}. An older release wrote it and did not record the members. Give "
-            "the --initial-cluster and the --initial-cluster-token that it ran with for one start, also with "
-            "--force-new-cluster" + (f". {config.initial_cluster_error}" if config.initial_cluster_error else ""),
-        )
-
-    def _check_wal_is_mounted(self) -> None:
-        """A WAL directory of its own that has vanished since the member last ran may be on a late file system. Nothing
-        may be created there: a new WAL would look like a lost one."""
-        wal_dir = self.config.wal_dir
-        is_separate = not Path(wal_dir).is_relative_to(self.path)
-        if is_separate and is_vacant(wal_dir) and os.path.exists(os.path.join(self.path, provisional.ADMITTED)):
-            raise UnusableDataDir(
-                Exit.UNAVAILABLE,
-                f"member {self.config.member_id:x} has already been bootstrapped, but {wal_dir} is missing or empty. "
-                "Mount its file system, or give the --wal-dir that the member had last. If the WAL is lost, remove the "
-                "member with `kvorumctl member remove` and add a new one",
-            )
-
-    def _check_first_wal(self) -> None:
-        """Release 03e358d has neither log.json nor peers.json. If its store was never flushed, nothing else would
-        notice a missing WAL, and the member would serve without its data and its vote."""
-        config = self.config
-        if detection.has_store(Path(config.store_dir)) and not detection.segments(Path(config.wal_dir)):
-            raise UnusableDataDir(
-                Exit.DAMAGED,
-                f"{config.wal_dir} contains no readable WAL, but an older release has run on {self.path}: start this "
-                "member with the --wal-dir that it had last. If the WAL is lost, upgrade the other members, remove "
-                "this one and add it again with an empty directory, or restore a snapshot",
-            )
-
-    def _check_empty(self, config: NodeConfig, *, imports: bool = False) -> None:
-        """A directory without member.json must be empty, except for bystanders. Otherwise it is a damaged data
-        directory, or something else. `imports`: it may have etcd's files."""
-        check_not_interrupted(self.path)
-        if config.initial_cluster_error and not imports:  # it seemed to have a member when the settings were read
-            raise UnusableDataDir(Exit.USAGE, config.initial_cluster_error)
-        wal_dir = Path(config.wal_dir)
-        unexpected, wal = (
-            sorted(content(config) - etcd_files.entries(Path(self.path))),
-            entries(wal_dir) - etcd_files.entries(wal_dir),
-        )
-        if "epoch" in unexpected and self._last_epoch() == 0:  # a crash between the two writes of _claim
-            unexpected.remove("epoch")
-        if not unexpected and not wal_dir.is_relative_to(self.path) and detection.segments(wal_dir):
-            if etcd_files.entries(Path(self.path)):
-                raise UnusableDataDir(
-                    Exit.UNAVAILABLE,
-                    f"{wal_dir} holds a member's WAL, but its member.json is missing: {self.path} has only etcd's "
-                    f"data. To start from that, move {etcd_data.own_wal_files(wal_dir)}. To keep the member's data, "
-                    "give the --data-dir that it had last",
-                )
-            raise UnusableDataDir(
-                Exit.UNAVAILABLE,
-                f"{wal_dir} holds a member's WAL, but its member.json is missing: {self.path} is empty. Mount that "
-                "file system, or give the --data-dir that the member had last",
-            )
-        if {"epoch", "store", "wal", "peers.json"} & set(unexpected) or detection.segments(wal_dir):
-            raise UnusableDataDir(
-                Exit.DAMAGED, f"{self.path} holds a member's data, but its member.json is missing: its owner is unknown"
-            )
-        if not imports and (holder := next(filter(etcd_files.entries, (Path(self.path), wal_dir)), None)):
-            reason = f"{self.path} has no {etcd_files.DATABASE}"
-            raise UnusableDataDir(Exit.USAGE, etcd_data.import_needed(holder, reason, config))
-        if wal:
-            raise UnusableDataDir(
-                Exit.DAMAGED, f"{wal_dir} contains {min(wal)!r}, but its member.json is missing in {self.path}"
-            )
-        if unexpected:
-            raise UnusableDataDir(
-                Exit.USAGE,
-                f"{self.path} is not empty and is not a data directory: it contains {unexpected[0]!r}. Move that away "
-                "for the first start, or give another --data-dir",
-            )
-
 
 def inspect(config: NodeConfig) -> NodeConfig:
     """The settings with the identity that the directory records. Raises UnusableDataDir where a start would, but takes
     no lock, contacts no peer and writes nothing."""
-    if is_import_due(config):
-        return adopted(config)
-    data = DataDir(config, -1)
-    data._inspect()
-    return data.config
+    seen = observe_node(config)
+    return _checked(decide(seen, config), seen, config)
 
 
-def is_import_due(config: NodeConfig) -> bool:
-    """Whether the directory has etcd's database and no member."""
-    path = config.data_dir
-    if any(os.path.exists(os.path.join(path, name)) for name in (detection.MEMBER, detection.MEMBER_MIGRATING)):
-        return False
-    return os.path.isdir(os.path.join(path, "member")) and etcd_files.may_exist(Path(path, etcd_files.DATABASE))
+def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeConfig:
+    """The settings with the identity in the directory, once etcd's files there are checked. Raises UnusableDataDir."""
+    if decision.action is Action.REFUSE:
+        raise UnusableDataDir(decision.code, decision.reason)
+    if decision.action is Action.IMPORT:
+        return _adopted(seen, config)
+    if decision.owner is None:
+        return config
+    check_etcd_data(config)
+    for difference in ownership.differences(decision.owner, config):
+        log.warn(difference)
+    return ownership.with_recorded_identity(decision.owner, config)
 
 
-def adopted(config: NodeConfig) -> NodeConfig:
-    """If an import is due: the settings with the identity in etcd's files. Raises UnusableDataDir."""
-    path = config.data_dir
-    try:
+def _adopted(seen: Observation, config: NodeConfig) -> NodeConfig:
+    """The settings with the identity in etcd's files."""
+    with _reading_etcd():
+        if seen.etcd is not Etcd.DATABASE:
+            holder = Path(seen.wal_dir if seen.etcd is Etcd.WAL else seen.data_dir)
+            reason = f"{seen.data_dir} has no {files.ETCD_DATABASE}"
+            raise UnusableDataDir(Exit.USAGE, etcd_data.import_needed(holder, reason, config))
         owner = etcd_data.adoptable(config)
-        if not os.path.exists(os.path.join(path, MEMBER_RESTORING)):
-            DataDir(config, -1)._check_empty(config, imports=True)
-    except OSError as error:
-        raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
-    except etcd_files.Refused as refused:
-        raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
-    if reason := ownership.mismatch_reason(owner, config):
-        raise UnusableDataDir(Exit.DAMAGED, f"{path} {reason}")
+    if mismatch := ownership.mismatch_reason(owner, config):
+        raise UnusableDataDir(Exit.DAMAGED, f"{seen.data_dir} {mismatch}")
     return ownership.with_recorded_identity(owner, config)._replace(name=owner.name)
-
-
-def check_not_interrupted(path: str, but: int | None = None) -> None:
-    """Raises UnusableDataDir if `path` has an incomplete restore. `but` is the snapshot id of an automatic import,
-    which may replace an automatic one, or one of the same data."""
-    found = _read_member(os.path.join(path, MEMBER_RESTORING))
-    if found is None or (but is not None and found.get("adopted")):
-        return
-    if int(str(found.get("snapshot_id", 0)), 16) != but:
-        raise UnusableDataDir(Exit.DAMAGED, f"a restore into {path} was interrupted: repeat `kvorum snapshot restore`")
 
 
 def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
     """Raises UnusableDataDir if etcd's data in `others`, or else in the member's directories, is not what it has
     imported."""
-    names = (detection.MEMBER_MIGRATING, detection.MEMBER, MEMBER_RESTORING)
-    found = next(filter(None, (_read_member(os.path.join(config.data_dir, name)) for name in names)), None)
+    _, identity = recorded_identity(config.data_dir)
+    with _reading_etcd():
+        etcd_data.check_known(config, others, may_lack_receipt=identity is not None and identity.may_lack_receipt)
+
+
+@contextlib.contextmanager
+def _reading_etcd() -> Iterator[None]:
     try:
-        etcd_data.check_known(config, others, may_lack_receipt=_may_lack_receipt(found))
+        yield
     except OSError as error:
-        raise _cannot_use(error.filename, error, exit_for_setting(error)) from error
+        raise cannot_use(error.filename, error) from error
     except etcd_files.Refused as refused:
         raise UnusableDataDir(Exit.USAGE, str(refused)) from refused
-
-
-def _may_lack_receipt(member: Mapping[str, Any] | None) -> bool:
-    """Whether an earlier release has restored this member, perhaps beside etcd's data."""
-    if member is None or member.get("joined") or "adopted" in member:
-        return False
-    return bool(int(str(member.get("snapshot_id", 0)), 16))
-
-
-def entries(directory: Path) -> set[str]:
-    """The names in `directory`, without lost+found, LOCK and temporary files; empty if it is missing. Raises
-    OSError."""
-    return set(os.listdir(directory)) - _HARMLESS if directory.is_dir() else set()
-
-
-def is_vacant(path: str) -> bool:
-    """Whether `path` is missing or an empty directory, as it is before its file system is mounted."""
-    try:
-        return not os.listdir(path)
-    except OSError as error:
-        return isinstance(error, FileNotFoundError)
-
-
-def content(config: NodeConfig) -> set[str]:
-    """The `entries` of the data directory, without bystanders, the WAL directory, and empty directories for the store
-    and the WAL, which may be mount points. Raises OSError."""
-    data, wal = Path(config.data_dir), Path(config.wal_dir)
-    empty = {name for name in ("store", "wal") if (data / name).is_dir() and not entries(data / name)}
-    above_wal = wal.relative_to(data).parts[:1] if wal.is_relative_to(data) else ()
-    names = entries(data)
-    is_etcds = os.path.isfile(data / etcd_files.DATABASE)  # so it is no mistaken directory, whatever else it has
-    tolerated = names - {"reserve"} if is_etcds else config.named_entries
-    return names - bystanders.select(names, tolerated) - empty - set(above_wal)
-
-
-def has_member(path: str) -> bool:
-    """Whether a node or a restore has made `path` the directory of a member, or has begun to."""
-    names = (detection.MEMBER, detection.MEMBER_MIGRATING, MEMBER_RESTORING)
-    return any(os.path.exists(os.path.join(path, name)) for name in names)
-
-
-def recorded_ids(path: str) -> tuple[int, int] | None:
-    """The cluster's and the member's id in member.json; None if there is no such file. Raises UnusableDataDir."""
-    found = _read_member(os.path.join(path, detection.MEMBER))
-    try:
-        return None if found is None else (int(found["cluster_id"], 16), int(found["member_id"], 16))
-    except (ValueError, TypeError) as error:
-        raise UnusableDataDir(Exit.DAMAGED, f"{path}/member.json is damaged: {error}") from error
 
 
 def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> None:
@@ -463,76 +258,19 @@ def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False
     wal = Path(config.wal_dir)
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
-    member = _member(config._replace(snapshot_id=snapshot_id)) | {"restored_wal_dir": str(wal), "adopted": adopts}
-    replace_file(config.data_dir, MEMBER_RESTORING, json.dumps(member, indent=1) + "\n")
-    replace_file(config.data_dir, "epoch", "0\n")
+    identity = Identity.of(config)._replace(snapshot_id=snapshot_id, restored_wal_dir=str(wal), adopted=adopts)
+    replace_file(config.data_dir, files.MEMBER_RESTORING, identity.encode())
+    replace_file(config.data_dir, files.EPOCH, "0\n")
     etcd_data.record_replaced(config)
 
 
 def record_successor(path: str, successor: NodeConfig | None) -> None:
     """Record the identity that replaces the provisional member; None for an empty directory. Raises UnusableDataDir."""
-    text = provisional.NO_SUCCESSOR if successor is None else json.dumps(_member(successor), indent=1) + "\n"
+    text = provisional.NO_SUCCESSOR if successor is None else Identity.of(successor).encode()
     try:
-        replace_file(path, provisional.SUCCESSOR, text)
+        replace_file(path, files.SUCCESSOR, text)
     except OSError as error:
-        raise _cannot_write(os.path.join(path, provisional.SUCCESSOR), error) from error
-
-
-def restoring_wal_dir(path: str) -> Path | None:
-    """The WAL directory of the incomplete restore in `path`; None if there is no such restore. Raises
-    UnusableDataDir."""
-    found = _read_member(os.path.join(path, MEMBER_RESTORING))
-    return None if found is None else Path(path, str(found.get("restored_wal_dir", "wal")))
-
-
-def _member(config: NodeConfig) -> dict[str, object]:
-    """The content of member.json."""
-    return {
-        "format": FORMAT,
-        "cluster_id": f"{config.cluster_id:x}",
-        "member_id": f"{config.member_id:x}",
-        "name": config.name,
-        "token": config.initial_cluster_token,
-        "joined": config.joined,
-        "members": [[f"{id:x}", name, address, *more] for id, name, address, more in config.members],
-        "snapshot_id": f"{config.snapshot_id:x}",
-    }
-
-
-def _members(found: Mapping[str, Any]) -> tuple[Member, ...]:
-    return tuple(Member(int(id, 16), name, address, tuple(more)) for id, name, address, *more in found["members"])
-
-
-def _owner(found: Mapping[str, Any], members: tuple[Member, ...], config: NodeConfig) -> Owner:
-    """Raises ValueError or TypeError if `found` is malformed."""
-    owner = Owner(
-        cluster_id=int(found["cluster_id"], 16),
-        member_id=int(found["member_id"], 16),
-        name=found["name"],
-        token=found.get("token", config.initial_cluster_token),
-        joined=bool(found.get("joined")),
-        members=members,
-        snapshot_id=int(found.get("snapshot_id", "0"), 16),
-    )
-    if owner.member_id not in {member.id for member in members}:
-        raise ValueError(f"member {owner.member_id:x} is not among its members")
-    return owner
-
-
-def _write_member(path: str, member: Mapping[str, object], *, new: bool) -> None:
-    if new:  # epoch first, because a directory with member.json and without epoch counts as damaged
-        provisional.mark(path)
-        replace_file(path, "epoch", "0\n")
-    replace_file(path, "member.json", json.dumps(member, indent=1) + "\n")
-
-
-def _cannot_use(path: str, error: OSError, code: Exit) -> UnusableDataDir:
-    return UnusableDataDir(code, f"cannot use {path}: {error.strerror}{access.explain(error)}")
-
-
-def _cannot_write(path: str, error: OSError) -> UnusableDataDir:
-    code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
-    return UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}")
+        raise cannot_write(os.path.join(path, files.SUCCESSOR), error) from error
 
 
 def _create(path: str) -> None:
@@ -583,21 +321,6 @@ def lock(path: str) -> int:
         os.close(fd)
         raise
     return fd
-
-
-def _read_member(path: str) -> dict[str, Any] | None:
-    try:
-        with open(path, encoding="utf-8") as file:
-            found = json.load(file)
-    except FileNotFoundError:
-        return None
-    except (ValueError, OSError) as error:
-        raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error}{access.explain(error)}") from error
-    if not isinstance(found, dict) or {"format", "cluster_id", "member_id", "name"} - found.keys():
-        raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: a required field is missing")
-    if not re.fullmatch("[0-9a-f]{1,16}", str(found.get("snapshot_id", 0))):
-        raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: {found['snapshot_id']!r} is not a valid snapshot_id")
-    return found
 
 
 def replace_file(directory: str, name: str, text: str, *, durable: bool = True) -> None:

@@ -21,7 +21,7 @@ import os
 from cluster.config.node import NodeConfig
 from cluster.datadir import provisional
 from cluster.datadir.data_dir import UnusableDataDir, record_successor, replace_file
-from cluster.datadir.provisional import ADMITTED, REFUSED
+from cluster.datadir.files import ADMITTED, REFUSED
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 

@@ -14,6 +14,10 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from cluster.config.settings import ConfigError
+from cluster.datadir import files
+from cluster.datadir.etcd import etcd_files
+
 IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
 """Only the image has this program (ops/release/image.py)."""
 ETCD_HOME, KVORUM_HOME = Path("/"), Path("/var/lib/kvorum")
@@ -24,12 +28,34 @@ def _homes() -> tuple[Path, ...]:
     return both if here in both and IMAGE_MARK.exists() else (here,)
 
 
-def candidates(given: str, name: str) -> list[Path]:
-    """The directories that the setting `given` can mean for the member `name`."""
+def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
+    """The directories that the setting `given` can mean for the member `name`. `home`: its working directory."""
     if os.path.isabs(given):
         return [Path(os.path.abspath(given))]
-    names = [given] if given else [f"{name}.kvorum", f"{name}.etcd"]
-    return list(dict.fromkeys(Path(os.path.abspath(home / one)) for home in _homes() for one in names))
+    names = [given] if given else files.default_names(name)
+    homes = _homes() if home is None else (home,)
+    return list(dict.fromkeys(Path(os.path.abspath(base / relative)) for base in homes for relative in names))
+
+
+def existing(given: str, name: str, home: Path | None = None) -> Path | None:
+    """The candidate that has a member or else data of etcd, if any. Raises ConfigError if there are several."""
+    directories = candidates(given, name, home)
+    members = [directory for directory in directories if files.has_member(directory)]
+    return only(members or [directory for directory in directories if has_etcd(directory)], "data-dir")
+
+
+def has_etcd(directory: Path) -> bool:
+    return os.path.isdir(directory / "member/wal") or etcd_files.may_exist(directory / files.ETCD_DATABASE)
+
+
+def only(used: list[Path], setting: str) -> Path | None:
+    """The one directory with data that `setting` can mean, if any. Raises ConfigError if there are several."""
+    if len(used) > 1:
+        raise ConfigError(
+            f"there is data in {' and in '.join(map(str, used))}. Name the directory to use by an absolute "
+            f"--{setting}, or move the other away"
+        )
+    return used[0] if used else None
 
 
 def alternatives(directory: Path, name: str) -> list[Path]:

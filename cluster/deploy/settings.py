@@ -15,6 +15,7 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
+from cluster.datadir.files import default_names
 from cluster.deploy.facts import ETC, HOME
 
 Value = str | int | bool | list[str]
@@ -58,7 +59,7 @@ def path(settings: Settings, name: str) -> str:
 
 
 def data_dir(settings: Settings) -> str:
-    return path(settings, "data-dir") or f"{HOME}/{settings.get('name', 'default')}.kvorum"
+    return path(settings, "data-dir") or f"{HOME}/{default_names(str(settings.get('name', 'default')))[0]}"
 
 
 def effective(settings: Settings) -> dict[str, str]:

@@ -11,7 +11,8 @@ from pathlib import Path
 
 from cluster.config.node import NodeConfig
 from cluster.datadir import provisional
-from cluster.datadir.data_dir import UnusableDataDir, is_vacant
+from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.files import is_vacant
 from cluster.datadir.own_log import OwnLog
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft

@@ -6,15 +6,13 @@ import os
 import sys
 import time
 from collections.abc import Mapping
-from pathlib import Path
 
 from cluster.config import node
 from cluster.config.discovery import find_members
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
-from cluster.datadir import data_dir, places
-from cluster.datadir.etcd import etcd_files
+from cluster.datadir import data_dir, files, places
 
 RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 """As in etcd: the name of a new pod appears in DNS some seconds after its start."""
@@ -23,34 +21,19 @@ RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 def configuration(values: Mapping[str, str]) -> NodeConfig:
     """Validate the settings, waiting for peer host names to resolve if necessary. Raises ConfigError."""
     name, given, wal = values.get("name", "default"), values.get("data-dir", ""), values.get("wal-dir", "")
-    candidates = places.candidates(given, name)
-    members = [one for one in candidates if data_dir.has_member(str(one))]
-    used = members or (candidates if len(candidates) == 1 else list(filter(_has_etcd, candidates)))
-    directory = _only(used, "data-dir") or places.for_new_data(given, name)
+    directory = places.existing(given, name) or places.for_new_data(given, name)
     settings = {**values, "data-dir": str(directory)}
     if wal:
-        logs = [one for one in places.candidates(wal, name) if os.path.isdir(one) and not data_dir.is_vacant(str(one))]
-        settings["wal-dir"] = str(_only(logs, "wal-dir") or places.for_new_data(wal, name))
+        logs = [one for one in places.candidates(wal, name) if os.path.isdir(one) and not files.is_vacant(str(one))]
+        settings["wal-dir"] = str(places.only(logs, "wal-dir") or places.for_new_data(wal, name))
     config = _resolve(find_members(settings))
-    if members and (others := [one for one in candidates if one != directory]):
+    others = [other for other in places.candidates(given, name) if other != directory]
+    if others and files.has_member(directory):
         try:
             data_dir.check_etcd_data(config, others)
         except data_dir.UnusableDataDir as unusable:
             raise ConfigError(f"{unusable}, or name the directory to use by an absolute --data-dir") from unusable
     return config
-
-
-def _has_etcd(directory: Path) -> bool:
-    return os.path.isdir(directory / "member/wal") or etcd_files.may_exist(directory / etcd_files.DATABASE)
-
-
-def _only(used: list[Path], setting: str) -> Path | None:
-    if len(used) > 1:
-        raise ConfigError(
-            f"there is data in {' and in '.join(map(str, used))}. Name the directory to use by an absolute "
-            f"--{setting}, or move the other away"
-        )
-    return used[0] if used else None
 
 
 def _resolve(values: Mapping[str, str]) -> NodeConfig:

@@ -1,7 +1,6 @@
 """The supervisor: it starts and watches the processes of a node (`kvorum node`).
 
-    import what etcdutl has restored, or restore --initial-backup
-      ─▶ lock the data directory ─▶ check that it is this member's ─▶ claim the ports ─▶ run directory
+    open the data directory (cluster/startup/opening.py) ─▶ claim the ports ─▶ run directory
       ─▶ migrate data of an older release
       ─▶ start the processes ─▶ ready
              ▲ with a new epoch    │
@@ -37,14 +36,14 @@ from pathlib import Path
 
 from cluster.config import exposure, listeners
 from cluster.config.node import NodeConfig
-from cluster.datadir import provisional, succession
-from cluster.datadir.data_dir import DataDir, UnusableDataDir, is_import_due
+from cluster.datadir import provisional
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime import crash_loops, log, memory_limit, systemd
 from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
-from cluster.startup import initial_backup, launcher, lost_member, node_key, node_log, setting_warnings
+from cluster.startup import launcher, lost_member, node_key, node_log, opening, setting_warnings
 from cluster.startup.ports import Ports
 from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
@@ -95,10 +94,7 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
         log.error(refusal)
         return Exit.USAGE
     try:
-        succession.settle(config)
-        if is_import_due(config):
-            launcher.run(launcher.IMPORT, config, environment)
-        data = DataDir.open(initial_backup.prepare(config, environment))
+        data = opening.open_directory(config, environment)
     except launcher.NodeEnds as ended:
         return ended.code
     except UnusableDataDir as unusable:

@@ -17,6 +17,7 @@ from storage import formats
 MEMBER, MEMBER_MIGRATING = "member.json", "member.json.migrating"
 STORE_HINT = "FORMAT"
 WAL_MAGIC = b"kvorumWL"
+_FORMAT, _LOG_ID = slice(8, 12), slice(32, 40)
 _SEGMENTS = "[0-9a-f]" * 16 + ".wal"
 
 
@@ -28,15 +29,29 @@ def segments(wal_dir: Path) -> list[Path]:
 def claimed_wal_format(wal_dir: Path) -> int | None:
     """The format in the newest segment's header, whose checksum is not verified. None if there is no readable
     header."""
-    found = segments(wal_dir)
-    if not found:
+    head = _newest_header(wal_dir, _FORMAT.stop)
+    return int.from_bytes(head[_FORMAT], "little") if head else None
+
+
+def claimed_log_id(wal_dir: Path) -> int | None:
+    """The log's ID in the same unverified header. None if there is no readable one of the current format."""
+    head = _newest_header(wal_dir, _LOG_ID.stop)
+    if len(head) < _LOG_ID.stop or int.from_bytes(head[_FORMAT], "little") != formats.WAL:
         return None
+    return int.from_bytes(head[_LOG_ID], "little")
+
+
+def _newest_header(wal_dir: Path, size: int) -> bytes:
+    """The beginning of the newest segment; b"" if that is not readable, or not a segment."""
+    paths = segments(wal_dir)
+    if not paths:
+        return b""
     try:
-        with open(found[-1], "rb") as file:
-            head = file.read(len(WAL_MAGIC) + 4)
+        with open(paths[-1], "rb") as file:
+            head = file.read(size)
     except OSError:  # whoever opens the WAL gets the same error, and reports it
-        return None
-    return int.from_bytes(head[len(WAL_MAGIC) :], "little") if head.startswith(WAL_MAGIC) else None
+        return b""
+    return head if head.startswith(WAL_MAGIC) else b""
 
 
 def is_interrupted(data_dir: Path) -> bool:

@@ -12,10 +12,11 @@ import pytest
 from cluster.cli import main
 from cluster.config import node
 from cluster.config.node import NodeConfig
-from cluster.datadir import data_dir, provisional
+from cluster.datadir import data_dir, files
+from cluster.datadir.decision import Action, decide
+from cluster.datadir.observation import observe_node
 from cluster.datadir.restore import first_start, from_snapshot
 from cluster.runtime.exits import Exit
-from cluster.startup import initial_backup
 from kvorum.backup import encryption
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
@@ -55,11 +56,15 @@ def member(directory: Path, name: str = "n1", source: str = "archive", **more: s
     return node.resolve(settings | {f"initial-backup-{key.replace('_', '-')}": text for key, text in more.items()})
 
 
+def is_due(config: NodeConfig) -> bool:
+    return decide(observe_node(config), config).action is Action.RESTORE
+
+
 def restored(config: NodeConfig) -> tuple[State, int]:
     """The data, and the ID by which members recognise each other."""
-    assert initial_backup.is_due(config)
+    assert is_due(config)
     first_start.restore_or_join(config)
-    assert not initial_backup.is_due(config)
+    assert not is_due(config)
     with closing(RocksEngine(Path(config.store_dir))) as engine:
         return state_of(Keyspace(engine)), data_dir.inspect(config).history_id
 
@@ -67,7 +72,7 @@ def restored(config: NodeConfig) -> tuple[State, int]:
 def refusal(config: NodeConfig) -> tuple[Exit, str]:
     with pytest.raises(from_snapshot.ERRORS) as raised:
         first_start.restore_or_join(config)
-    assert not data_dir.has_member(config.data_dir)
+    assert not files.has_member(config.data_dir)
     return from_snapshot.explain(raised.value, config.initial_backup, config)
 
 
@@ -141,13 +146,13 @@ def test_a_manual_restore_is_not_marked_as_automatic_and_is_not_repeated(tmp_pat
     config, data = member(tmp_path), tmp_path / "n1"
     archived(tmp_path)
     restored(config)
-    (data / "member.json").rename(data / data_dir.MEMBER_RESTORING)
-    assert initial_backup.is_due(config)
+    (data / "member.json").rename(data / files.MEMBER_RESTORING)
+    assert is_due(config)
     assert main.main(["snapshot", "restore", config.initial_backup, f"--data-dir={data}"]) == 0
     assert json.loads((data / "member.json").read_text())["name"] == "default"
-    assert not (data / provisional.MARKER).exists()
-    (data / "member.json").rename(data / data_dir.MEMBER_RESTORING)
-    assert not initial_backup.is_due(config)
+    assert not (data / files.PROVISIONAL).exists()
+    (data / "member.json").rename(data / files.MEMBER_RESTORING)
+    assert not is_due(config)
 
 
 def test_the_check_reads_the_source_only_if_a_start_would(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -160,7 +160,7 @@ def test_bitnamis_snapshot_is_an_initial_backup_that_keeps_its_revisions() -> No
 
 def test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot() -> None:
     settings(ETCD_START_FROM_SNAPSHOT="yes", ETCD_INITIAL_CLUSTER_STATE="existing")
-    assert not image._has_data(str(Path(write("interrupted/" + image.data_dir.MEMBER_RESTORING)).parent))
+    assert not image._has_data(str(Path(write("interrupted/" + image.files.MEMBER_RESTORING)).parent))
     write(f"{VOLUME}/member/snap/db")
     assert settings(ETCD_START_FROM_SNAPSHOT="yes")["data-dir"] == VOLUME
 

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import NodeConfig, resolve
-from cluster.datadir import data_dir
+from cluster.datadir import data_dir, files
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
+from cluster.datadir.observation import recorded_identity
 from cluster.runtime.exits import Exit
 from tests.support.os_errors import failing
 
@@ -53,14 +54,14 @@ def test_a_damaged_field_of_the_member_file_is_refused(config: NodeConfig, tmp_p
 def test_damaged_ids_are_not_returned(tmp_path: Path, fields: dict) -> None:
     (tmp_path / "member.json").write_text(json.dumps(fields))
     with pytest.raises(UnusableDataDir, match=r"member\.json is damaged"):
-        data_dir.recorded_ids(str(tmp_path))
+        recorded_identity(str(tmp_path))
 
 
 def test_a_directory_that_cannot_be_listed_is_not_taken_for_empty(config: NodeConfig, monkeypatch) -> None:
-    monkeypatch.setattr(data_dir, "entries", failing(errno.EACCES))
+    monkeypatch.setattr(files, "entries", failing(errno.EACCES))
     with pytest.raises(UnusableDataDir, match=r"cannot use .*: Permission denied"):
         DataDir.open(config)
-    assert not data_dir.has_member(config.data_dir)
+    assert not files.has_member(config.data_dir)
 
 
 def test_a_mode_that_cannot_be_changed_is_a_warning(config: NodeConfig, monkeypatch, capfd) -> None:
@@ -112,10 +113,11 @@ def test_the_owner_of_etcds_files_is_not_locked_out(config: NodeConfig, tmp_path
     assert tmp_path.stat().st_mode & 0o777 == 0o700
 
 
-def test_a_wal_left_beside_etcds_data_names_the_files_to_move(tmp_path: Path, monkeypatch) -> None:
+def test_a_wal_left_beside_etcds_data_names_the_files_to_move(tmp_path: Path) -> None:
     (tmp_path / "data/member/snap").mkdir(parents=True)
     (tmp_path / "data/member/snap/db").touch()
-    monkeypatch.setattr(data_dir.detection, "segments", lambda directory: [directory / "segment"])
+    (tmp_path / "wal").mkdir()
+    (tmp_path / "wal/0000000000000001.wal").touch()
     with pytest.raises(UnusableDataDir, match=r"has only etcd's data.*hyphen") as caught:
         DataDir.open(resolve({"data-dir": str(tmp_path / "data"), "wal-dir": str(tmp_path / "wal")}))
     assert caught.value.code == Exit.UNAVAILABLE

@@ -73,7 +73,7 @@ def test_a_stop_is_not_a_failure(config: NodeConfig, monkeypatch, capfd) -> None
 @pytest.mark.parametrize(
     ("spawn", "text"),
     [
-        (failing(errno.EAGAIN), "cannot start the process"),
+        (failing(errno.EAGAIN), "cannot start the migration"),
         (lambda *args, **options: subprocess.Popen(["sh", "-c", "kill -9 $$"]), "The next start tries again"),
     ],
     ids=["not started", "killed"],

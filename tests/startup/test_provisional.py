@@ -75,6 +75,15 @@ def test_each_witness_alone_protects_the_data(tmp_path, witness):
     assert not provisional.has_successor(config.data_dir)
 
 
+@pytest.mark.parametrize("change", [{"members": 2}, {"initial-backup": "file"}, {"initial-cluster-token": "other"}])
+def test_only_another_token_makes_a_refused_member_forget_its_cluster(tmp_path, change):
+    begin(first := settings(tmp_path))
+    OwnLog(first.data_dir, 7, is_new=True).record_refusal("its cluster runs")
+    second = settings(tmp_path, **change)
+    assert start(second).members == second.members
+    assert Path(first.data_dir, "refused.json").exists() == ("initial-cluster-token" not in change)
+
+
 def test_the_admission_ends_it(tmp_path):
     begin(config := settings(tmp_path))
     OwnLog(config.data_dir, 7, is_new=True).record_admission()

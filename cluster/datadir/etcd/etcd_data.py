@@ -205,15 +205,10 @@ def _identify(database: Path, config: NodeConfig, receipt: Receipt | None) -> Da
         return Data(UNREADABLE)
 
 
-def own_wal_files(wal: Path) -> str:
-    """What to move so that only etcd's files remain in a WAL directory, as the words after "move"."""
-    return f"kvorum's files out of {wal} (etcd's stay: `member`, *.tmp, and those with a hyphen in their names)"
-
-
 def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
     data, wal = Path(config.data_dir), Path(config.wal_dir)
     own = f"everything but `member` out of {data}" if directory.parent == data else f"{data} away"
-    own += "" if wal.is_relative_to(data) else f", and {own_wal_files(wal)}"
+    own += "" if wal.is_relative_to(data) else f", and {etcd_files.OWN_WAL_FILES.format(wal)}"
     if found.content == UNREADABLE:
         return (
             f"cannot read etcd's files in {directory}, so they may be newer than this member's data in {data}. Let "

@@ -18,7 +18,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-DATABASE = "member/snap/db"
+from cluster.datadir.files import ETCD_DATABASE
+
+DATABASE = ETCD_DATABASE
+OWN_WAL_FILES = "kvorum's files out of {} (etcd's stay: `member`, *.tmp, and those with a hyphen in their names)"
+"""What to move so that only etcd's files remain in a WAL directory, as the words after "move"."""
 _WAL_FILE = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?")
 _PREALLOCATED = {"0.tmp", "1.tmp"}
 

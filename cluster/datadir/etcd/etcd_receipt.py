@@ -22,9 +22,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.datadir.etcd.etcd_files import Files
+from cluster.datadir.files import RECEIPT
 from kvorum._files import sync_dir
 
-NAME = "etcdutl.json"
+NAME = RECEIPT
 EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
 """Values of `content`."""
 _SECOND_NS = 10**9

@@ -19,10 +19,13 @@ if __name__ == "__main__":
     compile.prefer()  # before the imports that it applies to
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import access, data_dir
+from cluster.datadir import access, data_dir, files, member_file
 from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.decision import Action, decide, interrupted_restore
 from cluster.datadir.etcd import etcd_files, etcd_state
+from cluster.datadir.observation import Etcd, observe_node
 from cluster.datadir.restore import from_snapshot, target_dirs
+from cluster.datadir.restore.space import Shortage, Space
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
@@ -32,22 +35,34 @@ from kvorum.backup import snapshot_file
 
 
 def import_etcd(config: NodeConfig) -> None:
-    """Import etcd's data, if that is due. Raises UnusableDataDir, Refused, Occupied, Damaged or OSError."""
-    if not data_dir.is_import_due(config):
+    """Import etcd's data, if that is due. Raises UnusableDataDir, Refused, Occupied, Shortage, Damaged or OSError."""
+    seen = observe_node(config)
+    if decide(seen, config).action is not Action.IMPORT or seen.etcd is not Etcd.DATABASE:
+        data_dir.inspect(config)  # raises, unless there is nothing to import
         return
     path = Path(config.data_dir, etcd_files.DATABASE)
     with etcd_files.Files(path, ()).locked() as file:
-        config = data_dir.adopted(config)
+        config = data_dir.inspect(config)
+        space = Space(config)
+        space.expect(snapshot_file.database(file))
         log.info(f"importing etcd's {path}. The member starts when this is done")
         snapshot_id = etcd_state.content_id(snapshot_file.database(file))
-        data_dir.check_not_interrupted(config.data_dir, but=snapshot_id)
-        with target_dirs.restoring(config, snapshot_id, adopts=True):
+        _check_interrupted(config.data_dir, snapshot_id)
+        with space.explained(), target_dirs.restoring(config, snapshot_id, adopts=True):
             found = from_snapshot.fill(Path(config.store_dir), snapshot_file.database(file), from_snapshot.Options())
+            space.confirm()
             from_snapshot.create_log(config)
     log.info(
         f"imported {from_snapshot.summary(found)} as member {config.member_id:x} of cluster {config.cluster_id:x}. "
         "etcd's files are unchanged, and are not used any more"
     )
+
+
+def _check_interrupted(directory: str, snapshot_id: int) -> None:
+    """An import replaces an interrupted restore only if that was automatic too, or of the same data."""
+    interrupted = member_file.read(directory, files.MEMBER_RESTORING)
+    if interrupted is not None and not interrupted.adopted and interrupted.snapshot_id != snapshot_id:
+        raise UnusableDataDir(Exit.DAMAGED, interrupted_restore(directory))
 
 
 def main(argv: list[str]) -> int:
@@ -59,6 +74,8 @@ def main(argv: list[str]) -> int:
         code, cause = unusable.code, str(unusable)
     except (target_dirs.Occupied, etcd_files.Refused) as refused:
         code, cause = Exit.USAGE, str(refused)
+    except Shortage as shortage:
+        code, cause = Exit.NO_SPACE, str(shortage)
     except Damaged as damage:
         code, cause = Exit.DAMAGED, f"member/snap/db is damaged: {damage}"
     except OSError as error:

@@ -22,13 +22,12 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import data_dir, provisional
-from cluster.datadir.data_dir import MEMBER_RESTORING
-from cluster.datadir.etcd import etcd_files, etcd_receipt
+from cluster.datadir import data_dir, files, member_file, provisional
+from cluster.datadir.files import MEMBER, MEMBER_RESTORING
+from cluster.datadir.observation import Stage, observe_node
 from native import segments
 from storage.failpoint import hit
 from storage.log import wal as journal
-from storage.migrations.detection import MEMBER
 from storage.snapshot.store_dir import sync
 
 _UNFINISHED_SPARE = "spare.tmp"
@@ -40,14 +39,20 @@ class Occupied(Exception):
 
 
 def check(config: NodeConfig) -> None:
-    """Raises Occupied or OSError unless the directories are missing, empty, or left by an interrupted restore. They can
-    contain lost+found and etcd's files."""
+    """Raises Occupied, UnusableDataDir or OSError unless the directories are missing, empty, or left by an interrupted
+    restore. They can contain lost+found and etcd's files."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    if not (data / MEMBER_RESTORING).exists():
-        if (data.exists() and not data.is_dir()) or data_dir.content(config) - etcd_files.entries(data):
-            raise Occupied(f'data-dir "{data}" not empty or could not be read')
-        if (wal.exists() and not wal.is_dir()) or data_dir.entries(wal) - etcd_files.entries(wal):
-            raise Occupied(f'wal-dir "{wal}" exists and is not empty')
+    if data.exists() and not data.is_dir():
+        raise Occupied(f'data-dir "{data}" not empty or could not be read')
+    seen = observe_node(config)
+    if seen.stage is Stage.RESTORING:
+        return
+    if seen.failure is not None and not files.has_member(data):
+        raise seen.failure
+    if files.has_member(data) or seen.content:
+        raise Occupied(f'data-dir "{data}" not empty or could not be read')
+    if (wal.exists() and not wal.is_dir()) or seen.wal_content:
+        raise Occupied(f'wal-dir "{wal}" exists and is not empty')
 
 
 @contextmanager
@@ -91,12 +96,12 @@ def restoring(
 def discard_interrupted(config: NodeConfig) -> None:
     """Remove the files of an interrupted restore, if there is one. Raises Occupied or OSError."""
     data = Path(config.data_dir)
-    if not any((data / name).exists() for name in (MEMBER_RESTORING, provisional.MARKER)):
+    if not any((data / name).exists() for name in (MEMBER_RESTORING, files.PROVISIONAL)):
         return
     lock = _lock(data)
     try:
         _undo(config)
-        if not data_dir.has_member(config.data_dir):
+        if not files.has_member(config.data_dir):
             _mark_automatic(data, False)
     finally:
         os.close(lock)
@@ -141,9 +146,10 @@ def _sync(directory: Path) -> None:
 def _undo(config: NodeConfig) -> None:
     """Remove the files of an incomplete restore, if there is one."""
     data, store = Path(config.data_dir), Path(config.store_dir)
-    wal = data_dir.restoring_wal_dir(config.data_dir)
-    if wal is None or (data / MEMBER).exists():
+    identity = member_file.read(config.data_dir, MEMBER_RESTORING)
+    if identity is None or (data / MEMBER).exists():
         return
+    wal = data / (identity.restored_wal_dir or "wal")
     if wal.is_dir() and not segments.locked(wal) and all(record.type != "entry" for record in journal.dump(wal)):
         names = segments.listing(wal)
         for name in (*map(segments.segment_name, names.segments), *map(segments.spare_name, names.spares)):
@@ -156,8 +162,9 @@ def _undo(config: NodeConfig) -> None:
                 path.unlink()
                 hit("restore.undo")
         sync(store)
-    for name in ("epoch", "epoch.new", etcd_receipt.NAME):
-        (data / name).unlink(missing_ok=True)
+    for file in files.FILES:
+        if file.is_restored:
+            (data / file.name).unlink(missing_ok=True)
     sync(data)
     (data / MEMBER_RESTORING).unlink()
     sync(data)

@@ -14,7 +14,7 @@ import pytest
 
 from cluster.cli import local
 from cluster.config.node import resolve
-from cluster.datadir import data_dir
+from cluster.datadir import data_dir, files
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.restore import from_snapshot
@@ -156,7 +156,7 @@ def test_an_explicit_restore_beside_etcdutls_takes_precedence(data, snapshot):
     assert from_snapshot.main({"data-dir": str(data)}, str(snapshot), from_snapshot.Options()) == 0
     recorded = json.loads((data / "member.json").read_text())["snapshot_id"]
     assert f"{start(data_dir=data).snapshot_id:x}" == recorded
-    (data / "member.json").rename(data / data_dir.MEMBER_RESTORING)
+    (data / "member.json").rename(data / files.MEMBER_RESTORING)
     with pytest.raises(UnusableDataDir, match="was interrupted: repeat"):
         start(data_dir=data)
 

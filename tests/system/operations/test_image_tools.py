@@ -14,7 +14,7 @@ import pytest
 import kvorum
 from cluster.certificates import issuing
 from cluster.config.node import resolve
-from cluster.datadir import data_dir
+from cluster.datadir import data_dir, member_file
 from cluster.startup import configuration
 from storage.snapshot import export
 from tests import etcd_build
@@ -86,8 +86,9 @@ def test_output_exit_code_and_ids_are_etcdutls(run, tmp_path, line):
     created = os.listdir(tmp_path / "ours")
     assert created == ([] if theirs.returncode else os.listdir(tmp_path / "theirs"))
     for name in created:
-        expected = data_dir.adopted(resolve({"data-dir": str(tmp_path / "theirs" / name), "force-new-cluster": "true"}))
-        assert data_dir.recorded_ids(str(tmp_path / "ours" / name)) == (expected.cluster_id, expected.member_id)
+        expected = data_dir.inspect(resolve({"data-dir": str(tmp_path / "theirs" / name), "force-new-cluster": "true"}))
+        ours = member_file.read(str(tmp_path / "ours" / name), "member.json")
+        assert (ours.cluster_id, ours.member_id) == (expected.cluster_id, expected.member_id)
 
 
 @pytest.mark.soak

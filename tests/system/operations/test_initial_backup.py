@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from cluster.datadir import provisional
-from cluster.datadir.data_dir import MEMBER_RESTORING
+from cluster.datadir import files
+from cluster.datadir.files import MEMBER_RESTORING
 from cluster.runtime.exits import Exit
 from kvorum import errors
 from tests.backup.archived import Archived
@@ -96,7 +96,7 @@ def test_an_interrupted_restore_is_repeated_and_a_complete_one_is_not(
     with closing(Cluster(tmp_path / "cluster", 1, {"initial-backup": str(snapshot)})) as cluster:
         cluster.start(0, wait=False, KVORUM_FAILPOINT=f"{failpoint}:panic")
         assert cluster.wait(0) == KILLED
-        assert (cluster.data_dir(0) / provisional.MARKER).read_bytes() == b""
+        assert (cluster.data_dir(0) / files.PROVISIONAL).read_bytes() == b""
         cluster.start(0)
         assert value(cluster, 0) == b"saved"
         with kvorum.client(cluster.endpoint(0)) as client:

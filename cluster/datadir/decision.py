@@ -1,0 +1,271 @@
+"""Decides how a node starts, from the observation of its directories and from its settings.
+
+docs/architecture.md shows the decision as a table, and tests/datadir/test_decision.py tries every combination of the
+inputs. A start carries it out (cluster/startup/opening.py); the other commands only ask. Three things remain to be
+found out afterwards, because they need other programs' data or other machines: whether etcd's files are complete
+(etcd/etcd_data.py), whether a cluster runs (cluster/startup/join.py), and whether the peers admit an empty log
+(cluster/replica/participation.py). Pure.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import NamedTuple
+
+from cluster.config.initial_cluster import Member, cluster_id
+from cluster.config.node import NodeConfig
+from cluster.datadir import files, ownership
+from cluster.datadir.etcd.etcd_files import OWN_WAL_FILES
+from cluster.datadir.files import Meaning
+from cluster.datadir.member_file import Identity
+from cluster.datadir.observation import Etcd, Observation, Stage, Wal
+from cluster.datadir.ownership import Owner
+from cluster.runtime.exits import Exit
+
+
+class Action(Enum):
+    FOUND = auto()
+    """Begin with the identity that --initial-cluster gives."""
+    JOIN = auto()
+    """Get an identity from the running cluster."""
+    IMPORT = auto()
+    """Import etcd's data."""
+    RESTORE = auto()
+    """Restore --initial-backup, unless the cluster runs. This never founds an empty cluster."""
+    CONTINUE = auto()
+    """Run the member that the directory records."""
+    REFUSE = auto()
+
+
+class Discard(Enum):
+    """What happens to a provisional member first (succession.py)."""
+
+    NOTHING = auto()
+    EVERYTHING = auto()
+    IDENTITY = auto()
+    """It takes the identity that the settings give, and still knows that its cluster exists."""
+    IF_ADDED_AGAIN = auto()
+    """It takes the ID that the cluster has for its peer URL, if that is another one."""
+
+
+class Decision(NamedTuple):
+    action: Action
+    reason: str
+    code: Exit = Exit.USAGE
+    """The exit code of a refusal."""
+    owner: Owner | None = None
+    """The member that continues; None without settings."""
+    discard: Discard = Discard.NOTHING
+
+
+def decide(seen: Observation, config: NodeConfig | None) -> Decision:
+    """`config` is None for a command that has no settings of a node. It accepts any member."""
+    may_be_replaced = seen.stage is Stage.COMPLETE and seen.is_provisional
+    if may_be_replaced and config is not None and (replacement := _replacement(seen, config)):
+        return replacement
+    return decide_without_discarding(seen, config)
+
+
+def decide_without_discarding(seen: Observation, config: NodeConfig | None) -> Decision:
+    """Like `decide`, for a provisional member that stays, or once it has been replaced."""
+    if seen.failure is not None:
+        return _refuse(seen.failure.code, str(seen.failure))
+    if seen.stage is Stage.RESTORING:
+        return _after_interrupted_restore(seen, config)
+    if seen.identity is None:
+        return _without_member(seen, config)
+    return _with_member(seen, seen.identity, config)
+
+
+def _refuse(code: Exit, reason: str) -> Decision:
+    return Decision(Action.REFUSE, reason, code)
+
+
+def _wants_backup(config: NodeConfig | None) -> bool:
+    return config is not None and bool(config.initial_backup) and config.initial_cluster_state != "existing"
+
+
+# ---- no member yet
+
+
+def _after_interrupted_restore(seen: Observation, config: NodeConfig | None) -> Decision:
+    """A start repeats its own restore, but not an operator's, which can be of another backup. An import compares its
+    data with that of the interrupted restore."""
+    if seen.etcd is Etcd.DATABASE:
+        return Decision(Action.IMPORT, "the directory has etcd's database and an interrupted restore")
+    if seen.has_mark and _wants_backup(config):
+        return Decision(Action.RESTORE, "the restore of --initial-backup was interrupted")
+    return _refuse(Exit.DAMAGED, interrupted_restore(seen.data_dir))
+
+
+def interrupted_restore(data_dir: str) -> str:
+    return f"a restore into {data_dir} was interrupted: repeat `kvorum snapshot restore`"
+
+
+def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
+    if config is not None and config.initial_cluster_error and seen.etcd is not Etcd.DATABASE:
+        return _refuse(Exit.USAGE, config.initial_cluster_error)  # it seemed to have a member when they were read
+    if refusal := _lost_member_file(seen):
+        return refusal
+    if seen.etcd in (Etcd.WAL, Etcd.FILES):
+        return Decision(Action.IMPORT, "there are files of etcd, but not its database")
+    if seen.wal_content:
+        return _refuse(
+            Exit.DAMAGED,
+            f"{seen.wal_dir} contains {seen.wal_content[0]!r}, but its member.json is missing in {seen.data_dir}",
+        )
+    if seen.content:
+        return _refuse(
+            Exit.USAGE,
+            f"{seen.data_dir} is not empty and is not a data directory: it contains {seen.content[0]!r}. Move that "
+            "away for the first start, or give another --data-dir",
+        )
+    if seen.etcd is Etcd.DATABASE:
+        return Decision(Action.IMPORT, "the directory has etcd's database")
+    if config is not None and config.initial_cluster_state == "existing":
+        return Decision(Action.JOIN, "the directory is empty, and --initial-cluster-state is existing")
+    if _wants_backup(config):
+        return Decision(Action.RESTORE, "the directory is empty, and --initial-backup is set")
+    return Decision(Action.FOUND, "the directory is empty")
+
+
+def _lost_member_file(seen: Observation) -> Decision | None:
+    """The refusal if there is data of a member."""
+    if seen.has_segments and seen.is_wal_separate and not seen.content:
+        problem = f"{seen.wal_dir} holds a member's WAL, but its member.json is missing: {seen.data_dir}"
+        if seen.etcd in (Etcd.FILES, Etcd.DATABASE):
+            return _refuse(
+                Exit.UNAVAILABLE,
+                f"{problem} has only etcd's data. To start from that, move {OWN_WAL_FILES.format(seen.wal_dir)}. To "
+                "keep the member's data, give the --data-dir that it had last",
+            )
+        return _refuse(
+            Exit.UNAVAILABLE,
+            f"{problem} is empty. Mount that file system, or give the --data-dir that the member had last",
+        )
+    if seen.has_segments or any(files.meaning(name) is Meaning.MEMBER_DATA for name in seen.content):
+        return _refuse(
+            Exit.DAMAGED, f"{seen.data_dir} holds a member's data, but its member.json is missing: its owner is unknown"
+        )
+    return None
+
+
+# ---- a member
+
+
+def _with_member(seen: Observation, identity: Identity, config: NodeConfig | None) -> Decision:
+    owner = None
+    if config is not None:
+        members = identity.members or _first_members(identity, config)
+        if members is None:
+            return _refuse(Exit.DAMAGED, _unknown_members(seen.data_dir, identity, config))
+        owner = owner_of(identity, members, config)
+        if reason := ownership.mismatch_reason(owner, config):
+            return _refuse(Exit.DAMAGED, f"{seen.data_dir} {reason}")
+    return _wrong_wal(seen, identity) or Decision(Action.CONTINUE, "the directory has a member", owner=owner)
+
+
+def owner_of(identity: Identity, members: tuple[Member, ...], config: NodeConfig) -> Owner:
+    return Owner(
+        cluster_id=identity.cluster_id,
+        member_id=identity.member_id,
+        name=identity.name,
+        token=config.initial_cluster_token if identity.token is None else identity.token,
+        joined=identity.joined,
+        members=members,
+        snapshot_id=identity.snapshot_id,
+    )
+
+
+def _first_members(identity: Identity, config: NodeConfig) -> tuple[Member, ...] | None:
+    """Release 03e358d records no members, so they are taken from the settings, once. None if those do not fit.
+
+    With a wrong member list, this member could form a separate quorum. The cluster's id is a hash of the members' ids,
+    so it can verify that the settings list the original members, or that this member was the only one.
+    """
+    if identity.cluster_id == config.cluster_id and identity.member_id in {member.id for member in config.members}:
+        return config.members
+    # The directory records no cluster token, so a token in the settings may belong to another cluster.
+    has_token = ownership.is_explicit(config.initial_cluster_token)
+    may_be_ours = not has_token and (config.name == identity.name or not config.peers)
+    if identity.cluster_id == cluster_id([identity.member_id]) and may_be_ours:
+        return (ownership.own_entry(config)._replace(id=identity.member_id),)
+    return None
+
+
+def _unknown_members(data_dir: str, identity: Identity, config: NodeConfig) -> str:
+    reason = (
+        f"{data_dir} belongs to cluster {identity.cluster_id:x} ({identity.name}), but the settings describe cluster "
+        f"{config.cluster_id:x}. An older release wrote it and did not record the members. Give the --initial-cluster "
+        "and the --initial-cluster-token that it ran with for one start, also with --force-new-cluster"
+    )
+    return f"{reason}. {config.initial_cluster_error}" if config.initial_cluster_error else reason
+
+
+def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
+    """The refusal if the WAL is not the one that the member has used with this directory."""
+    if seen.wal is Wal.FOREIGN:
+        return _refuse(
+            Exit.DAMAGED,
+            f"{seen.wal_dir} and {seen.data_dir} do not belong together: that WAL was used with another data "
+            "directory. Mount the file systems that this member had last, or give that --data-dir and --wal-dir. If "
+            "one of the two is lost, remove the member with `kvorumctl member remove` and add a new one",
+        )
+    # The file system may be mounted late. Nothing may be created there: a new WAL would look like a lost one.
+    if seen.wal is Wal.VACANT and seen.is_wal_separate and seen.is_admitted:
+        return _refuse(
+            Exit.UNAVAILABLE,
+            f"member {identity.member_id:x} has already been bootstrapped, but {seen.wal_dir} is missing or empty. "
+            "Mount its file system, or give the --wal-dir that the member had last. If the WAL is lost, remove the "
+            "member with `kvorumctl member remove` and add a new one",
+        )
+    # Release 03e358d has neither log.json nor peers.json. If its store was never flushed, nothing else would notice a
+    # missing WAL, and the member would serve without its data and its vote.
+    if identity.members is None and seen.stage is Stage.COMPLETE and seen.has_store and not seen.has_segments:
+        return _refuse(
+            Exit.DAMAGED,
+            f"{seen.wal_dir} contains no readable WAL, but an older release has run on {seen.data_dir}: start this "
+            "member with the --wal-dir that it had last. If the WAL is lost, upgrade the other members, remove this "
+            "one and add it again with an empty directory, or restore a snapshot",
+        )
+    return None
+
+
+# ---- a provisional member
+
+
+def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
+    """How the node starts if its provisional member gives way to the settings. None if the member stays, because its
+    peers may have recorded the ID of its log.
+
+    A member that was refused or added knows that its cluster exists. It forgets that only for another token.
+    """
+    identity = seen.identity
+    if identity is None or identity.members is None or config.initial_cluster_error:
+        return None
+    if config.initial_cluster_state == "existing":
+        return Decision(Action.JOIN, "the member has never participated", discard=Discard.IF_ADDED_AGAIN)
+    is_restored = seen.wal is Wal.RESTORED
+    if is_restored and not config.initial_backup:  # the backup could not be restored again
+        return None
+    token = config.initial_cluster_token
+    if ownership.is_explicit(token) and token != identity.token:
+        return _begin_again(seen, config)
+    if not config.auto_join or identity.joined:
+        return None
+    has_other_list = _addresses(identity.members) != _addresses(config.members)
+    if seen.is_refused:
+        reason = "the member knows that its cluster exists, and has other addresses for it"
+        return Decision(Action.JOIN, reason, discard=Discard.IDENTITY) if has_other_list else None
+    if has_other_list or (not is_restored and (config.initial_backup or identity.cluster_id != config.cluster_id)):
+        return _begin_again(seen, config)
+    return None
+
+
+def _begin_again(seen: Observation, config: NodeConfig) -> Decision:
+    emptied = Observation(seen.data_dir, seen.wal_dir, etcd=seen.etcd)
+    return _without_member(emptied, config)._replace(discard=Discard.EVERYTHING)
+
+
+def _addresses(members: tuple[Member, ...]) -> set[tuple[str, ...]]:
+    return {member.addresses for member in members}

@@ -1,0 +1,153 @@
+"""The one table of the files in a data directory. docs/formats.md describes their content.
+
+A new file needs a row here. The row says what the file means in a directory without a member, and which clean-up
+removes it. Any other entry is a *bystander*, which is tolerated and never changed, or suggests a wrong --data-dir.
+etcd keeps its data in a subdirectory and ignores the rest, so deployers put their own files there.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Collection
+from enum import Enum, auto
+from pathlib import Path
+from typing import NamedTuple
+
+from storage.migrations import detection
+
+MEMBER = detection.MEMBER
+MEMBER_MIGRATING = detection.MEMBER_MIGRATING
+MEMBER_RESTORING = "member.json.restoring"
+PROVISIONAL = "provisional"
+SUCCESSOR = "successor.json"
+ADMITTED = "log.json"
+REFUSED = "refused.json"
+EPOCH = "epoch"
+RECEIPT = "etcdutl.json"
+RESERVE = "reserve"
+ETCD_DATABASE = "member/snap/db"
+
+
+class Meaning(Enum):
+    """What a file says about a directory that has no member.json."""
+
+    NOTHING = auto()
+    """The directory still counts as empty."""
+    NOT_EMPTY = auto()
+    """It is not empty, even if a setting names the file."""
+    MEMBER_DATA = auto()
+    """It has the data of a member whose member.json is lost."""
+
+
+class File(NamedTuple):
+    """`is_record`: it is deleted with a provisional member. `is_restored`: it is deleted with an incomplete restore.
+    Both also empty the store and the WAL."""
+
+    name: str
+    meaning: Meaning
+    is_record: bool = False
+    is_restored: bool = False
+
+
+FILES = (
+    File("LOCK", Meaning.NOTHING),  # the supervisor's flock; LOCK.raft and so on are those of its processes
+    File("lost+found", Meaning.NOTHING),
+    # Who the member is (member_file.py). At most one of the first three counts, and a rename commits each step.
+    File(MEMBER, Meaning.NOT_EMPTY),
+    File(MEMBER_MIGRATING, Meaning.NOT_EMPTY),  # storage/migrations/driver.py
+    File(MEMBER_RESTORING, Meaning.NOT_EMPTY),  # restore/target_dirs.py
+    File(f"{MEMBER}.new", Meaning.NOTHING),
+    File(f"{MEMBER_RESTORING}.new", Meaning.NOTHING),
+    File(EPOCH, Meaning.MEMBER_DATA, is_restored=True),  # data_dir.py
+    File(f"{EPOCH}.new", Meaning.NOTHING, is_restored=True),
+    # Whether its peers have admitted it (provisional.py and own_log.py).
+    File(PROVISIONAL, Meaning.NOTHING),
+    File(SUCCESSOR, Meaning.NOTHING),
+    File(ADMITTED, Meaning.NOT_EMPTY),
+    # What it has recorded.
+    File("peers.json", Meaning.MEMBER_DATA, is_record=True),  # cluster/replica/peer_logs.py
+    File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py
+    File(RESERVE, Meaning.NOT_EMPTY, is_record=True),  # cluster/apply/space/reserve_file.py
+    File("pids.json", Meaning.NOT_EMPTY, is_record=True),
+    File("kvorum-native.key", Meaning.NOTHING, is_record=True),  # cluster/startup/node_key.py
+    File(REFUSED, Meaning.NOT_EMPTY, is_record=True),
+    File(RECEIPT, Meaning.NOTHING, is_restored=True),  # etcd/etcd_receipt.py
+    # The data. An empty directory may be a mount point, and means nothing.
+    File("wal", Meaning.MEMBER_DATA),
+    File("store", Meaning.MEMBER_DATA),  # store.next and so on replace it (storage/snapshot/store_dir.py)
+    File("member", Meaning.NOT_EMPTY),  # etcd's (etcd/etcd_files.py)
+)
+_BY_NAME = {file.name: file for file in FILES}
+
+_OF_DEPLOYERS = frozenset(
+    (
+        *("config", "name", "reset-flag"),  # k3s and RKE2
+        *("member_id", "new_member_envs"),  # Bitnami
+        "fixtures",  # etcd's certificates for --auto-tls
+        "nohup.out",
+    )
+)
+_BYSTANDER_SUFFIXES = (
+    ".conf",
+    ".env",
+    ".json",
+    ".toml",
+    ".yaml",
+    ".yml",
+    ".crt",
+    ".key",
+    ".pem",
+    ".pub",
+    ".log",
+    ".pid",
+)
+_WITH_VARIANTS = tuple(f"{file.name}." for file in FILES if file.meaning is not Meaning.NOTHING or file.name == "LOCK")
+
+
+def meaning(name: str, named_entries: Collection[str] = ()) -> Meaning:
+    """The meaning of any entry. `named_entries` are those that the settings refer to, such as a log file.
+
+    Hidden files are bystanders, because the data directory can be a user's home directory.
+    """
+    if name in _BY_NAME:
+        return _BY_NAME[name].meaning
+    if name.startswith(_WITH_VARIANTS):
+        return Meaning.NOT_EMPTY
+    if name in _OF_DEPLOYERS or name in named_entries or name.startswith(".") or name.endswith(_BYSTANDER_SUFFIXES):
+        return Meaning.NOTHING
+    return Meaning.NOT_EMPTY
+
+
+def entries(directory: Path) -> set[str]:
+    """The names in the directory of a WAL or a store, without those that the table says mean nothing. Empty if it is
+    missing. Raises OSError."""
+    if not directory.is_dir():
+        return set()
+    return set(os.listdir(directory)) - {file.name for file in FILES if file.meaning is Meaning.NOTHING}
+
+
+def default_names(name: str) -> tuple[str, str]:
+    """kvorum's and etcd's data directory for the member `name`, if none is set. places.py chooses between them."""
+    return f"{name}.kvorum", f"{name}.etcd"
+
+
+def has_member(directory: str | Path) -> bool:
+    """Whether a node or a restore has made this the directory of a member, or has begun to."""
+    return _has_any(directory, MEMBER, MEMBER_MIGRATING, MEMBER_RESTORING)
+
+
+def names_its_members(directory: str | Path) -> bool:
+    """Whether the data of kvorum or etcd says who the members are, so that the --initial-* settings do not."""
+    return _has_any(directory, MEMBER, MEMBER_MIGRATING, ETCD_DATABASE)
+
+
+def is_vacant(path: str) -> bool:
+    """Whether `path` is missing or an empty directory, as it is before its file system is mounted."""
+    try:
+        return not os.listdir(path)
+    except OSError as error:
+        return isinstance(error, FileNotFoundError)
+
+
+def _has_any(directory: str | Path, *names: str) -> bool:
+    return any(os.path.exists(os.path.join(directory, name)) for name in names)

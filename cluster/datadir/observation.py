@@ -1,0 +1,223 @@
+"""Observes a data directory and its WAL: all that decision.py needs to know. It writes nothing and takes no lock.
+
+For an admitted member it reads only small files and one header, so an ordinary start loads neither the C library nor
+RocksDB.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Collection
+from enum import Enum, auto
+from pathlib import Path
+from typing import NamedTuple
+
+from cluster.config.node import NodeConfig
+from cluster.datadir import files, member_file
+from cluster.datadir.etcd import etcd_files
+from cluster.datadir.files import Meaning
+from cluster.datadir.member_file import Identity
+from cluster.datadir.unusable import UnusableDataDir, cannot_use
+from storage import proposal_format
+from storage.log.entry import RESTORED, EntryKind
+from storage.migrations import detection
+
+
+class Stage(Enum):
+    """Under which name the directory has member.json."""
+
+    NONE = auto()
+    RESTORING = auto()
+    MIGRATING = auto()
+    COMPLETE = auto()
+
+
+class Wal(Enum):
+    VACANT = auto()
+    """Its directory is missing or empty, as it is before its file system is mounted."""
+    NO_SEGMENTS = auto()
+    UNUSED = auto()
+    """The member has neither voted nor received an entry with it."""
+    RESTORED = auto()
+    """Like UNUSED, but it begins after a backup."""
+    USED = auto()
+    """Also any WAL that is not examined, because the files show that the member was admitted, or that there is none."""
+    FOREIGN = auto()
+    """The member has used it, but not with this data directory."""
+
+
+class Etcd(Enum):
+    NONE = auto()
+    WAL = auto()
+    """Only the WAL's directory has files of etcd."""
+    FILES = auto()
+    """The data directory has some, but no database."""
+    DATABASE = auto()
+
+
+class Observation(NamedTuple):
+    data_dir: str
+    wal_dir: str
+    stage: Stage = Stage.NONE
+    identity: Identity | None = None
+    """None only in the stage NONE."""
+    has_mark: bool = False
+    """The file `provisional` exists."""
+    is_refused: bool = False
+    is_admitted: bool = False
+    has_store: bool = False
+    wal: Wal = Wal.VACANT
+    etcd: Etcd = Etcd.NONE
+    content: tuple[str, ...] = ()
+    """Without a member: the entries that keep the directory from being empty, apart from etcd's."""
+    wal_content: tuple[str, ...] = ()
+    """The same for the WAL's directory."""
+    failure: UnusableDataDir | None = None
+    """Something could not be read. The other fields are then unknown."""
+
+    @property
+    def is_wal_separate(self) -> bool:
+        return not Path(self.wal_dir).is_relative_to(self.data_dir)
+
+    @property
+    def has_segments(self) -> bool:
+        return self.wal not in (Wal.VACANT, Wal.NO_SEGMENTS)
+
+    @property
+    def is_provisional(self) -> bool:
+        """Whether all three witnesses of provisional.py agree that the member has never participated."""
+        is_marked = self.has_mark or self.is_refused
+        return is_marked and not self.is_admitted and self.wal not in (Wal.USED, Wal.FOREIGN)
+
+
+def observe(data_dir: str, wal_dir: str, named_entries: Collection[str] = ()) -> Observation:
+    """`named_entries`: those of the data directory that the settings refer to."""
+    try:
+        return _observe(Observation(data_dir, wal_dir), named_entries)
+    except UnusableDataDir as unusable:
+        return Observation(data_dir, wal_dir, failure=unusable)
+    except OSError as error:
+        return Observation(data_dir, wal_dir, failure=cannot_use(error.filename or data_dir, error))
+
+
+def observe_node(config: NodeConfig) -> Observation:
+    return observe(config.data_dir, config.wal_dir, config.named_entries)
+
+
+def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
+    data, wal = Path(seen.data_dir), Path(seen.wal_dir)
+    stage, identity = recorded_identity(seen.data_dir)
+    seen = seen._replace(
+        stage=stage,
+        identity=identity,
+        has_mark=os.path.exists(data / files.PROVISIONAL),
+        is_refused=os.path.exists(data / files.REFUSED),
+        is_admitted=os.path.exists(data / files.ADMITTED),
+        has_store=os.path.exists(data / "store/CURRENT"),
+    )
+    seen = seen._replace(wal=_wal(seen), etcd=_etcd(data, wal))
+    if stage is not Stage.NONE:
+        return seen
+    wal_content = files.entries(wal) - etcd_files.entries(wal)
+    return seen._replace(content=_content(data, wal, named_entries), wal_content=tuple(sorted(wal_content)))
+
+
+def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:
+    """Raises UnusableDataDir."""
+    names = {
+        Stage.MIGRATING: files.MEMBER_MIGRATING,
+        Stage.COMPLETE: files.MEMBER,
+        Stage.RESTORING: files.MEMBER_RESTORING,
+    }
+    for stage, name in names.items():
+        if identity := member_file.read(data_dir, name):
+            return stage, identity
+    return Stage.NONE, None
+
+
+def _etcd(data: Path, wal: Path) -> Etcd:
+    if os.path.isdir(data / "member") and etcd_files.may_exist(data / files.ETCD_DATABASE):
+        return Etcd.DATABASE
+    if etcd_files.entries(data):
+        return Etcd.FILES
+    return Etcd.WAL if etcd_files.entries(wal) else Etcd.NONE
+
+
+def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str, ...]:
+    if not data.is_dir():
+        return ()
+    names = set(os.listdir(data)) - etcd_files.entries(data)
+    if os.path.isfile(data / files.ETCD_DATABASE):  # so it is no mistaken directory, whatever else it has
+        named_entries = names
+    if wal.is_relative_to(data):
+        names = names.difference(wal.relative_to(data).parts[:1])
+    for name in ("store", "wal"):
+        if (data / name).is_dir() and not files.entries(data / name):
+            names = names - {name}
+    if files.EPOCH in names and (data / files.EPOCH).read_bytes() == b"0\n":  # a first start ended before member.json
+        names = names - {files.EPOCH}
+    return tuple(sorted(name for name in names if files.meaning(name, named_entries) is not Meaning.NOTHING))
+
+
+def _wal(seen: Observation) -> Wal:
+    wal = Path(seen.wal_dir)
+    if files.is_vacant(seen.wal_dir):
+        return Wal.VACANT
+    if not detection.segments(wal):
+        return Wal.NO_SEGMENTS
+    if seen.is_admitted:
+        return _admitted_wal(seen)
+    if not seen.has_mark and not seen.is_refused:
+        return Wal.USED
+    state = _use_of(wal)
+    # The mark is removed in the turn after the admission, before the member can propose anything.
+    if state is Wal.USED and seen.has_mark and seen.identity and _has_served(wal, seen.identity.member_id):
+        return Wal.FOREIGN
+    return state
+
+
+def _admitted_wal(seen: Observation) -> Wal:
+    """A damaged log.json or WAL counts as USED, because the raft process reports either with its remedy."""
+    wal = Path(seen.wal_dir)
+    try:
+        admitted_id = int(json.loads(Path(seen.data_dir, files.ADMITTED).read_bytes())["log_id"], 16)
+    except (ValueError, KeyError, TypeError):
+        return Wal.USED
+    if detection.claimed_log_id(wal) in (None, admitted_id):
+        return Wal.USED
+    from native.segments import Segment, walk
+
+    if not all(isinstance(segment, Segment) for segment in walk(wal)):
+        return Wal.USED
+    state = _use_of(wal)
+    return Wal.FOREIGN if state is Wal.USED else state
+
+
+def _use_of(wal: Path) -> Wal:
+    """UNUSED, RESTORED or USED. A vote or an entry would have raised the term. A damaged WAL may have had either."""
+    from native.segments import Segment, walk
+
+    starts = set()
+    for segment in walk(wal):
+        if not isinstance(segment, Segment):
+            return Wal.USED
+        start = segment.header.prev
+        term, vote, _ = segment.hard
+        if start not in ((0, 0), RESTORED) or segment.last != start or term != start[1] or vote:
+            return Wal.USED
+        starts.add(start)
+    return Wal.RESTORED if RESTORED in starts else Wal.UNUSED
+
+
+def _has_served(wal: Path, member_id: int) -> bool:
+    """Whether the WAL has a proposal of this member, or no longer has its first entries."""
+    from native.segments import dump
+
+    for record in dump(wal):
+        if record.type == "snapshot" or (record.type == "header" and record.fields["prev index"] > RESTORED[0]):
+            return True
+        is_proposal = record.type == "entry" and record.fields["kind"] == EntryKind.NORMAL and bool(record.data)
+        if is_proposal and proposal_format.proposer_of(record.data) == member_id:
+            return True
+    return False

@@ -1,0 +1,27 @@
+"""The error for a data directory that cannot be used."""
+
+from __future__ import annotations
+
+import errno
+
+from cluster.datadir import access
+from cluster.runtime.exits import Exit, exit_for_setting
+
+
+class UnusableDataDir(Exception):
+    """This directory can't be used. `code` is the exit code for the node."""
+
+    def __init__(self, code: Exit, reason: str) -> None:
+        super().__init__(reason)
+        self.code = code
+
+
+def cannot_use(path: str, error: OSError, code: Exit | None = None) -> UnusableDataDir:
+    return UnusableDataDir(
+        code or exit_for_setting(error), f"cannot use {path}: {error.strerror}{access.explain(error)}"
+    )
+
+
+def cannot_write(path: str, error: OSError) -> UnusableDataDir:
+    code = Exit.NO_SPACE if error.errno in (errno.ENOSPC, errno.EDQUOT) else Exit.DISK_FAILED
+    return UnusableDataDir(code, f"cannot write {path}: {error.strerror}{access.explain(error)}")

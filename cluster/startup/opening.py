@@ -1,0 +1,33 @@
+"""Carries out the decision of how a node starts (cluster/datadir/decision.py), until its directory has a member.
+
+    replace a provisional member ──▶ import etcd's data, or restore --initial-backup ──▶ lock and open the directory
+
+The import and the restore lock the directory themselves, so each step observes it again under its own lock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from cluster.config.node import NodeConfig
+from cluster.datadir import files, succession
+from cluster.datadir.data_dir import DataDir
+from cluster.datadir.decision import Action, decide
+from cluster.datadir.observation import observe_node
+from cluster.runtime import log
+from cluster.startup import launcher
+
+
+def open_directory(config: NodeConfig, environment: Mapping[str, str]) -> DataDir:
+    """Raises UnusableDataDir or NodeEnds."""
+    succession.settle(config)
+    action = decide(observe_node(config), config).action
+    if action is Action.IMPORT:
+        launcher.run(launcher.IMPORT, config, environment)
+    if action is Action.RESTORE:
+        launcher.run(launcher.RESTORE, config, environment)
+        if not files.has_member(config.data_dir):  # it has found the cluster running
+            config = config._replace(initial_cluster_state="existing")
+    elif config.initial_backup:
+        log.info(f"{config.initial_backup} is not restored: only an empty member of a new cluster does that")
+    return DataDir.open(config)
