@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import json
+import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import kvorum
+from cluster.datadir.data_dir import lock_process
 from cluster.runtime.exits import Exit
 from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import eventually
@@ -65,3 +68,17 @@ def test_members_that_have_worked_since_restart_beside_a_false_survivor(lost: Ch
         lost.start(node, wait=False)
     assert put(lost, 2) == 6
     eventually(lambda: all("a second cluster" in lost.log(node) for node in range(3)))
+
+
+def test_a_stopped_node_does_not_go_on_to_remove_the_others(lost: ChangingCluster, tmp_path: Path) -> None:
+    log = tmp_path / "json.log"
+    logging = {"log-outputs": str(log), "log-format": "json"}
+    lost.start(0, settings=FORCE | logging, KVORUM_FAILPOINT="bump.applied:sleep(60000)", wait=False)
+    eventually(lambda: (lost.data_dir(0) / "store.forced").exists())
+    assert lost.stop(0) == 0
+    os.close(lock_process(str(lost.data_dir(0)), "recovery"))
+    assert any("all other members are removed" in json.loads(line)["msg"] for line in log.read_text().splitlines())
+    for node in range(3):
+        lost.start(node, wait=False)
+    assert put(lost, 0) == 5
+    assert put(lost, 2) == 6
