@@ -27,6 +27,7 @@ from cluster.ipc.message_types import (
     Status,
     Tick,
 )
+from cluster.ipc.sighting import Sighting
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 
@@ -44,6 +45,7 @@ FromPeer = (
     | ForcedOut
     | FromRemoved
     | FromOutsider
+    | Sighting
     | SnapshotNeeded
 )
 Input = Tick | PeerLost | FromPeer | peer.Message | Message | JoinRequest | ApplicationRequest

@@ -19,12 +19,13 @@ from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.replica.apply_feed import SLICE_BYTES
 from cluster.replica.auto_join.applicant import Applicant
-from cluster.replica.auto_join.calls import PeerCalls
 from cluster.replica.auto_join.messages import token_digest
 from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import LISTEN_SECONDS, Listening
+from cluster.replica.lookout import Lookout
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
+from cluster.replica.peer_calls import PeerCalls
 from cluster.replica.peer_logs import PeerLogs
 from cluster.replica.raft_link import RaftLink
 from cluster.replica.raftd import MembersFound, Raftd
@@ -35,7 +36,7 @@ from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
-from cluster.startup.join import BootstrapCheck
+from cluster.startup.join import RestoreCheck
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
@@ -69,6 +70,7 @@ def build(
     listened_seconds: float,
     applicant: Applicant | None = None,
     may_found: bool = True,
+    lookout: Lookout | None = None,
 ) -> Raftd:
     """Build Raftd from the recovered log and the attached store. The peer port has been open for `listened_seconds`.
     Raises LogLost."""
@@ -123,6 +125,7 @@ def build(
         ),
         applicant=applicant,
         may_found=may_found,
+        lookout=lookout,
     )
     raftd.handle(attach)
     return raftd
@@ -146,12 +149,25 @@ def _is_new(found: Recovered) -> bool:
 def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log: OwnLog, peer_logs: PeerLogs) -> None:
     """Raises LogLost if the rest of the data directory shows that the log was lost."""
     check_log(found.prev[0] + 1, found.last_index, attach.applied, attach.snapshot, alone=False)
-    has_grown = not node.peers and len(peer_logs) > 0  # the only evidence: release 89e0005 has no log.json
+    # The only evidence: release 89e0005 has no log.json.
+    has_grown = not node.peers and len(peer_logs) > 0 and node.member_id not in peer_logs
     if own_log.replaces_another or (_is_new(found) and has_grown):
         raise LogLost(
             f"member {node.member_id:x} has already been bootstrapped: {node.wal_dir} is empty, and {node.data_dir} "
             f"knows another log of it. {REMEDY}"
         )
+
+
+def _lookout(
+    node: NodeConfig, found: Recovered, inquiries: PeerCalls, peer_logs: PeerLogs, *, is_provisional: bool
+) -> Lookout | None:
+    """None if the member has a history of its own, or has got its identity from its cluster."""
+    has_history = not is_provisional and not _is_new(found)
+    has_asked = node.initial_cluster_state == "existing" and _is_new(found) and not node.auto_join
+    if has_history or has_asked or node.joined:
+        return None
+    silence_ticks = PATIENCE_ELECTIONS * node.election_ms // node.heartbeat_ms
+    return Lookout(node, inquiries, peer_logs, logger, silence_ticks=silence_ticks, is_provisional=is_provisional)
 
 
 def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
@@ -197,6 +213,8 @@ def main(argv: Sequence[str]) -> int:
     applicant = None
     if calls is not None:
         applicant = Applicant(node, calls, own_log, logger, new_id=wal.log_id or 1, is_barred=own_log.is_refused)
+    inquiries = PeerCalls(node.peer_tls)
+    lookout = _lookout(node, found, inquiries, peer_logs, is_provisional=is_provisional)
     try:
         attach = _first_attach(process, link)
         if attach is None:
@@ -205,16 +223,21 @@ def main(argv: Sequence[str]) -> int:
         # A restored member has data, and ignores --initial-cluster-state like every other such member.
         may_found = node.initial_cluster_state == "new" or not is_provisional or not _is_new(found)
         listened = time.monotonic() - opened
-        raftd = build(node, wal, found, link, metrics, peer_logs, attach, epoch, listened, applicant, may_found)
+        raftd = build(
+            node, wal, found, link, metrics, peer_logs, attach, epoch, listened, applicant, may_found, lookout
+        )
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
     process.freeze_heap()
-    heap, bootstrap_check, admitted = Heap(), BootstrapCheck(node), False
+    heap = Heap()
+    restore_check = RestoreCheck(node)
+    admitted = False
     try:
         while not process.stopping:
             if not admitted and raftd.participates:
                 admitted = True
                 own_log.record_admission()
+                inquiries.close()
                 if calls is not None:
                     calls.close()
                     link.is_applying = False
@@ -222,10 +245,10 @@ def main(argv: Sequence[str]) -> int:
             raftd.turn()
             metrics.last_turn.set_to_current_time()
             heap.turn()
-            if raftd.waits_for_peers and applicant is None:
-                bootstrap_check.begin()
-                if bootstrap_check.conflict:
-                    return process.fatal(Exit.USAGE, bootstrap_check.conflict)
+            if raftd.waits_for_peers and not is_provisional:
+                restore_check.begin()
+                if restore_check.conflict:
+                    return process.fatal(Exit.USAGE, restore_check.conflict)
     except NoSpace as full:
         return process.fatal(Exit.NO_SPACE, f"no space left for the log in {node.wal_dir}: {full}")
     except WalFailed as failed:

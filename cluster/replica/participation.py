@@ -13,6 +13,8 @@ member trusts a peer that is not in its store's membership only after that peer 
 stops if the response is REPLACED. Otherwise it could acknowledge that peer's entries on the basis of its own, different
 ones.
 
+An empty founder also has a lookout, which keeps it from founding a cluster beside a running one (lookout.py).
+
 With --auto-join, a refusal does not stop a provisional member: its applicant has it replaced (auto_join/). Pure.
 """
 
@@ -21,11 +23,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from cluster.ipc.sighting import Sighting
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.core import Raft
+from cluster.raft.message import Message, MessageType
 from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.links import Link, Logger
 from cluster.replica.listening import Listening
+from cluster.replica.lookout import Lookout
 from cluster.replica.peers import Peers
 from storage.log.entry import RESTORED
 
@@ -83,7 +88,8 @@ class PeerLogIds(Protocol):
 class Participation:
     """`log_id`: the id of this member's log. `listening`: None if a new cluster may begin without listening.
     `applicant`: None unless the member is provisional and has --auto-join. `may_found`: it may help to begin a
-    cluster, which --initial-cluster-state existing forbids."""
+    cluster, which --initial-cluster-state existing forbids. `lookout`: None unless it is a founder without a history of
+    its own."""
 
     def __init__(
         self,
@@ -98,11 +104,12 @@ class Participation:
         listening: Listening | None,
         applicant: Applicant | None = None,
         may_found: bool = True,
+        lookout: Lookout | None = None,
     ) -> None:
         self._core, self._link, self._peer_logs, self._logger = core, link, peer_logs, logger
         self._log_id, self._election_ticks = log_id, election_ticks
         self._peers, self._listening, self._may_found = peers, listening, may_found
-        self._outsider_ticks = 0  # for this many more ticks, an unknown member counts as active
+        self._lookout = lookout
         self.unconfirmed: set[int] = set()
         """Peers that the store does not know and that have not responded. The core must not get their messages."""
         self._log_checked = False
@@ -130,18 +137,42 @@ class Participation:
         self.unconfirmed = set(bootstrap.silent) - peers.store.ids
 
     def on_outsider(self, sender: int) -> None:
-        """Handle a message from an unknown member that has this address in its cluster. It matters only if the log is
+        """Handle a message from an unknown member that has this one in its cluster. It matters only if the log is
         empty, for a single founder also between its admission and its first campaign. Raises LogLost."""
         if not self._is_empty or self._bootstrap.cluster_exists:
             return
-        evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
         if not self._bootstrap.peers and self.applicant is None:
+            evidence = f"member {sender:x}, which is not in --initial-cluster, has this peer address in its cluster"
             raise already_bootstrapped(self._core.id, evidence, has_served=False)
+        self.on_contact()
+
+    def on_contact(self) -> None:
+        """Handle a sign that this member's cluster has begun. It may still admit this member."""
         if self.participates:
             return
-        if not self._outsider_ticks and (self._applicant is None or not self._bootstrap.peers):
-            self._logger.warn(f"the log is empty, and {evidence}: no new cluster begins while that member runs")
-        self._outsider_ticks = PATIENCE_ELECTIONS * self._election_ticks
+        self._may_found = False
+        if self._lookout is not None:
+            self._lookout.on_contact(self._log_id)
+
+    def on_early_message(self, message: Message) -> None:
+        """Handle a message for the core that arrives before the admission. A peer's verdict says more, if it has given
+        one. An empty founder sends only pre-votes, which have the next term."""
+        is_pre_vote = message.type in (MessageType.PRE_VOTE, MessageType.PRE_VOTE_REPLY)
+        term = message.term - 1 if is_pre_vote else message.term
+        if self._lookout is not None and term > self._core.term and message.sender in self._bootstrap.silent:
+            self._lookout.on_contact(self._log_id)
+
+    def on_sighting(self, sighting: Sighting) -> None:
+        """Handle a sign of a running cluster that may not know this member's identity. It matters as long as a message
+        of an outsider does. Raises LogLost."""
+        lookout, applicant = self._lookout, self.applicant
+        if lookout is None or not self._is_empty or (self.participates and self._bootstrap.peers):
+            return
+        if not lookout.recognizes(sighting) or lookout.has_place(sighting):
+            return
+        if applicant is None:
+            raise LogLost(lookout.refusal(sighting), True)
+        applicant.on_cluster(sighting)
 
     def on_log_checked(self) -> None:
         """Start the admission, now that the log is known to continue the store."""
@@ -166,7 +197,11 @@ class Participation:
     def _wait_for_peers(self) -> None:
         self.introduce()
         self._bootstrap.tick()
-        self._outsider_ticks = max(0, self._outsider_ticks - 1)
+        if self._lookout is not None:
+            # An inquiry is a connection, for which a peer that has just started would listen longer.
+            asked = self._bootstrap.silent if self.waits else []
+            for sighting in self._lookout.tick(asked):
+                self.on_sighting(sighting)
         self._begin()
         applicant = self.applicant
         if applicant is not None:
@@ -218,6 +253,8 @@ class Participation:
                 f"an old copy of its data. {REMEDY}"
             )
         self._begin()
+        if verdict is Verdict.STARTED and not self.participates and self._lookout is not None:
+            self._lookout.on_contact(self._log_id)
 
     @property
     def _is_empty(self) -> bool:
@@ -229,7 +266,7 @@ class Participation:
         bootstrap, listening = self._bootstrap, self._listening
         responded = len(bootstrap.peers) - len(bootstrap.silent)
         has_listened = listening is None or listening.is_over(bootstrap.ticks, responded)
-        return self._may_found and has_listened and not self._outsider_ticks
+        return self._may_found and has_listened and (self._lookout is None or self._lookout.may_found)
 
     def _begin(self) -> None:
         """Start to participate, unless this member's log may have been lost."""

@@ -30,6 +30,7 @@ from cluster.ipc.message_types import (
     Removed,
     SnapshotNeeded,
 )
+from cluster.ipc.sighting import Sighting, from_roster
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.replica.links import FromPeer
@@ -42,6 +43,7 @@ _CLOCKS: Final = struct.Struct("<qq")
 _CANNOT_LEAD: Final = b"\1"
 """The body of a DURABLE_INDEX message whose sender is not eligible to lead."""
 _VERDICTS: Final = tuple(Verdict)
+_AFTER_ADMISSION: Final = (protocol.RAFT, protocol.RAFT_WITH_SESSIONS, protocol.DURABLE_INDEX, protocol.MEMBERS)
 
 Encoded = tuple[int, bytes, bytes]
 """The message type, the bytes that follow the header in the first frame, and the second frame."""
@@ -115,6 +117,16 @@ def decode(kind: int, sender: int, to: int, head: bytes, body: bytes) -> FromPee
     except peer.MalformedMessage:
         return None
     return message if message.sender == sender and message.to == to else None
+
+
+def decode_sighting(kind: int, history_id: int, sender: int, to: int, body: bytes) -> Sighting | None:
+    """Decode a message for another history or member. Returns None unless only an admitted member sends it."""
+    if kind not in _AFTER_ADMISSION:
+        return None
+    roster = pb.Membership()
+    if kind == protocol.MEMBERS and _is_membership(body):
+        roster.ParseFromString(configuration.decode(body, joins=True)[1])
+    return from_roster(sender, history_id, to, roster)
 
 
 def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPeer | LinkMessage | None:

@@ -3,6 +3,8 @@
 Written once for each peer in the life of the data directory. A peer gets a response only after the file with its id has
 been synced and renamed over the old one, and the directory synced. A crash before that leaves the old file, and the
 peer, which has no response, introduces itself again.
+
+The member's own log is listed once a member with data has contacted it before its admission (lookout.py).
 """
 
 from __future__ import annotations
@@ -36,6 +38,9 @@ class PeerLogs:
 
     def __len__(self) -> int:
         return len(self._ids)
+
+    def __contains__(self, member: int) -> bool:
+        return member in self._ids
 
     def record(self, peer: int, log_id: int) -> int | None:
         """The log id recorded for `peer`. If there is none, `log_id` is recorded durably.

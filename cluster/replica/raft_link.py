@@ -24,9 +24,10 @@ from cluster.ipc.message_types import (
     Status,
     Tick,
 )
-from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, RAFT, RAFT_WITH_SESSIONS, VERSION
+from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, JOIN_REQUEST, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.shared_status import SharedStatus
+from cluster.ipc.sighting import Sighting, token_fingerprint
 from cluster.ipc.tickets import is_own_ticket
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
@@ -67,7 +68,6 @@ _pack_head: Final = HEAD.pack
 _unpack_head: Final[Callable[[bytes], tuple[int, int, int, int, int]]] = HEAD.unpack_from
 _EXPRESS_KINDS: Final = (protocol.REQUEST, protocol.RESPONSE, protocol.QUORUM_SILENCE)
 _GREETINGS: Final = tuple(bytes([VERSION, kind]) for kind in (protocol.INTRODUCTION, protocol.PING))
-_JOIN_REQUEST: Final = _pack_head(VERSION, JOIN, 0, 0, 0)
 
 
 def _own_offset() -> int:
@@ -168,7 +168,7 @@ class RaftLink:
                 if loss := other.loss(time.monotonic()):
                     losses.append(loss)
         for frames in arrived:
-            if len(frames) == 2 and frames[1] == _JOIN_REQUEST:
+            if len(frames) == 2 and frames[1] == JOIN_REQUEST:
                 yield JoinRequest(frames[0])
                 continue
             item = self._peer_item(frames)
@@ -181,7 +181,7 @@ class RaftLink:
             elif item is None:
                 self._report_dropped(frames)
                 if outsider := self._outsider(frames):
-                    yield FromOutsider(outsider)
+                    yield outsider
             elif isinstance(item, FromRemoved | Removed | Members):
                 yield item
             elif isinstance(item, SnapshotCall):
@@ -246,19 +246,18 @@ class RaftLink:
         self._versions.other_version(version, sender, address or "an unknown address", is_peer=other is not None)
         return True
 
-    def _outsider(self, frames: list[bytes]) -> int:
-        """The sender of a dropped message, if the message shows that a cluster with unknown members exists; else 0.
-
-        A message of another history counts only if it is of a type that a member sends after its admission. It never
-        counts for a restored member, because the members of the cluster that it replaces may still be running.
-        """
+    def _outsider(self, frames: list[bytes]) -> FromOutsider | Sighting | None:
+        """What a dropped message shows about a cluster that has this peer address (cluster/replica/lookout.py)."""
         if len(frames) < 2 or len(frames[1]) < _HEAD_BYTES:
-            return 0
-        version, kind, history, sender, _ = _unpack_head(frames[1])
-        if version != VERSION or sender in self._peers or sender == self._id:
-            return 0
-        has_begun = kind in (RAFT, RAFT_WITH_SESSIONS, protocol.DURABLE_INDEX, protocol.MEMBERS)
-        return sender if history == self._history or (has_begun and not self._node.snapshot_id) else 0
+            return None
+        version, kind, history, sender, to = _unpack_head(frames[1])
+        if version != VERSION or sender == self._id:
+            return None
+        if history == self._history and to == self._id:
+            return None if sender in self._peers else FromOutsider(sender)
+        if history == self._history and to in self._peers:  # that member's URL leads here by mistake
+            return None
+        return codec.decode_sighting(kind, history, sender, to, frames[2] if len(frames) > 2 else b"")
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
         other = self._peers[sender]
@@ -347,8 +346,10 @@ class RaftLink:
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, kind, history, sender, to = _unpack_head(frames[1])
-        # An applicant also takes a membership that is meant for the lost member at its URL.
-        if version != VERSION or (to != self._id and not (self.is_applying and kind == protocol.MEMBERS)):
+        # An applicant that was added also takes a membership that is meant for another member at its URL.
+        if version != VERSION or (
+            to != self._id and not (self.is_applying and self._node.joined and kind == protocol.MEMBERS)
+        ):
             return None
         if history != self._history:
             if sender in self._peers:
@@ -437,7 +438,8 @@ class RaftLink:
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:
         head = _pack_head(VERSION, JOIN, self._node.cluster_id, self._id, self._node.snapshot_id)
-        self._sockets.reply(self._listener, identity, head + decode(data)[1])
+        token = token_fingerprint(self._node.initial_cluster_token)
+        self._sockets.reply(self._listener, identity, head + decode(data)[1], token)
 
     def send_application_response(self, identity: bytes, data: bytes) -> None:
         self._sockets.reply(self._listener, identity, protocol.APPLICATION_HEAD + data)

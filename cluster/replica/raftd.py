@@ -34,6 +34,9 @@ from typing import Protocol
 
 from cluster.ipc.change_request import unpack
 from cluster.ipc.message_types import (
+    ADMITTED,
+    AWAITS_NEW_ID,
+    AWAITS_PEERS,
     BEHIND,
     DISK_FULL,
     NO_TROUBLE,
@@ -82,6 +85,7 @@ from cluster.ipc.message_types import (
     Status,
     Tick,
 )
+from cluster.ipc.sighting import Sighting
 from cluster.raft import message as peer
 from cluster.raft.core import Append, ProposalDropped, Raft, SnapshotMetadata
 from cluster.raft.validation import validate_message
@@ -97,6 +101,7 @@ from cluster.replica.leader_contact import LeaderContact
 from cluster.replica.links import FromPeer, Link
 from cluster.replica.listening import Listening
 from cluster.replica.log_retention import LogRetention
+from cluster.replica.lookout import Lookout
 from cluster.replica.member_changes import MemberChanges
 from cluster.replica.participation import Participation, PeerLogIds, already_bootstrapped, check_log
 from cluster.replica.peers import Peers, read_membership
@@ -176,6 +181,7 @@ class Raftd:
         auto_join: Policy | None = None,
         applicant: Applicant | None = None,
         may_found: bool = True,
+        lookout: Lookout | None = None,
     ) -> None:
         self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
@@ -201,6 +207,7 @@ class Raftd:
             listening=listening,
             applicant=applicant,
             may_found=may_found,
+            lookout=lookout,
         )
         self._changes = MemberChanges(
             core, link, self._peers, logger, strict=strict_reconfig, election_ticks=election_ticks
@@ -237,7 +244,9 @@ class Raftd:
         for item in self.link.receive():
             if isinstance(item, peer.Message):
                 self._peers.record_contact(item.sender, self._ticks)
-                if self._participation.participates and item.sender not in self._participation.unconfirmed:
+                if not self._participation.participates:
+                    self._participation.on_early_message(item)
+                elif item.sender not in self._participation.unconfirmed:
                     self._step(item)
             else:
                 self.handle(item)
@@ -343,6 +352,8 @@ class Raftd:
                 self._on_members(sender, base, data)
             case FromOutsider(sender):
                 self._participation.on_outsider(sender)
+            case Sighting():
+                self._participation.on_sighting(item)
             case Attach():
                 self._attach(*item)
             case Replay(session, index, term):
@@ -365,6 +376,7 @@ class Raftd:
                 if number := self._ids.number_of(request_id):
                     self.link.to_apply(ChangeRefused(self._session, number, refused))
             case Removed(sender, base):
+                self._participation.on_contact()
                 if self._participation.applicant is None:
                     self._changes.on_removed(sender, base)
             case ForcedOut(sender, age_ms):
@@ -475,6 +487,8 @@ class Raftd:
     def _on_members(self, sender: int, base: int, data: bytes) -> None:
         """Handle the newest membership that a peer has sent. Raises LogLost."""
         core, peers = self.core, self._peers
+        if base > 0:
+            self._participation.on_contact()
         applicant = self._participation.applicant
         if applicant is not None and applicant.is_founder:
             applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
@@ -599,6 +613,12 @@ class Raftd:
             return BEHIND
         return WAL_STALLED if self._write_ticks > self._hang_ticks else NO_TROUBLE
 
+    def _admission(self) -> int:
+        if self._participation.participates:
+            return ADMITTED
+        applicant = self._participation.applicant
+        return AWAITS_PEERS if applicant is None or applicant.may_be_admitted else AWAITS_NEW_ID
+
     def _update_eligibility(self) -> None:
         """Check whether this member can lead, and notify the others of a change."""
         handover = self._handover
@@ -644,6 +664,7 @@ class Raftd:
                 is_leader=int(core.leader == core.id),
                 trouble=self._trouble(),
                 age=self._ticks,
+                admission=self._admission(),
             )
             self.link.share_status(self._status)
             if self._attached:

@@ -22,7 +22,8 @@ from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.urls import peer_address
 from cluster.ipc import sockets
-from cluster.ipc.peer_protocol import HEAD, JOIN, UPGRADE_ALL, VERSION
+from cluster.ipc.peer_protocol import HEAD, JOIN, JOIN_REQUEST, UPGRADE_ALL, VERSION
+from cluster.ipc.sighting import Sighting, from_roster, has_own_token, is_own_cluster
 from kvorum import etcd_pb2 as pb
 from native.poller import Poller
 
@@ -49,6 +50,12 @@ class JoinResponse(NamedTuple):
     cluster_id: int
     snapshot_id: int
     roster: pb.Membership
+    sender: int = 0
+    token: bytes = b""
+
+    @property
+    def sighting(self) -> Sighting:
+        return from_roster(self.sender, self.cluster_id ^ self.snapshot_id, 0, self.roster, self.token)
 
 
 def join(config: NodeConfig) -> NodeConfig:
@@ -87,13 +94,28 @@ def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
 
 
 def running_cluster(config: NodeConfig) -> JoinResponse | None:
-    """The first response of a member in --initial-cluster, within PRESENCE_SECONDS. A member responds only after it has
-    bootstrapped."""
+    """The first response of a member in --initial-cluster that runs this node's cluster, within PRESENCE_SECONDS. A
+    member responds only after it has bootstrapped."""
+    if not config.peers:
+        return None
     deadline = time.monotonic() + PRESENCE_SECONDS
-    for response in _responses(_peer_addresses(config), config.peer_tls) if config.peers else ():
-        if response is not None or time.monotonic() > deadline:
+    for response in _responses(_peer_addresses(config), config.peer_tls):
+        if response is not None and is_own_cluster(config, response.sighting):
             return response
+        if time.monotonic() > deadline:
+            break
     return None
+
+
+def lists_members(config: NodeConfig, response: JoinResponse) -> bool:
+    """Whether --initial-cluster may name exactly the members of that cluster, as `join` requires."""
+    try:
+        _joined(config, response)
+    except CannotJoin:
+        return False
+    except NoResponse:  # a name may resolve later
+        return True
+    return True
 
 
 def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
@@ -108,48 +130,42 @@ def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int,
             for socket in list(pending):
                 messages, _ = poller.take(socket)
                 if not messages and not poller.closed_ports(socket):
-                    poller.send(socket, HEAD.pack(VERSION, JOIN, 0, 0, 0))  # fails while it is not connected
+                    poller.send(socket, JOIN_REQUEST)  # fails while it is not connected
                     continue
                 pending.remove(socket)
                 poller.remove(socket)
-                response = _parsed(messages[0][0]) if messages else None
+                response = parse_response(messages[0]) if messages else None
                 if response and (response.cluster_id, response.snapshot_id) == (config.cluster_id, config.snapshot_id):
-                    yield HEAD.unpack_from(messages[0][0])[3], response.roster
+                    yield response.sender, response.roster
     finally:
         for socket in pending:
             poller.remove(socket)
 
 
-def bootstrap_conflict(config: NodeConfig) -> str:
-    """The error message if this member cannot bootstrap because its peers have formed a different cluster; otherwise
-    "".
+def restore_conflict(config: NodeConfig) -> str:
+    """The error message if the peers of this restored member have formed a cluster without it; otherwise "".
 
-    Blocks until a peer responds, which a peer does only after it has bootstrapped.
+    Blocks until a peer responds, which a peer does only after it has bootstrapped. A peer with another token belongs to
+    the cluster that is being replaced, and is ignored.
     """
-    response = next(filter(None, _responses(_peer_addresses(config), config.peer_tls)))
-    if response.cluster_id == config.cluster_id and config.member_id in {
-        member.ID for member in response.roster.members
-    }:
+    responses = filter(None, _responses(_peer_addresses(config), config.peer_tls))
+    response = next(response for response in responses if has_own_token(config, response.sighting))
+    members = response.sighting.urls
+    if response.cluster_id == config.cluster_id and config.member_id in members:
         return ""
-    if config.snapshot_id and response.cluster_id != config.cluster_id:
-        urls = ", ".join(url for member in response.roster.members for url in member.peerURLs)
-        return (
-            f"this member was restored into cluster {config.cluster_id:x}, but its peers form cluster "
-            f"{response.cluster_id:x} ({urls}). Restore all members again, with the same --initial-cluster"
-        )
     return (
-        "the others in --initial-cluster already form a cluster, which doesn't know this member. To join it, "
-        f"add this member with `kvorumctl member add`, remove {config.data_dir}, and start with "
-        "--initial-cluster-state existing"
+        f"this member was restored into cluster {config.cluster_id:x}, but its peers form cluster "
+        f"{response.cluster_id:x} ({', '.join(members.values())}) without it. Restore all members again, with the same "
+        "--initial-cluster"
     )
 
 
-class BootstrapCheck:
-    """Runs `bootstrap_conflict` once, in a thread, while the member waits for its peers."""
+class RestoreCheck:
+    """Runs `restore_conflict` once, in a thread, while a member with a history of its own waits for its peers."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self._begun = config.joined or not config.peers  # then no conflict is possible
+        self._begun = config.joined or not config.peers or not config.snapshot_id  # then no conflict is possible
         self.conflict = ""
 
     def begin(self) -> None:
@@ -158,7 +174,7 @@ class BootstrapCheck:
             threading.Thread(target=self._run, daemon=True).start()
 
     def _run(self) -> None:
-        self.conflict = bootstrap_conflict(self._config)
+        self.conflict = restore_conflict(self._config)
 
 
 def _peer_addresses(config: NodeConfig) -> list[str]:
@@ -209,7 +225,7 @@ def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[JoinResponse 
     every = sum(1 << socket for socket in open)
     while True:
         for socket, address in open.items():
-            poller.send(socket, HEAD.pack(VERSION, JOIN, 0, 0, 0))  # fails while it is not connected
+            poller.send(socket, JOIN_REQUEST)  # fails while it is not connected
             if reason := poller.refusal(socket):
                 refusals.log_reason(f"no connection to the member at {address}: {reason}")
         next_round = time.monotonic() + RETRY_SECONDS
@@ -219,16 +235,18 @@ def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[JoinResponse 
                 more = bool(ready >> socket & 1)
                 while more:
                     messages, more = poller.take(socket)
-                    yield from filter(None, (_parsed(message[0]) for message in messages))
+                    yield from filter(None, map(parse_response, messages))
         yield None
 
 
-def _parsed(data: bytes) -> JoinResponse | None:
+def parse_response(frames: Sequence[bytes]) -> JoinResponse | None:
     """Parse a JOIN response; None if it is malformed."""
+    data = frames[0]
     if len(data) <= HEAD.size or HEAD.unpack_from(data)[:2] != (VERSION, JOIN):
         return None
-    _, _, cluster_id, _, snapshot_id = HEAD.unpack_from(data)
+    _, _, cluster_id, sender, snapshot_id = HEAD.unpack_from(data)
+    token = frames[1] if len(frames) > 1 else b""
     try:
-        return JoinResponse(cluster_id, snapshot_id, pb.Membership.FromString(data[HEAD.size :]))
+        return JoinResponse(cluster_id, snapshot_id, pb.Membership.FromString(data[HEAD.size :]), sender, token)
     except DecodeError:
         return None

@@ -17,6 +17,7 @@ from cluster.raft.log import Log
 from cluster.raft.message import MessageType
 from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import Listening
+from cluster.replica.lookout import Lookout
 from cluster.replica.raftd import Raftd
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import etcd_pb2 as pb
@@ -101,6 +102,7 @@ class RaftdHarness:
         listens: bool = False,
         auto_join: Policy | None = None,
         may_found: bool = True,
+        lookout: Lookout | None = None,
         members_unknown: bool = False,
         has_damaged_store: bool = False,
     ) -> None:
@@ -145,6 +147,7 @@ class RaftdHarness:
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
             auto_join=auto_join,
             may_found=may_found,
+            lookout=lookout,
             members_unknown=members_unknown,
             has_damaged_store=has_damaged_store,
         )

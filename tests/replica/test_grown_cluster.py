@@ -104,14 +104,11 @@ def test_founder_with_a_log_is_not_refused_for_an_outsider_before_apply_attaches
     assert harness.raft.participates
 
 
-def test_wiped_founders_begin_no_cluster_while_they_hear_an_outsider() -> None:
+def test_wiped_founders_begin_no_cluster_once_they_have_heard_an_outsider() -> None:
     harness = founder(2)
-    for _ in range(5 * PATIENCE):
-        harness.turn(FromOutsider(7))
-        harness.tick()
+    harness.turn(FromOutsider(7))
+    harness.tick(5 * PATIENCE)
     assert not harness.raft.participates
-    harness.tick(PATIENCE)
-    assert harness.raft.participates, "the outsider was a member of a replaced cluster, and has been stopped"
 
 
 def test_wiped_founders_do_not_admit_each_other_to_a_cluster_that_has_grown() -> None:

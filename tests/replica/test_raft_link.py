@@ -12,6 +12,7 @@ import pytest
 from cluster.ipc.message_types import FromOutsider, Members, PeerLost
 from cluster.ipc.peer_protocol import PONG, WANTS_CLOCKS
 from cluster.ipc.shared_clock import SharedClock
+from cluster.ipc.sighting import Sighting
 from cluster.replica.peer_codec import Ping, encode_pong
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, encode
@@ -21,21 +22,24 @@ from tests.system.harness.cluster import eventually
 __all__ = ["port"]  # fixtures
 
 
-@pytest.mark.parametrize(
-    ("port", "what", "sender", "same_history", "reported"),
-    [
-        (0, INTRODUCTION, UNKNOWN, True, True),
-        (0, FLOOR, UNKNOWN, False, True),
-        (0, INTRODUCTION, UNKNOWN, False, False),
-        (0, FLOOR, PEER, False, False),
-        (5, FLOOR, UNKNOWN, True, True),
-        (5, FLOOR, UNKNOWN, False, False),
-    ],
-    indirect=["port"],
-    ids=["grown", "restored and grown", "not begun", "a peer's mistake", "restored twice", "the replaced cluster"],
-)
-def test_outsider_is_reported(port: Port, what: int, sender: int, same_history: bool, reported: bool) -> None:
-    assert port.deliver(what, sender, same_history=same_history) == [FromOutsider(sender)] * reported
+@pytest.mark.parametrize("what", [INTRODUCTION, FLOOR])
+def test_outsider_is_reported(port: Port, what: int) -> None:
+    assert port.deliver(what, UNKNOWN) == [FromOutsider(UNKNOWN)]
+
+
+@pytest.mark.parametrize("port", [0, 5], indirect=True, ids=["empty", "restored"])
+@pytest.mark.parametrize("sender", [UNKNOWN, PEER])
+def test_another_history_is_sighted_once_it_has_begun(port: Port, sender: int) -> None:
+    assert port.deliver(INTRODUCTION, sender, same_history=False) == []
+    sighting = Sighting(sender, port.config.history_id ^ 1, port.config.member_id, {}, {})
+    assert port.deliver(FLOOR, sender, same_history=False) == [sighting]
+
+
+def test_a_sighting_has_the_members_that_the_message_names(port: Port) -> None:
+    roster = pb.Membership(members=[pb.Member(ID=UNKNOWN, peerURLs=["http://m:1"])])
+    data = encode(Configuration((UNKNOWN,)), roster.SerializeToString())
+    (sighting,) = port.deliver(MEMBERS, UNKNOWN, same_history=False, body=data)
+    assert sighting.urls == {UNKNOWN: "http://m:1"}
 
 
 @pytest.mark.parametrize("urls", [["http://m:1"], [], ["m"], None], ids=["valid", "no URL", "bad URL", "no protobuf"])

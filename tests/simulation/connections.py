@@ -55,6 +55,8 @@ class Connections:
 
     def died(self, member: int) -> None:
         """The kernel closes the sockets of this member's raft process."""
+        if member not in self.nodes:  # a founder of another cluster (hosts.py)
+            return
         for other in self.nodes:
             if other != member:
                 self._lose((other, member))

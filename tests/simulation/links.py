@@ -14,6 +14,7 @@ from cluster.ipc.message_types import (
     Committed,
     FromOutsider,
     FromRemoved,
+    JoinRequest,
     Members,
     Message,
     PeerLost,
@@ -23,21 +24,23 @@ from cluster.ipc.message_types import (
     Upcoming,
 )
 from cluster.ipc.peer_protocol import HEAD
+from cluster.ipc.sighting import Sighting, token_fingerprint
 from cluster.ipc.transport import ClientFrame
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_codec as codec
 from cluster.replica.links import FromPeer
 from cluster.replica.peer_codec import Encoded, LinkMessage, encode_control
+from storage.log.configuration import decode
 from tests.simulation.pipes import joined, parted
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 
-_HISTORY_ID = 1
 APPLICATION, RESPONSE = b"application", b"response"
-"""The prefixes of the frames on an applicant's own connections (hosts.py)."""
+INQUIRY, ROSTER = b"inquiry", b"roster"
+"""The prefixes of the frames on an empty member's own connections (hosts.py)."""
 
 
 class RaftLink:
@@ -64,6 +67,12 @@ class RaftLink:
             if port == "applications":
                 yield ApplicationRequest(source, frame)
                 continue
+            if port == "inquiries":
+                yield JoinRequest(source)
+                continue
+            if port == "strangers":
+                yield from self._sightings(frame)
+                continue
             item = self._from_peer(frame)
             if item.sender in self._removed:
                 yield FromRemoved(item.sender)
@@ -73,6 +82,13 @@ class RaftLink:
                 yield FromOutsider(item.sender)
         if self.node.raft.take_tick():
             yield Tick()
+
+    def _sightings(self, frame: bytes) -> list[Sighting]:
+        """What a frame for another history or member shows."""
+        head, body = parted(frame)
+        _, kind, history_id, sender, to = HEAD.unpack_from(head)
+        sighting = codec.decode_sighting(kind, history_id, sender, to, body)
+        return [] if sighting is None else [sighting]
 
     def _from_peer(self, frame: bytes) -> FromPeer | peer.Message:
         head, body = parted(frame)
@@ -131,7 +147,10 @@ class RaftLink:
         self._removed = {*removed}
 
     def send_join_response(self, identity: bytes, data: bytes) -> None:
-        raise AssertionError("simulated nodes know their cluster when they begin")
+        config = self.node.config
+        head = HEAD.pack(protocol.VERSION, protocol.JOIN, config.cluster_id, self.node.id, config.snapshot_id)
+        token = token_fingerprint(config.initial_cluster_token)
+        self.node.network.send(self.node.id, int(identity), ROSTER + joined(head + decode(data)[1], token))
 
     def send_application_response(self, identity: bytes, data: bytes) -> None:
         self.node.network.send(self.node.id, int(identity), RESPONSE + data)
@@ -146,7 +165,7 @@ class RaftLink:
 
     def _send(self, to: int, encoded: Encoded) -> None:
         kind, head, body = encoded
-        header = HEAD.pack(protocol.VERSION, kind, _HISTORY_ID, self.node.id, to)
+        header = HEAD.pack(protocol.VERSION, kind, self.node.config.history_id, self.node.id, to)
         self.node.network.send(self.node.id, to, joined(header + head, body))
 
     def to_apply(self, message: Message) -> None:

@@ -29,8 +29,10 @@ from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.replica.auto_join.applicant import Applicant
+from cluster.replica.auto_join.messages import token_digest
 from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import Listening
+from cluster.replica.lookout import Lookout
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import LogLost
 from cluster.replica.raftd import MembersFound, Raftd
@@ -224,7 +226,10 @@ class Node:
         self.new_ids: random.Random | None = None
         """Draws the ids of new members (admin.py)."""
         self.new_applicant: Callable[[], Applicant | None] = lambda: None
-        """Called at each start of the raft process (hosts.py)."""
+        self.new_lookout: Callable[[], Lookout | None] = lambda: None
+        """Both are called at each start of the raft process (hosts.py)."""
+        self.refusal = ""
+        """Why its raft process has refused to run."""
 
     @property
     def term(self) -> int:
@@ -311,7 +316,14 @@ class Node:
             session=epoch << 32,
             members_unknown=applied < found.prev[0],
             listening=Listening(ELECTION_TICKS, ELECTION_TICKS, lambda: 0),  # the network has no connections
-            auto_join=Policy(self.config.auto_join, self.config.max_learners, cluster_id=self.config.cluster_id),
+            auto_join=Policy(
+                self.config.auto_join,
+                self.config.max_learners,
+                token_digest(self.config.initial_cluster_token),
+                self.config.cluster_id,
+                self.config.snapshot_id,
+            ),
+            lookout=self.new_lookout(),
             applicant=self.new_applicant(),
         )
         actor.start()
@@ -345,6 +357,7 @@ class Node:
             timeout_ticks=self._sizes.timeout_ticks,
             clock=Clock(self.world, self.rate, since),
             rng=random.Random(f"{self.world.seed}/{self.id}/{actor.runs}"),
+            promotes_itself=self.config.auto_join,
             fetcher=Fetcher(self),
             health=health,
             high_water=HighWater(memoryview(self.mark), self.boot),
@@ -442,6 +455,7 @@ class Node:
 
     def _refuse(self, why: LogLost) -> None:
         assert self.disk.lost is not None, f"member {self.id} has lost nothing: {why}"
+        self.refusal = str(why)
         self.world.seen["member refused after its disk was lost"] += 1
         self.world.tell(lambda: f"node {self.id} stops: {why}")
         self.stop_for_good()

@@ -11,7 +11,7 @@ import pytest
 from cluster.raft.bootstrap import Bootstrap
 from cluster.replica.auto_join import applicant, sponsor
 from tests.simulation.calm import calm
-from tests.simulation.hosts import Hosts
+from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Probe, Run
 from tests.simulation.safety import Violation
 from tests.simulation.world import MILLISECOND, SECOND
@@ -21,13 +21,6 @@ pytestmark = pytest.mark.integration
 SEEDS = pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.soak) for seed in (1, 2, 3))])
 OF_THE_APPLICANT = ("autoJoinAfterBar", "autoJoinBeforeRecord", "autoJoinAfterRecord")
 OF_THE_MEMBERS = ("autoJoinBeforeRemove", "autoJoinBeforeAdd", "autoJoinBeforePromote")
-
-
-def await_true(run, condition, seconds=30):
-    deadline = run.world.now + seconds * SECOND
-    while not condition():
-        run.safety.check(run.world.now < deadline, f"it has not happened within {seconds} s: {run.admin.membership}")
-        run.let(20 * MILLISECOND)
 
 
 @contextmanager

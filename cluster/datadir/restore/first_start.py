@@ -1,4 +1,4 @@
-"""The process that restores --initial-backup at a node's first start (cluster/startup/initial_backup.py has the rule).
+"""The process that restores --initial-backup at a node's first start (cluster/datadir/decision.py has the rule).
 
 The restore is `kvorum snapshot restore`, and is as safe against crashes (cluster/datadir/restore/target_dirs.py). If a
 cluster is running, the process also exits with 0, and leaves the data directory without a member.
@@ -47,7 +47,9 @@ def restore_or_join(config: NodeConfig) -> None:
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source, bump = config.initial_backup, config.initial_backup_bump_revision
-    if join.running_cluster(config):
+    running = join.running_cluster(config)
+    # A node that cannot join goes on: only a member can record that its cluster runs (cluster/replica/lookout.py).
+    if running is not None and (config.auto_join or join.lists_members(config, running)):
         log.info(f"{source} is not restored: a member in --initial-cluster runs a cluster, which this one joins")
         return
     log.info(f"restoring {source}. The member starts when this is done")

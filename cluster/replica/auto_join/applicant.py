@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, Protocol
 
 from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
+from cluster.ipc.sighting import Sighting, is_own_cluster
 from cluster.replica.auto_join.messages import Application, Consent, Response, token_digest
 from cluster.replica.links import Logger
+from cluster.replica.lookout import BEGIN_AGAIN
 from cluster.replica.peers import KnownMembership
 from storage.failpoint import hit
 
@@ -66,7 +68,8 @@ class Applicant:
         self._new_id, self._is_barred = new_id, is_barred
         self._own = next(member for member in config.members if member.id == config.member_id)
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
-        self._announced: KnownMembership | None = None
+        self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
+        self._own_histories: set[int] = set()
         self._ticks = 0
         self._is_accepted = False
         self._reason, self._reason_since = "", 0
@@ -84,9 +87,15 @@ class Applicant:
     def on_membership(self, membership: KnownMembership) -> None:
         """Handle the membership that a running member sends to all others. It can name members that the settings lack,
         because the cluster has grown."""
-        if membership.base > (self._announced.base if self._announced else 0):
-            self._announced = membership
+        if membership.base > 0:
+            self._announced = membership.urls
             self._bar()
+
+    def on_cluster(self, sighting: Sighting) -> None:
+        """Handle a sign of this node's cluster, which has no member with the present identity."""
+        self._own_histories.add(sighting.history_id)
+        self._announced = sighting.urls or self._announced
+        self._bar()
 
     def tick(self, *, is_refused: bool, silent: Sequence[int]) -> None:
         """`is_refused`: a peer knows another log of this member. `silent`: the peers that have not responded to its
@@ -94,17 +103,21 @@ class Applicant:
         self._ticks += 1
         if self._is_accepted:
             return
+        if is_refused:
+            self._bar()
         responses = self._collect()
         newest = max(responses, key=lambda response: (response.membership.base, response.is_leader), default=None)
         approved, reason = None, ""
         if newest is None:
             reason = self._without_cluster(silent)
         elif len({(response.cluster_id, response.snapshot_id) for response in responses}) > 1:
-            reason = "the members in --initial-cluster belong to different clusters"
+            reason = (
+                "the members that respond belong to different clusters. Stop those of the cluster that was replaced"
+            )
         elif self._new_id in newest.membership.learners:
             self._accept(newest)
             return
-        elif is_refused or not self.may_be_admitted or self._is_outdated(newest):
+        elif not self.may_be_admitted or self._is_outdated(newest):
             self._bar()
             reason = _obstacle(newest, responses)
             approved = None if reason else self._approve(newest)
@@ -115,13 +128,19 @@ class Applicant:
             self._calls.ask(self._addresses(newest), application)
 
     def _collect(self) -> list[Response]:
-        """The recent responses of members that know their cluster's voters."""
+        """The recent responses of the members of this node's cluster that know its voters."""
         for response in self._calls.responses():
-            if response.applicant == self._new_id and response.membership.voters:
+            if response.applicant == self._new_id and response.membership.voters and self._is_own(response):
                 self._responses[response.cluster_id, response.sender] = self._ticks, response
         recent = {key: one for key, one in self._responses.items() if self._ticks - one[0] <= RESPONSE_TICKS}
         self._responses = recent
         return [response for _, response in recent.values()]
+
+    def _is_own(self, response: Response) -> bool:
+        """A member without a token would consent, although this node is meant to replace its cluster."""
+        history_id, membership = response.cluster_id ^ response.snapshot_id, response.membership
+        sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
+        return history_id in self._own_histories or is_own_cluster(self._config, sighting)
 
     def _is_outdated(self, newest: Response) -> bool:
         """Whether the cluster has no place for the present identity. A founder's is valid only as long as the cluster
@@ -137,7 +156,8 @@ class Applicant:
         if not self._is_barred:
             self._records.record_refusal(
                 f"member {self._config.member_id:x} is empty, and has found its cluster running. Start it with "
-                "--auto-join, or add it with `kvorumctl member add` and use --initial-cluster-state existing"
+                "--auto-join. Or run `kvorumctl member remove` for the member at its peer URL, if there is one, and "
+                f"then `kvorumctl member add`, and start it with the settings that this prints. {BEGIN_AGAIN}"
             )
             self._is_barred = True
             self._logger.warn("this member is empty, and its cluster exists: asking to join it")
@@ -169,16 +189,15 @@ class Applicant:
     def _addresses(self, newest: Response | None) -> list[str]:
         """Those of the listed members, and of the members that the cluster has got since."""
         listed = [address for member in self._config.peers for address in member.addresses]
-        membership = newest.membership if newest else self._announced
-        present = membership.urls.values() if membership else ()
-        known = [peer_address(url) for urls in present for url in urls.split(",")]
+        present = newest.membership.urls if newest else self._announced
+        known = [peer_address(url) for urls in present.values() for url in urls.split(",")]
         return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
 
     def _without_cluster(self, silent: Sequence[int]) -> str:
         reason = "no member of a running cluster responds"
         names = [member.name for member in self._config.peers if member.id in silent]
         if self._is_barred or not self.is_founder:
-            return f"{reason}. One did before, so this member begins no new cluster, unless you empty its directory"
+            return f"{reason}. One did before, so this member begins no new cluster. {BEGIN_AGAIN}"
         if not self.may_be_admitted or not names:
             return reason
         return (

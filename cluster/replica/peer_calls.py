@@ -1,4 +1,4 @@
-"""The applicant's own connections to the members, which do not know its address until they have added it."""
+"""An empty member's own connections to running members, which may know neither its ID nor its address."""
 
 from __future__ import annotations
 
@@ -6,20 +6,37 @@ from collections.abc import Iterator, Sequence
 
 from cluster.config.peer_tls import PeerTls
 from cluster.ipc import sockets
-from cluster.ipc.peer_protocol import APPLICATION_HEAD
+from cluster.ipc.peer_protocol import APPLICATION_HEAD, JOIN_REQUEST
+from cluster.ipc.sighting import Sighting
 from cluster.replica.auto_join.messages import Application, Response, unpack_response
-from cluster.startup.join import ADDRESSES_MAX
+from cluster.startup.join import ADDRESSES_MAX, parse_response
 from native.poller import Poller
 
 
 class PeerCalls:
-    """Implements `Calls`. It never blocks."""
+    """Implements the `Calls` of an applicant or the `Inquiries` of a lookout. It never blocks."""
 
     def __init__(self, tls: PeerTls) -> None:
         self._tls, self._poller, self._refusals = tls, Poller(), sockets.Refusals()
         self._sockets: dict[str, int] = {}
 
     def ask(self, addresses: Sequence[str], application: Application) -> None:
+        self._send(addresses, APPLICATION_HEAD + application.pack())
+
+    def responses(self) -> Iterator[Response]:
+        for frame, *_ in self._receive():
+            if frame.startswith(APPLICATION_HEAD) and (response := unpack_response(frame[len(APPLICATION_HEAD) :])):
+                yield response
+
+    def inquire(self, addresses: Sequence[str]) -> None:
+        self._send(addresses, JOIN_REQUEST)
+
+    def sightings(self) -> Iterator[Sighting]:
+        for frames in self._receive():
+            if response := parse_response(frames):
+                yield response.sighting
+
+    def _send(self, addresses: Sequence[str], request: bytes) -> None:
         wanted = addresses[:ADDRESSES_MAX]
         for address in self._sockets.keys() - set(wanted):
             self._poller.remove(self._sockets.pop(address))
@@ -27,17 +44,15 @@ class PeerCalls:
             if address not in self._sockets:
                 self._sockets[address] = self._poller.add(sockets.peer_request_socket(address, self._tls))
             socket = self._sockets[address]
-            self._poller.send(socket, APPLICATION_HEAD + application.pack())  # fails while it is not connected
+            self._poller.send(socket, request)  # fails while it is not connected
             if reason := self._poller.refusal(socket):
                 self._refusals.log_reason(f"no connection to the member at {address}: {reason}")
 
-    def responses(self) -> Iterator[Response]:
+    def _receive(self) -> Iterator[Sequence[bytes]]:
         self._poller.wait(sum(1 << socket for socket in self._sockets.values()), 0)
         for socket in self._sockets.values():
             messages, _ = self._poller.take(socket)
-            for frame, *_ in messages:
-                if frame.startswith(APPLICATION_HEAD) and (response := unpack_response(frame[len(APPLICATION_HEAD) :])):
-                    yield response
+            yield from messages
 
     def close(self) -> None:
         while self._sockets:
