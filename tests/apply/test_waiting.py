@@ -95,11 +95,13 @@ def test_a_member_that_waits_long_refuses_every_call_and_says_why(admission, tic
 
 
 def test_only_a_member_that_keeps_its_id_names_its_cluster():
-    member = started()
+    member = started(address=lambda identity: "10.0.0.9" if identity == b"c" else "")
     run(member, PATIENCE, AWAITS_PEERS)
     assert (call(member, Method.HELLO, HELLO)[0], call(member, Method.MEMBER_LIST)[0]) == (0, 0)
     run(member, 1, AWAITS_NEW_ID)
     assert call(member, Method.HELLO, HELLO) == call(member, Method.MEMBER_LIST) == refusal(NEEDS_NEW_ID)
+    member.turn(ClientFrame(b"gateway", wire.encode(Method.HELLO, Kind.CALL, 0, 1, HELLO)))
+    assert member.answers(b"gateway")[1][0] == 0, "it leads kvorumctl to the native port, which gives the reason"
 
 
 def test_an_admitted_member_without_a_quorum_serves_serializable_reads():

@@ -74,3 +74,9 @@ def test_doubts_about_the_members_leave_the_answer_unknown():
     assert can_stop(healthy, 9).answer is Answer.UNKNOWN
     healthy.members[1].disagreement = "lists other members"
     assert can_stop(healthy, 1).answer is Answer.UNKNOWN
+
+
+@pytest.mark.parametrize(("takes_part", "answer"), [(0, Answer.YES), (1, Answer.NO)])
+def test_a_waiting_member_can_stop_unless_it_votes_already(takes_part, answer):
+    waiting = seen(1, leader=0, metrics={"kvorum_member_waiting": 1, "kvorum_raft_takes_part": takes_part})
+    assert can_stop(Survey(1, [waiting, member(2, "cut off"), member(3, "down")]), 1).answer is answer

@@ -302,14 +302,13 @@ class Admission:
     def _admit_only_inspection(self, caller: Caller, record: wire.Record) -> None:
         """Raise the error of a member that turns clients away, unless the call only describes the member.
 
-        A member that needs a new ID also refuses Hello and MemberList, except to its own node's tools. Its cluster ID
-        and members come from the settings, and a client that adopted them would reject the real members.
+        A member that needs a new ID also refuses Hello and MemberList, except to the processes of its node. Its
+        cluster ID and members come from the settings, and a client that adopted them would reject the real members.
         """
         if record.kind not in (Kind.CALL, Kind.STREAM_OPEN) or record.method == Method.STATUS:
             return
         if record.method in (Method.HELLO, Method.MEMBER_LIST):
-            principal = self._logins.try_authenticate(caller.identity, record.status)
-            if self._raft.status.admission != AWAITS_NEW_ID or (principal is not None and principal.node):
+            if self._raft.status.admission != AWAITS_NEW_ID or self._origins.is_local(caller.identity):
                 return
         if DEFINITIONS[record.method].effect is Effect.READ:
             raise errors.Unavailable(self._readiness.refusal)
