@@ -25,10 +25,11 @@ from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.settings import ConfigError
 from cluster.config.tls import Tls
-from cluster.datadir import data_dir
+from cluster.datadir import data_dir, files
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
+from cluster.datadir.restore import space
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
@@ -53,6 +54,7 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
             check.errors.append(f"{file}: Permission denied")
         check.directories()
         check.backup()
+        check.space()
         check.tls()
         check.keys()
     for warning in dict.fromkeys(check.warnings):
@@ -129,6 +131,19 @@ class _Check:
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
             except OSError as error:
                 self.errors.append(f"cannot read {path} (--{setting}): {error.strerror}")
+
+    def space(self) -> None:
+        """For --initial-backup a shortage is only a warning: the member may find its cluster running."""
+        config = self._config
+        action = decide(observe_node(config), config).action
+        if action is Action.IMPORT and not self.errors:
+            shortage = space.forecast(config, Path(config.data_dir, files.ETCD_DATABASE))
+            if shortage:
+                self.errors.append(f"cannot import etcd's data: {shortage}")
+        elif action is Action.RESTORE and os.path.isfile(config.initial_backup):
+            shortage = space.forecast(config, Path(config.initial_backup))
+            if shortage:
+                self.warnings.append(f"cannot restore {config.initial_backup}: {shortage}")
 
     def _writable(self, setting: str, path: str, *, is_directory: bool = False, makes_parents: bool = False) -> str:
         """Why the node cannot write or create `path`; "" if it can."""

@@ -14,7 +14,7 @@ from cluster.config import sources
 from cluster.config.bitnami import Bitnami
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
-from cluster.datadir import files, places
+from cluster.datadir import access, files, places
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.startup import configuration
@@ -86,9 +86,13 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
     if not earlier or (wanted and os.path.realpath(wanted) == os.path.realpath(earlier)):
         return wanted
     if wanted and _has_data(wanted):
-        raise ConfigError(f"both {earlier} and {wanted} have data. Move away the one that this member must not serve")
+        raise ConfigError(
+            f"both {earlier} and {wanted} have data. Move away all files of the one that this member must not serve"
+            f"{access.where_to_act(earlier, wanted)}"
+        )
     if wanted:
-        warn(f"this member keeps its data in {earlier}. To use {wanted}, stop it and move the files there")
+        where = access.where_to_act(earlier, wanted)
+        warn(f"this member keeps its data in {earlier}. To use {wanted}, stop it and move the files there{where}")
     return earlier
 
 

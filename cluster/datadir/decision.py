@@ -95,7 +95,8 @@ def _after_interrupted_restore(seen: Observation, config: NodeConfig | None) -> 
         return Decision(Action.IMPORT, "the directory has etcd's database and an interrupted restore")
     if seen.has_mark and _wants_backup(config):
         return Decision(Action.RESTORE, "the restore of --initial-backup was interrupted")
-    return _refuse(Exit.DAMAGED, interrupted_restore(seen.data_dir))
+    automatic = ", or start with the --initial-backup that began it" if seen.has_mark else ""
+    return _refuse(Exit.DAMAGED, interrupted_restore(seen.data_dir) + automatic)
 
 
 def interrupted_restore(data_dir: str) -> str:
@@ -118,7 +119,7 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
         return _refuse(
             Exit.USAGE,
             f"{seen.data_dir} is not empty and is not a data directory: it contains {seen.content[0]!r}. Move that "
-            "away for the first start, or give another --data-dir",
+            f"away for the first start{seen.where_to_act}. Or give another --data-dir",
         )
     if seen.etcd is Etcd.DATABASE:
         return Decision(Action.IMPORT, "the directory has etcd's database")
@@ -136,8 +137,8 @@ def _lost_member_file(seen: Observation) -> Decision | None:
         if seen.etcd in (Etcd.FILES, Etcd.DATABASE):
             return _refuse(
                 Exit.UNAVAILABLE,
-                f"{problem} has only etcd's data. To start from that, move {OWN_WAL_FILES.format(seen.wal_dir)}. To "
-                "keep the member's data, give the --data-dir that it had last",
+                f"{problem} has only etcd's data. To start from that, move {OWN_WAL_FILES.format(seen.wal_dir)}"
+                f"{seen.where_to_act}. To keep the member's data, give the --data-dir that it had last",
             )
         return _refuse(
             Exit.UNAVAILABLE,

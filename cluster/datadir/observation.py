@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import files, member_file
+from cluster.datadir import access, files, member_file
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.files import Meaning
 from cluster.datadir.member_file import Identity
@@ -73,6 +73,8 @@ class Observation(NamedTuple):
     """Without a member: the entries that keep the directory from being empty, apart from etcd's."""
     wal_content: tuple[str, ...] = ()
     """The same for the WAL's directory."""
+    where_to_act: str = ""
+    """Without a member: the end of a remedy that moves files (access.py)."""
     failure: UnusableDataDir | None = None
     """Something could not be read. The other fields are then unknown."""
 
@@ -120,7 +122,11 @@ def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
     if stage is not Stage.NONE:
         return seen
     wal_content = files.entries(wal) - etcd_files.entries(wal)
-    return seen._replace(content=_content(data, wal, named_entries), wal_content=tuple(sorted(wal_content)))
+    return seen._replace(
+        content=_content(data, wal, named_entries),
+        wal_content=tuple(sorted(wal_content)),
+        where_to_act=access.where_to_act(data, wal),
+    )
 
 
 def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:

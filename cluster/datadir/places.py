@@ -51,9 +51,11 @@ def has_etcd(directory: Path) -> bool:
 def only(used: list[Path], setting: str) -> Path | None:
     """The one directory with data that `setting` can mean, if any. Raises ConfigError if there are several."""
     if len(used) > 1:
+        from cluster.datadir import access  # which imports this module
+
         raise ConfigError(
             f"there is data in {' and in '.join(map(str, used))}. Name the directory to use by an absolute "
-            f"--{setting}, or move the other away"
+            f"--{setting}, or move the other away{access.where_to_act(*used)}"
         )
     return used[0] if used else None
 

@@ -32,7 +32,7 @@ def configuration(values: Mapping[str, str]) -> NodeConfig:
         try:
             data_dir.check_etcd_data(config, others)
         except data_dir.UnusableDataDir as unusable:
-            raise ConfigError(f"{unusable}, or name the directory to use by an absolute --data-dir") from unusable
+            raise ConfigError(f"{unusable}. Or name the directory to use by an absolute --data-dir") from unusable
     return config
 
 

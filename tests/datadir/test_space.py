@@ -6,7 +6,6 @@ import errno
 import random
 import re
 import shutil
-import struct
 from pathlib import Path
 
 import pytest
@@ -16,34 +15,15 @@ from cluster.config.node import resolve
 from cluster.datadir import data_dir
 from cluster.datadir.restore import from_snapshot, space
 from cluster.runtime.exits import Exit
-from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Database
 from storage.log import wal
 from storage.sizes.disk import DiskSizes
-from storage.snapshot import bolt
 from tests.backup.archived import Archived
+from tests.datadir.databases import database
 from tests.support.os_errors import failing
 
 MIB = 1 << 20
 SEGMENT_MIB, RESERVE_MIB = 1, 10
-
-
-def database(
-    changes: int, *, keys: int = 0, key_bytes: int = 10, value_bytes: int = 0, bucket: bytes = b"key"
-) -> bytes:
-    """Random keys and values. Those in another bucket take space in the file only, as free pages do."""
-    keys, rows = keys or changes, []
-    for number in range(changes):
-        kv = pb.KeyValue(
-            key=random.Random(number % keys).randbytes(key_bytes),
-            value=random.Random(-number - 1).randbytes(value_bytes),
-            create_revision=number % keys + 2,
-            mod_revision=number + 2,
-            version=number // keys + 1,
-        )
-        rows.append((struct.pack(">QcQ", number + 2, b"_", 0), kv.SerializeToString()))
-    buckets = {b"key": list, bucket: lambda: rows}
-    return b"".join(bolt.pages(buckets, bolt.plan(buckets)))
 
 
 class Disks:
@@ -126,6 +106,18 @@ def test_a_store_that_exceeds_the_lower_bound_is_refused_before_its_commit(disks
     assert not space.forecast(resolve({"data-dir": f"{disks.root}/a/data"}), source)
     disks.mebibytes["a"] = disks.refused(source)
     assert disks.restore(source) == (0, "")
+
+
+def test_the_check_of_a_configuration_foresees_a_shortage(disks: Disks, monkeypatch, capfd) -> None:
+    source, data = disks.save(database(4, value_bytes=MIB)), disks.root / "a/data"
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 5
+    assert main.main(["node", "--check", f"--data-dir={data}", f"--initial-backup={source}"]) == 0
+    assert f"warning: cannot restore {source}: the disk of {data} has 17 MiB free" in capfd.readouterr().err
+    (data / "member/snap").mkdir(parents=True)
+    source.rename(data / "member/snap/db")
+    monkeypatch.setattr(data_dir, "inspect", lambda config: config)  # etcd's WAL is missing
+    assert main.main(["node", "--check", f"--data-dir={data}"]) == Exit.USAGE
+    assert "cannot import etcd's data: the disk of" in capfd.readouterr().err
 
 
 def test_unused_pages_need_no_space(disks: Disks) -> None:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,22 +22,16 @@ from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
-from cluster.datadir import places
-from cluster.datadir.etcd import etcd_files, etcd_receipt
+from cluster.datadir import access, places
+from cluster.datadir.etcd import etcd_files, etcd_receipt, import_command
 from cluster.datadir.etcd.etcd_files import DATABASE, Files, Refused
 from cluster.datadir.etcd.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
-from cluster.datadir.ownership import Owner, own_entry
+from cluster.datadir.ownership import Owner
 from cluster.runtime import log
 from storage.log.configuration import MEMBERS_MAX
 
 if TYPE_CHECKING:
     from cluster.datadir.etcd.etcd_state import State
-
-_CATCH_UP = (
-    "Stop etcd's clients, start etcd on this data, wait until it is healthy, and stop it with SIGTERM. With etcd 3.4, "
-    "put any key before you stop it"
-)
-_DISCARD = "If etcd can no longer run, restore a copy of the file from another directory, which loses the latest writes"
 
 
 # ---- before an import
@@ -51,7 +44,12 @@ def adoptable(config: NodeConfig) -> Owner:
     state = _checked_state(files)
     if not state.has_wal:
         reason = "its WAL is missing or incomplete. If etcd ran with --wal-dir, give the same"
-    elif state.member_id not in state.members or not (len(state.members) == 1 or state.is_restore):
+    elif state.member_id not in state.members:  # its data is outdated, and must not become a second cluster
+        raise Refused(
+            f"{data} holds the data of a member that etcd has removed from its cluster, or had not added yet. Import "
+            f"the data of another member instead. To start without this data, {_start_without(files, config)}"
+        )
+    elif len(state.members) > 1 and not state.is_restore:
         reason = "it is not the only member of its cluster"
     elif state.has_v2_keys:
         reason = "it has keys of the v2 API, which an import leaves behind"
@@ -60,7 +58,7 @@ def adoptable(config: NodeConfig) -> Owner:
     elif config.peers and not state.is_restore:  # it would serve old data beside the cluster that it is to join
         raise Refused(
             f"{data} holds the data of an etcd with a single member, but --initial-cluster has others. To import it, "
-            f"list only this member. To start without it, move {data}/member away"
+            f"list only this member. To start without it, {_start_without(files, config)}"
         )
     elif places.is_lost_with_container(data):
         raise Refused(f"only {data}/member is on a volume. Mount one at {data}, with `member` in it")
@@ -69,7 +67,7 @@ def adoptable(config: NodeConfig) -> Owner:
             return _owner(state, config)
         except ConfigError as error:
             reason = str(error)
-    raise Refused(import_needed(data, reason, config))
+    raise Refused(import_needed(data, reason, config, state))
 
 
 @contextlib.contextmanager
@@ -99,15 +97,31 @@ def _checked_state(files: Files) -> State:
             try:
                 state = etcd_state.read(files, database)
             except Damaged as damage:
-                raise Refused(f"{holder} that is damaged: {damage}. {_DISCARD}") from damage
+                raise Refused(f"{holder} that is damaged: {damage}. {_discard(files)}") from damage
     except Damaged as damage:
         raise Refused(f"{holder} whose database is damaged: {damage}. Restore a snapshot") from damage
     if state.missing:
         raise Refused(
             f"{holder} whose WAL is ahead of its database: {files.database} lacks {state.missing}, which etcd may have "
-            f"acknowledged. {_CATCH_UP}. Then try again. {_DISCARD}"
+            f"acknowledged. {_catch_up(state)}. Then try again. {_discard(files)}"
         )
     return state
+
+
+def _catch_up(state: State) -> str:
+    program = "etcd from its own image" if access.in_image() else "etcd"  # in this image, `etcd` is kvorum
+    where = "on this data" if len(state.members) == 1 else "on this member and on the others"
+    return (
+        f"Stop etcd's clients, start {program} {where}, wait until it is healthy, and stop it with SIGTERM. With "
+        "etcd 3.4, put any key before you stop it"
+    )
+
+
+def _discard(files: Files) -> str:
+    return (
+        f"If etcd can no longer run, copy {files.database} to another directory{access.where_to_act(files.database)}. "
+        "`kvorum snapshot restore --skip-hash-check` accepts that copy, which can lack the latest writes"
+    )
 
 
 def _owner(state: State, config: NodeConfig) -> Owner:
@@ -124,24 +138,19 @@ def _owner(state: State, config: NodeConfig) -> Owner:
     )
 
 
-def import_needed(directory: Path, reason: str, config: NodeConfig) -> str:
-    """The refusal for data that needs the explicit import. It ends with the command, so that it is easy to copy."""
+def import_needed(directory: Path, reason: str, config: NodeConfig, state: State | None = None) -> str:
+    """The refusal for data that needs the explicit import."""
+    remedy = import_command.remedy(config, next(_databases(config), None), state)
+    return f"{directory} holds the data of an etcd that is not imported automatically: {reason}. {remedy}"
+
+
+def _start_without(files: Files, config: NodeConfig) -> str:
+    """How to start an empty member in the place of etcd's."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    database = next(_databases(config), None)
-    members = ",".join(f"{member.name}={url}" for member in config.members for url in member.peer_urls)
-    words = ["kvorum", "snapshot", "restore", str(database or f"ETCD-DATA-DIR/{DATABASE}"), "--skip-hash-check"]
-    words += ["--data-dir", str(data), *(["--wal-dir", str(wal)] if wal != data / "wal" else [])]
-    words += ["--name", config.name, "--initial-advertise-peer-urls", ",".join(own_entry(config).peer_urls)]
-    words += ["--initial-cluster", members, "--initial-cluster-token", config.initial_cluster_token]
-    hints = ["To import it, stop etcd with SIGTERM, run the command below, and start this node again."]
-    if config.peers:
-        hints.append("All members must import the same file: copy the last leader's, and give the same member list.")
-    if database is None:
-        hints.append("Replace ETCD-DATA-DIR by etcd's data directory.")
-    return (
-        f"{directory} holds the data of an etcd that is not imported automatically: {reason}. {' '.join(hints)} "
-        f"etcd's files stay as they are. Command: {shlex.join(words)}"
-    )
+    moved = f"`member` out of {data}"
+    if not wal.is_relative_to(data / "member") and any(path.parent == wal for path in files.wal):
+        moved += f", and etcd's files out of {wal}"
+    return f"move {moved}{access.where_to_act(data, wal)}"
 
 
 def record_replaced(config: NodeConfig) -> None:
@@ -206,18 +215,23 @@ def _identify(database: Path, config: NodeConfig, receipt: Receipt | None) -> Da
 
 
 def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
+    """`directory` is etcd's folder `member`. The member's WAL can be in it, if --wal-dir names etcd's default."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    own = f"everything but `member` out of {data}" if directory.parent == data else f"{data} away"
-    own += "" if wal.is_relative_to(data) else f", and {etcd_files.OWN_WAL_FILES.format(wal)}"
+    has_own_wal = wal.is_relative_to(directory)
+    own = f"everything but `member` out of {data}" if directory.parent == data else access.away(data)
+    if has_own_wal or not wal.is_relative_to(data):
+        own += f", and {etcd_files.OWN_WAL_FILES.format(wal)}"
+    etcds = access.away(directory / "snap" if has_own_wal else directory)
+    where = access.where_to_act(directory, data, wal)
     if found.content == UNREADABLE:
         return (
             f"cannot read etcd's files in {directory}, so they may be newer than this member's data in {data}. Let "
-            f"this user read them, or move {directory} away"
+            f"this user read them, or move {etcds}{where}"
         )
     what = "etcdutl has restored a snapshot into" if found.restored_at else "etcd has written data to"
     return (
         f"{what} {directory}, but this member has other data in {data}. To start from etcd's data, move {own}. To "
-        f"keep the member's data, move {directory} away"
+        f"keep the member's data, move {etcds}{where}"
     )
 
 

@@ -6,6 +6,7 @@ import errno
 import json
 import os
 import random
+import re
 import shlex
 import shutil
 import signal
@@ -22,12 +23,14 @@ from cluster.config.settings import ConfigError
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.etcd import etcd_files, etcd_receipt
 from cluster.datadir.restore import from_snapshot
+from cluster.datadir.restore.space import Shortage
 from tests import etcd_build
 from tests.conftest import environment
 from tests.releases import trees
 from tests.support import etcds
 from tests.support.os_errors import failing
 from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.disk import fill, small_disk
 from tests.system.operations.etcd_swaps import LAZY, VERSIONS, Api, b64, running, start
 
 pytestmark = pytest.mark.soak
@@ -124,6 +127,47 @@ def test_a_member_with_a_learner_needs_the_printed_command(tmp_path, version, po
     with running(version, shrunk) as api:
         api.call("cluster/member/remove", ID=added["member"]["ID"])
     assert start(data_dir=shrunk).member_id == int(added["header"]["member_id"])
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_membership_changes_that_etcd_has_refused_do_not_prevent_the_import(tmp_path, version, ports):
+    data, urls = tmp_path / "data", [f"http://127.0.0.1:{ports.base + number}" for number in range(2)]
+
+    def change(action, **body):
+        api.put("a")  # etcd drops a change that follows another too closely, and never responds
+        api.attempt(f"cluster/member/{action}", **body)
+        return api.call("cluster/member/list")["members"]
+
+    with running(version, data, {"strict-reconfig-check": "false"}) as api:
+        (own,) = api.call("cluster/member/list")["members"]
+        change("add", peerURLs=own["peerURLs"])
+        (learner,) = (member for member in change("add", peerURLs=urls[:1], isLearner=True) if member != own)
+        change("add", peerURLs=urls[1:], isLearner=True)
+        change("update", ID=own["ID"], peerURLs=urls[:1])
+        change("remove", ID=learner["ID"])
+        for id in (learner["ID"], 7):
+            change("update", ID=id, peerURLs=urls[1:])
+            assert change("remove", ID=id) == [own]
+    (imported,) = start(data_dir=data).members
+    assert (imported.id, list(imported.peer_urls)) == (int(own["ID"]), own["peerURLs"])
+
+
+def test_an_import_names_the_space_with_which_writes_work(tmp_path):
+    with running("3.5", tmp_path / "data") as api:
+        for number in range(30):
+            api.put(str(number), "x" * 1_000_000)
+    with small_disk(tmp_path / "disk", 400) as disk:
+        subprocess.run(["cp", "-a", "--sparse=always", tmp_path / "data", disk], check=True)
+        ballast = fill(disk, but=180 << 20)
+        with pytest.raises(Shortage, match="has 180 MiB free") as caught:
+            start(data_dir=disk / "data")
+        assert os.listdir(disk / "data") == ["member"]
+        ballast.unlink()
+        fill(disk, but=int(re.findall(r"needs (\d+) MiB", str(caught.value))[0]) << 20)
+        with Cluster(tmp_path / "cluster", 1, {"data-dir": str(disk / "data")}) as cluster:
+            api = Api(cluster.gateway(0))
+            api.put("new")
+            assert len(api.keys()) == 31
 
 
 def test_one_member_of_three_is_imported_only_explicitly(tmp_path):
