@@ -168,7 +168,11 @@ def test_with_auto_join_the_setting_can_stay_and_serves_after_a_lost_majority(tm
         for node in range(3):
             cluster.destroy(node)
         shutil.rmtree(cluster.data_dir(2))
+        before = len(cluster.log(0))
+        cluster.start(0, wait=False)
+        eventually(lambda: "give all new members another --initial-cluster-token" in cluster.log(0)[before:])
+        cluster.destroy(0)
         for node in range(3):
-            cluster.start(node, wait=False)
+            cluster.start(node, wait=False, settings={"initial-cluster-token": "restored"})
         cluster.await_ready()
         assert [value(cluster, node) for node in range(3)] == [b"saved"] * 3
