@@ -21,7 +21,6 @@ It also does so without the flag if a revision bump was interrupted (cluster/dat
 
 from __future__ import annotations
 
-import shlex
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing
@@ -157,12 +156,6 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     return 0
 
 
-def _export_arguments(config: NodeConfig) -> str:
-    """The member's directories as `kvorum export` takes them, quoted for a shell."""
-    has_default_wal = Path(config.wal_dir) == Path(config.data_dir, "wal")
-    return shlex.join([config.data_dir] if has_default_wal else ["--wal-dir", config.wal_dir, config.data_dir])
-
-
 def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "recovery")
@@ -183,7 +176,7 @@ def main(argv: list[str]) -> int:
         return Exit.DAMAGED
     except StoreDamaged as found_damage:
         what = f"the store in {config.store_dir} is damaged: {found_damage}"
-        log.error(f"--force-new-cluster: {what}. {damage.remedy(_export_arguments(config))}")
+        log.error(f"--force-new-cluster: {what}. {damage.remedy(config.data_dir, config.wal_dir)}")
         return Exit.DAMAGED
     except OSError as error:
         log.error(f"--force-new-cluster: {error}{access.explain(error)}")

@@ -17,6 +17,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import shutil
 from contextlib import closing
 from pathlib import Path
@@ -105,11 +106,13 @@ def withdraw_if_intact(store: Path) -> bool:
     return True
 
 
-def remedy(data_dir: str) -> str:
+def remedy(data_dir: str, wal_dir: str) -> str:
     """What an operator can do if no member has an intact store."""
+    has_default_wal = Path(wal_dir) == Path(data_dir, "wal")
+    directories = shlex.join([data_dir] if has_default_wal else ["--wal-dir", wal_dir, data_dir])
     return (
-        f"Restore a backup, or save all readable data with `kvorum export --salvage {data_dir} FILE` and restore that "
-        f"({locate('docs/backup.md')}#salvage-a-damaged-store)"
+        f"Restore a backup, or save all readable data with `kvorum export --salvage {directories} FILE` and restore "
+        f"that ({locate('docs/backup.md')}#salvage-a-damaged-store)"
     )
 
 

@@ -49,7 +49,9 @@ class Disks:
         (self.root / disk / "s.db").write_bytes(content)
         return self.root / disk / "s.db"
 
-    def restore(self, source: Path, *flags: str) -> tuple[int, str]:
+    def restore(self, source: Path, *flags: str, is_import: bool = True) -> tuple[int, str]:
+        if is_import:
+            (self.root / "a/data/member/snap").mkdir(parents=True, exist_ok=True)
         command = ["snapshot", "restore", str(source), f"--data-dir={self.root}/a/data", "--skip-hash-check", *flags]
         return main.main(command), self._capfd.readouterr().err
 
@@ -59,7 +61,7 @@ class Disks:
         amount = re.search(rf"the disk of {self.root}/{disk}/\w+ has \d+ MiB free, but needs (\d+) MiB", message)
         assert code == Exit.NO_SPACE, message
         assert amount, message
-        assert not (self.root / "a/data").exists()
+        assert [path.name for path in (self.root / "a/data").iterdir()] == ["member"]
         return int(amount[1])
 
 
@@ -140,14 +142,14 @@ def test_a_separate_wal_needs_its_space_on_its_own_disk(disks: Disks) -> None:
     assert disks.restore(source, flag) == (0, "")
 
 
-def test_only_an_operator_can_delete_the_snapshot_to_make_space(disks: Disks) -> None:
+def test_an_operator_s_restore_that_fits_only_warns(disks: Disks) -> None:
     source = disks.save(database(4, value_bytes=MIB), "a")
     disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 7
     automatic = from_snapshot.Options(skip_hash_check=True, is_automatic=True)
     with pytest.raises(space.Shortage):
         from_snapshot.restore_file(str(source), automatic, resolve({"data-dir": f"{disks.root}/a/data"}))
-    code, message = disks.restore(source)
-    assert (code, f"move {source} to another disk" in message) == (0, True)
+    code, message = disks.restore(source, is_import=False)
+    assert (code, "will not accept writes: the disk of" in message) == (0, True)
 
 
 def test_a_file_system_without_a_size_is_not_checked(disks: Disks) -> None:

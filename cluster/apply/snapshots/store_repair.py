@@ -159,7 +159,8 @@ class StoreRepair:
 
     def _stall(self, other_members: int) -> None:
         self._has_stalled = True
-        what, remedy = f"the damaged store in {self._store} cannot apply entries", damage.remedy(self._config.data_dir)
+        what = f"the damaged store in {self._store} cannot apply entries"
+        remedy = damage.remedy(self._config.data_dir, self._config.wal_dir)
         if not other_members and not self._rebuilt_at:  # a store that is being rebuilt might lack the members
             raise Stranded(f"{what}, and there is no other member. Its files are left as they are. {remedy}")
         log.error(f"{what}, so this member waits for another member's copy. If no intact one is left: {remedy}")

@@ -119,7 +119,7 @@ def restore_reading(
 ) -> tuple[from_snapshot.Found, ExactPoint]:
     """Fill the data directory. `base` is the revision to which the bump is added, by default the archive's highest."""
 
-    space = Space(config)
+    space = Space(config, is_manual=not options.is_automatic)
     space.expect_download(reading.chain.snapshot.size)
 
     def inspect(snapshot: Database) -> None:

@@ -134,7 +134,7 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
             changed = "with range tombstones"  # an earlier release ignores them, and gets another HashKV
         checksum = hashlib.sha256(digest + changed.encode() + lease_salt(config, options)).digest()
         snapshot_id = int.from_bytes(checksum[:8], "big")
-        space = Space(config, None if options.is_automatic else Path(snapshot))
+        space = Space(config, is_manual=not options.is_automatic)
         space.expect(database)
         with space.explained(), target_dirs.restoring(config, snapshot_id, is_automatic=options.is_automatic):
             found = fill(Path(config.store_dir), database, options)

@@ -24,6 +24,7 @@ from typing import NamedTuple
 from google.protobuf.message import DecodeError
 
 from cluster.config.node import NodeConfig
+from cluster.datadir.etcd import etcd_files
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum._bbolt import Damaged, Database
@@ -69,19 +70,16 @@ class Bounds(NamedTuple):
 class Space:
     """The disks of one restore. The methods raise Shortage and OSError.
 
-    `source` is a file that the operator can delete before the node starts. If only that makes enough space for writes,
-    the restore succeeds with a warning.
+    `is_manual`: an operator runs the restore, and can still free space or move the result before a node starts. So it
+    only warns if the store fits and writes would not. Beside etcd's files it is an import, which must be able to serve.
     """
 
-    def __init__(self, config: NodeConfig, source: Path | None = None) -> None:
+    def __init__(self, config: NodeConfig, *, is_manual: bool = False) -> None:
         self._store, self._wal = Path(config.store_dir), Path(config.wal_dir)
         self._shown = self._store if os.path.ismount(self._store.resolve()) else Path(config.data_dir)
         self._shares_disk = _device(self._store) == _device(self._wal)
         self._sizes = disk_sizes(self._store)
-        self._source = source
-        self._source_bytes = 0
-        if source is not None and _device(source) == _device(self._store):
-            self._source_bytes = _allocated([source])
+        self._needs_writes = not is_manual or bool(etcd_files.entries(Path(config.data_dir)))
         self._free = self._measure_free()
         self._download_bytes = 0
         self._upper = StoreSize(0, 0)
@@ -103,7 +101,7 @@ class Space:
         self._upper, self._free = built, self._measure_free()
         self._require(built)
         if self._sizes.total_bytes and self._free < self._for_writes(built, self._sizes):
-            log.warn(f"move {self._source} to another disk, or delete it: the member needs that space to accept writes")
+            log.warn(f"the member will not accept writes: {self._shortage()}")
 
     @contextmanager
     def explained(self) -> Iterator[None]:
@@ -113,7 +111,7 @@ class Space:
         except OSError as error:
             if error.errno != errno.ENOSPC:
                 raise
-            raise Shortage(f"{error}. {self._shortage()}") from error
+            raise Shortage(f"{error}. {self._shortage()}, and try again") from error
 
     def _expect(self, bounds: Bounds) -> None:
         self._upper = bounds.upper
@@ -123,16 +121,19 @@ class Space:
 
     def _require(self, store: StoreSize) -> None:
         fits_meanwhile = self._free >= store.file_bytes + self._download_bytes
-        accepts_writes = self._free + self._source_bytes >= self._for_writes(store, self._sizes)
-        if self._sizes.total_bytes and not (fits_meanwhile and accepts_writes):
-            raise Shortage(self._shortage())
+        lacks_writes = self._needs_writes and self._free < self._for_writes(store, self._sizes)
+        if self._sizes.total_bytes and (lacks_writes or not fits_meanwhile):
+            raise Shortage(f"{self._shortage()}, and try again")
 
     def _require_wal(self) -> None:
         sizes, free = disk_sizes(self._wal), _free(self._wal) + _allocated(_wal_files(self._wal))
         needed = _wal_bytes() + sizes.reserve_bytes
         if sizes.total_bytes and free < needed:
             advised = _wal_bytes() + _enlarged(sizes, needed - free).reserve_bytes
-            raise Shortage(_refusal(self._wal, free, f"{_whole_mib(advised)} MiB", "the WAL"))
+            shortage = _refusal(self._wal, free, f"{_whole_mib(advised)} MiB", "the WAL")
+            if self._needs_writes:
+                raise Shortage(f"{shortage}, and try again")
+            log.warn(f"the member may not accept writes: {shortage}")
 
     def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
         """Below this, the member raises NOSPACE (cluster/apply/space/quota.py) or lacks its second segment."""
@@ -225,7 +226,7 @@ class _Compression:
 def _refusal(directory: Path, free: int, amount: str, parts: str) -> str:
     return (
         f"the disk of {directory} has {free // _MIB} MiB free, but needs {amount} for {parts}. Free some space or "
-        "enlarge the volume, and try again"
+        "enlarge the volume"
     )
 
 
