@@ -173,6 +173,7 @@ class Applyd:
         lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
 
         self.raft = raft = session.raft
+        raft.check_epoch()
         self._calls, self._auth, self._reads, self.space = calls, auth, reads, space
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
@@ -439,6 +440,7 @@ class Applyd:
                 break
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
+        self.raft.check_epoch()
         self._publish(commit, messages, own[-1][0] if own else 0, began)
         for number, outcome, seconds, costs in own:
             self._respond_to_writes(number, outcome, seconds, costs)

@@ -21,6 +21,7 @@ from cluster.apply.measurements import Measurements
 from cluster.apply.membership import list_members
 from cluster.apply.proposer.builder import SessionOptions
 from cluster.apply.proposer.high_water import open_high_water
+from cluster.apply.proposer.raft_client import OutdatedEpoch
 from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.reporter import StoreWrites
 from cluster.apply.snapshots.builder import SnapshotOptions
@@ -80,6 +81,16 @@ def _audit_log(config: NodeConfig, metrics: ApplyMetrics) -> tuple[AuditFile | N
     return file, audit.Audit(config.name, config.audit_log_reads, file.write)
 
 
+def _outdated_data_dir(config: NodeConfig, evidence: OutdatedEpoch) -> str:
+    return (
+        f"{config.data_dir} is an old copy or a new directory, and does not belong to the WAL in {config.wal_dir}: "
+        f"{evidence}. Writes through this member would be dropped. Start it with the data directory that it had last, "
+        f"and check that this is mounted. If that is lost, run `kvorumctl member remove {config.member_id:x}` and "
+        "`kvorumctl member add` at another member, and start this node with the settings that the latter prints and "
+        "with both directories empty. If there is no other member, restore a backup"
+    )
+
+
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("apply")
@@ -105,6 +116,8 @@ def main(argv: Sequence[str]) -> int:
             return 0
     except UnknownFormat as unknown:
         return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
+    except OutdatedEpoch as outdated:
+        return process.fatal(Exit.DAMAGED, _outdated_data_dir(config, outdated))
     except Stranded as stranded:
         return process.fatal(Exit.DAMAGED, str(stranded))
     except OSError as error:
@@ -185,7 +198,7 @@ def _serve(
     repair: StoreRepair,
     reserve: ReserveFile,
 ) -> int:
-    """Run the loop on the open store. Returns the exit code. Raises Stranded, or the store's OSError."""
+    """Run the loop on the open store. Returns the exit code. Raises Stranded, OutdatedEpoch, or the store's OSError."""
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:

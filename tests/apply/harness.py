@@ -66,7 +66,8 @@ class ApplydHarness:
         self.exports: list[Export] = []
         metrics = ApplyMetrics()
         metrics.open(None)
-        options |= {"epoch": 7, "election_ticks": ELECTION, "timeout_ticks": TIMEOUT}
+        options.setdefault("epoch", 7)
+        options |= {"election_ticks": ELECTION, "timeout_ticks": TIMEOUT}
         built = apply_options(self.keyspace, metrics, quota_bytes=quota_bytes, export=self.export, **options)
         self.apply = Applyd(self.keyspace, _Link(self), Node(), metrics, built)  # type: ignore[arg-type]
         self.apply._maintenance._published_at = 1 << 60  # no entries about members

@@ -129,6 +129,10 @@ class Proposals:
     def is_own(self, origin: int, epoch: int) -> bool:
         return origin == self._member and epoch == self._epoch
 
+    def may_have_proposed(self, epoch: int, number: int) -> bool:
+        """Whether this process or one of its predecessors can have proposed this batch of the member."""
+        return epoch < self._epoch or (epoch == self._epoch and number <= self._number)
+
     def complete(self, number: int, now: int, rest: bytes = b"", applied: int = 0) -> list[Caller]:
         """Batch `number` was applied. Returns its callers in the order of its records, or none if it has expired.
 

@@ -41,6 +41,10 @@ BACKLOG_ENTRIES_MAX = 5000
 """The limit for entries that are committed and not applied yet, as in etcd."""
 
 
+class OutdatedEpoch(Exception):
+    """This member has proposed a batch that its data directory does not account for."""
+
+
 class RaftClient:
     """Args:
     epoch: increases with every start of this process.
@@ -125,6 +129,19 @@ class RaftClient:
         """Whether new writes must be refused, because a limit is exceeded."""
         backlog = self.status.commit - self._keyspace.applied[0]
         return self.proposals.bytes > SIZES.proposals or backlog > BACKLOG_ENTRIES_MAX
+
+    def check_epoch(self) -> None:
+        """Raise OutdatedEpoch if the store has a batch of this member that is beyond those of this process. The store
+        would skip all proposals up to that one as duplicates (storage/state/write_txn.py).
+
+        No successor of this process can be the proposer, because it starts only when this one has released its lock.
+        """
+        last = self._keyspace.origins.get(self.member_id)
+        if last is not None and not self.proposals.may_have_proposed(last[0], last[1]):
+            raise OutdatedEpoch(
+                f"the cluster has applied batch {last[1]} of this member's epoch {last[0]}, which this process of "
+                f"epoch {self.epoch} cannot account for"
+            )
 
     def attach(self, snapshot: int) -> None:
         """Request a new session, with all entries that the store has not applied yet. `snapshot`: see Attach."""

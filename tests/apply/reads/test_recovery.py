@@ -30,6 +30,7 @@ class Predecessor:
     def __init__(self) -> None:
         self.memory = memoryview(bytearray(64))
         self.log: list[Entry] = []
+        self._epoch = 0
         harness = self.successor()
         harness.attach(leader=2, term=5)
         harness.catch_up()
@@ -41,7 +42,8 @@ class Predecessor:
             self.log.append(Entry(1, index, 0, proposal.data))
 
     def successor(self, boot: int = 1) -> ApplydHarness:
-        return ApplydHarness(high_water=HighWater(self.memory, boot))
+        self._epoch += 1
+        return ApplydHarness(epoch=self._epoch, high_water=HighWater(self.memory, boot))
 
 
 def revisions(harness: ApplydHarness) -> dict[int, int]:

@@ -32,12 +32,11 @@ class Member:
         self.harness = ApplydHarness(quota, reclaim_min_age=min_age, clock=lambda: self.now, **options)
         self.keyspace, self.metrics = self.harness.keyspace, self.harness.apply.metrics
         self.harness.index = self.keyspace.applied[0]
-        self.harness.apply.raft.proposals._number = self.harness.index  # the harness has only one epoch
         self.harness.attach(leader)
         self.harness.catch_up()
 
     def restarted(self, min_age: float | None = 1.0, quota: int = QUOTA) -> Member:
-        return Member(min_age, quota, engine=self.keyspace.engine)
+        return Member(min_age, quota, engine=self.keyspace.engine, epoch=self.harness.apply.raft.epoch + 1)
 
     def settle(self) -> None:
         while (proposed := proposals(self.harness)) or not self.harness.apply.idle:
