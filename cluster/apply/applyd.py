@@ -184,6 +184,8 @@ class Applyd:
         self._auth_sharing = AuthSharing(keyspace, raft, auth.logins, link.to_watch, options.auth.publish_secret, clock)
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies, calls.origins)
+        audited = self._audit is not None
+        self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
         request_bytes_max = member.limits.max_request_bytes
         self._maintenance = maintenance = Maintenance(
@@ -198,11 +200,7 @@ class Applyd:
             link.share_trouble,
             member.promotes_itself,
         )
-        self._readiness = readiness = maintenance.readiness
-        audited = self._audit is not None
-        self._admission = Admission(
-            session, calls, auth, reads, readiness, space.quota, sessions, member.limits, audited
-        )
+        self._readiness = maintenance.readiness
         self._membership = changes = MembershipChanges(
             session, reads.reader, calls.replies, strict=member.strict_reconfig, learners_max=member.learners_max
         )
@@ -517,7 +515,7 @@ class Applyd:
         if not (self._reads.pending.recovering or root.is_closed):
             self.feed.recovered(self.raft.high_water.term)
         if self._reads.pending.wants_index:
-            self._readiness.update()
+            self._update_readiness()
         if root.is_required and not self._reads.pending.wants_index:
             root.advance()
 
@@ -537,7 +535,7 @@ class Applyd:
         self._calls.origins.tick()
         self._auth_sharing.tick()
         self.space.quota.tick()
-        self._readiness.update()
+        self._update_readiness()
         self._expire()
         self._client_sessions.tick(self._readiness.refuses)
         self._admission.queue.tick(cut_off=self._client_sessions.cut_off)
@@ -557,6 +555,11 @@ class Applyd:
         self._catch_up.tick()
         self._history.tick(replacing=self._catch_up.receiving)
         self.feed.tick(raft.high_water.term)
+
+    def _update_readiness(self) -> None:
+        readiness = self._readiness
+        readiness.update()
+        self._admission.refusal = readiness.refusal if readiness.turns_away else ""
 
     def _tend_clients(self) -> None:
         calls = self._calls

@@ -101,7 +101,7 @@ def test_only_a_member_that_keeps_its_id_names_its_cluster():
     run(member, 1, AWAITS_NEW_ID)
     assert call(member, Method.HELLO, HELLO) == call(member, Method.MEMBER_LIST) == refusal(NEEDS_NEW_ID)
     member.turn(ClientFrame(b"gateway", wire.encode(Method.HELLO, Kind.CALL, 0, 1, HELLO)))
-    assert member.answers(b"gateway")[1][0] == 0, "it leads kvorumctl to the native port, which gives the reason"
+    assert member.answers(b"gateway")[1][0] == 0, "it leads a client to the native port, which gives the reason"
 
 
 def test_an_admitted_member_without_a_quorum_serves_serializable_reads():

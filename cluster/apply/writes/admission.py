@@ -28,7 +28,6 @@ from cluster.apply.calls.routes import Route
 from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import AfterSweep, Caller, Principal
 from cluster.apply.proposer.features import NESTED_DELETIONS
-from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
 from cluster.apply.space.quota import Quota
 from cluster.apply.writes.client_sessions import ClientSessions
@@ -88,7 +87,6 @@ class Admission:
         calls: Calls,
         auth: Auth,
         reads: Reads,
-        readiness: Readiness,
         quota: Quota,
         client_sessions: ClientSessions,
         limits: Limits,
@@ -100,7 +98,6 @@ class Admission:
         self._quota, self._limits, self._audited, self._root = quota, limits, audited, auth.root
         self._client_sessions, self._clients = client_sessions, calls.clients
         self._outbox = calls.outbox
-        self._readiness = readiness
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
         self._batch_bytes_max = limits.batch_bytes_max
@@ -109,11 +106,13 @@ class Admission:
         self.transactions = Transactions(calls, session.clock)
         self.now = session.clock()
         """When the frames of this turn arrived."""
+        self.refusal = ""
+        """The error text for reads while the member turns clients away (cluster/apply/readiness.py), else empty."""
 
     def admit_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._root.is_closed or self._readiness.turns_away or not self._admit_plain_puts(client):
+        elif self._root.is_closed or self.refusal or not self._admit_plain_puts(client):
             self._admit_records(client)
 
     def turn(self, applied: int) -> None:
@@ -199,7 +198,6 @@ class Admission:
             return
         session: wire.Record | None = None
         auth_enabled, is_closed = self._logins.on, self._root.is_closed
-        turns_away = self._readiness.turns_away
         users: dict[int, Principal] = {}  # by slot
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
@@ -226,7 +224,7 @@ class Admission:
                 caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
             try:
                 route = self._routes.get(record.method)
-                if turns_away and route is not None:
+                if self.refusal and route is not None:
                     self._admit_only_inspection(caller, record)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
@@ -307,11 +305,11 @@ class Admission:
         """
         if record.kind not in (Kind.CALL, Kind.STREAM_OPEN) or record.method == Method.STATUS:
             return
-        if record.method in (Method.HELLO, Method.MEMBER_LIST):
-            if self._raft.status.admission != AWAITS_NEW_ID or self._origins.is_local(caller.identity):
-                return
+        names_cluster = self._raft.status.admission != AWAITS_NEW_ID or self._origins.is_local(caller.identity)
+        if names_cluster and record.method in (Method.HELLO, Method.MEMBER_LIST):
+            return
         if DEFINITIONS[record.method].effect is Effect.READ:
-            raise errors.Unavailable(self._readiness.refusal)
+            raise errors.Unavailable(self.refusal)
         raise errors.NoLeader  # by this text, clients know that the write had no effect
 
     def _admit_only_members(self, caller: Caller, record: wire.Record) -> None:

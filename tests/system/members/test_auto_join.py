@@ -5,11 +5,13 @@ import shutil
 import pytest
 
 import kvorum
+from cluster.apply.readiness import NEEDS_NEW_ID
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.commands import kvorumctl
 
 AUTO_JOIN = {"auto-join": "true"}
 
@@ -103,6 +105,30 @@ def test_two_empty_members_of_three_found_nothing_and_join_the_survivor(tmp_path
         cluster.start(0, settings={"force-new-cluster": "true"})
         await_voters(cluster, [0, 1, 2])
         assert_has(cluster, [0, 1, 2], ["key/first"])
+
+
+@pytest.mark.soak
+def test_a_waiting_member_serves_no_client_also_after_restarts_of_its_processes(tmp_path):
+    with Cluster(tmp_path, settings=AUTO_JOIN) as cluster:
+        with kvorum.client(cluster.endpoint(0), discover=False) as client:
+            client.put("key/first", "1")
+        cluster.destroy(1)
+        wipe(cluster, 2)
+        cluster.start(2, wait=False)
+        await_log(cluster, 2, NEEDS_NEW_ID)
+        for process in ("apply", "raft", "gateway"):
+            cluster.kill(2, process)
+            eventually(lambda: NEEDS_NEW_ID in cluster.http(2, "/readyz")[1], what="the reason")
+            eventually(lambda: cluster.metric(2, 'kvorum_gateway_refusing{process="gateway"}'), what="the refusal")
+            assert cluster.http(2, "/livez")[0] == 200
+            with pytest.raises(kvorum.errors.KvorumError, match="not ready"):
+                cluster.request(2, Method.RANGE, pb.RangeRequest(key=b"key/first", serializable=True))
+        with kvorum.client([cluster.endpoint(2), cluster.endpoint(0)], discover=False) as client:
+            assert client.get("key/first", serializable=True)[0] == b"1"
+        assert NEEDS_NEW_ID in kvorumctl(cluster.endpoint(2), "endpoint", "status").err
+        cluster.start(1)
+        await_log(cluster, 2, "ready to serve client requests")
+        assert not cluster.request(2, Method.STATUS, pb.StatusRequest()).isLearner
 
 
 @pytest.mark.soak
