@@ -130,10 +130,27 @@ class Lookout:
         self._others = self._recent(self._others)
         self._callers = self._recent(self._callers)
         self._urls = {id: urls for id, urls in self._urls.items() if id in self._others}
-        self._report()
         if self._ticks % ROUND_TICKS == 0:
             self._inquiries.inquire(self._addresses(silent))
         return list(self._inquiries.sightings())
+
+    def report(self) -> None:
+        """Call it at each tick, to log why no cluster begins."""
+        self._blocked_ticks = 0 if self.may_found else self._blocked_ticks + 1
+        if self._blocked_ticks % REPEAT_TICKS != QUIET_TICKS:
+            return
+        if self._was_contacted:
+            self._logger.warn(
+                "this member is empty and waits: a member of its cluster has contacted it, so it begins no new "
+                f"cluster. Start the other members. {BEGIN_AGAIN}"
+            )
+            return
+        running = ", ".join(sorted(self._urls.get(id, f"member {id:x}") for id in self._others))
+        self._logger.warn(
+            f"this member is empty and waits: another cluster still runs ({running}). The new cluster begins when "
+            "those members have stopped. To join that cluster instead, start this member with its "
+            "--initial-cluster-token, or with the settings that `kvorumctl member add` prints"
+        )
 
     def _recent(self, ticks: dict[int, int]) -> dict[int, int]:
         return {id: tick for id, tick in ticks.items() if self._ticks - tick < self._silence_ticks}
@@ -150,20 +167,3 @@ class Lookout:
             if not set(self._own.peer_urls).isdisjoint(urls.split(",")):
                 return id
         return 0
-
-    def _report(self) -> None:
-        self._blocked_ticks = 0 if self.may_found else self._blocked_ticks + 1
-        if self._blocked_ticks % REPEAT_TICKS != QUIET_TICKS:
-            return
-        if self._was_contacted:
-            self._logger.warn(
-                "this member is empty and waits: a member of its cluster has contacted it, so it begins no new "
-                f"cluster. Start the other members. {BEGIN_AGAIN}"
-            )
-            return
-        running = ", ".join(sorted(self._urls.get(id, f"member {id:x}") for id in self._others))
-        self._logger.warn(
-            f"this member is empty and waits: another cluster still runs ({running}). The new cluster begins when "
-            "those members have stopped. To join that cluster instead, start this member with its "
-            "--initial-cluster-token, or with the settings that `kvorumctl member add` prints"
-        )

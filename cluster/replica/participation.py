@@ -202,6 +202,8 @@ class Participation:
             asked = self._bootstrap.silent if self.waits else []
             for sighting in self._lookout.tick(asked):
                 self.on_sighting(sighting)
+            if self._applicant is None or self._applicant.may_be_admitted:  # otherwise the applicant knows better
+                self._lookout.report()
         self._begin()
         applicant = self.applicant
         if applicant is not None:

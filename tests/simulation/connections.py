@@ -8,7 +8,7 @@ power closes and refuses nothing.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from functools import partial
 from typing import TYPE_CHECKING
@@ -36,6 +36,8 @@ class Connections:
     def __init__(self, world: World, blocked: set[Pair]) -> None:
         self._world, self._blocked = world, blocked
         self.nodes: dict[int, Node] = {}
+        self.node_at: Callable[[int], Node] = lambda member: self.nodes[member]
+        """The node that runs at a member's URL. It may have another disk (hosts.py)."""
         self.proxies: dict[Pair, Proxy] = {}
         self.interrupted: set[Pair] = set()
         """The connections that were reset and are not open yet."""
@@ -55,8 +57,6 @@ class Connections:
 
     def died(self, member: int) -> None:
         """The kernel closes the sockets of this member's raft process."""
-        if member not in self.nodes:  # a founder of another cluster (hosts.py)
-            return
         for other in self.nodes:
             if other != member:
                 self._lose((other, member))
@@ -82,8 +82,8 @@ class Connections:
         self._world.after(pause, partial(self._attempt, pair, min(2 * pause, PAUSE_MAX)))
 
     def _attempt(self, pair: Pair, pause: int) -> None:
-        proxy, called = self.proxies.get(pair), self.nodes[pair[1]]
-        if proxy is None and called.raft.alive:
+        proxy = self.proxies.get(pair)
+        if proxy is None and self.node_at(pair[1]).raft.alive:
             self._dialing.discard(pair)
             self.interrupted.discard(pair)
         elif proxy is Proxy.DROPS:  # a connection that ends in its handshake is not reported

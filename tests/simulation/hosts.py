@@ -136,6 +136,7 @@ class Hosts(Observer):
             host.current = Directory(self, host, node)
             self.all.append(host)
         run.network.deliver = self._deliver
+        run.network.connections.node_at = self._node_at
         run.safety.on_raft_turn = self._record_admission
 
     def new_directory(self, host: Host, config: NodeConfig) -> Directory:
@@ -200,6 +201,9 @@ class Hosts(Observer):
         for host in self.all:
             if host.node is node and node.raftd is not None and node.raftd.participates:
                 host.current.is_provisional = False
+
+    def _node_at(self, member: int) -> Node:
+        return next(host.node for host in self.all if member in host.ids)
 
     def _deliver(self, to: int, sender: int, frame: bytes) -> None:
         """A frame goes to whichever node runs at the URL of member `to`."""
