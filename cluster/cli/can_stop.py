@@ -30,7 +30,7 @@ from cluster.config import node
 from cluster.config.curve import Curve
 from cluster.config.sources import gather
 from cluster.datadir import files, places
-from cluster.datadir.decision import Action, decide
+from cluster.datadir.decision import decide
 from cluster.datadir.observation import observe
 from cluster.runtime.metrics import metrics_socket_path
 from cluster.runtime.secret_file import SecretFile
@@ -38,7 +38,7 @@ from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.keys import is_loopback
-from kvorum.overview.quorum import Answer, Verdict, can_stop
+from kvorum.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
 from kvorum.overview.survey import Seen, Survey, Surveyor
 from kvorum.wire import Method
 
@@ -56,6 +56,7 @@ QUEUE_SECONDS_MAX = 300.0
 """How long it waits while others have the turn."""
 _CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
 _RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
+_ACTIVE = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
 
 
 def main(config_file: str, command: Sequence[str]) -> int:
@@ -89,7 +90,7 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
     began = busy_at = time.monotonic()
     while True:
         verdict = member.verdict()
-        if verdict.answer is Answer.ONLY_VOTER or (verdict.answer is Answer.YES and member.is_learner):
+        if verdict.answer is Answer.ONLY_VOTER or (verdict.answer is Answer.YES and not member.votes):
             return _conclude(verdict, command)
         if member.is_turn_taken():
             verdict, busy_at = Verdict(Answer.NO, "The member cannot stop: another is restarting."), time.monotonic()
@@ -139,9 +140,9 @@ def _runs(data_dir: str) -> bool:
     except BlockingIOError:
         return True
     except FileNotFoundError:
-        decision = decide(observe(data_dir, os.path.join(data_dir, "wal")), None)
-        if decision.action is not Action.CONTINUE:
-            raise ValueError(f"{data_dir} is not the data directory of a member: {decision.reason}") from None
+        if not files.has_member(data_dir):
+            reason = decide(observe(data_dir, os.path.join(data_dir, "wal")), None).reason
+            raise ValueError(f"{data_dir} is not the data directory of a member: {reason}") from None
     return False
 
 
@@ -149,7 +150,8 @@ class _Member:
     """The member that runs in `data_dir`."""
 
     def __init__(self, data_dir: str) -> None:
-        self.data_dir, self.is_learner = data_dir, False
+        self.data_dir = data_dir
+        self.votes = True  # according to the last verdict
         with open(os.path.join(data_dir, "pids.json"), encoding="utf-8") as file:
             run_dir = json.load(file)["run_dir"]
         with open(os.path.join(run_dir, "node.json"), encoding="utf-8") as file:
@@ -171,7 +173,8 @@ class _Member:
     def verdict(self) -> Verdict:
         """Raises KvorumError if the member does not respond."""
         survey = Surveyor(self.ask, [self._url]).survey()
-        self.is_learner = any(one.id == self._id and one.is_learner for one in survey.members)
+        own = [member for member in survey.members if member.id == self._id]
+        self.votes = not any(member.is_learner or is_unadmitted(member) for member in own)
         verdict = can_stop(survey, self._id)
         if verdict.answer in (Answer.YES, Answer.ONLY_VOTER):
             return verdict
@@ -190,12 +193,14 @@ class _Member:
                 return heard
 
     def _received(self) -> dict[int, float]:
-        """The bytes that each peer has sent so far."""
+        """The bytes that each active peer has sent so far. One that waits for its admission sends some too."""
         with socket.socket(socket.AF_UNIX) as port, port.makefile(encoding="utf-8") as file:
             port.settimeout(METRICS_SECONDS)
             port.connect(self._metrics_socket)
             port.sendall(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")
-            return {int(id, 16): float(count) for id, count in _RECEIVED.findall(file.read())}
+            page = file.read()
+        active = _ACTIVE.findall(page)
+        return {int(id, 16): float(count) for id, count in _RECEIVED.findall(page) if id in active}
 
     def _is_closed(self, other: Seen) -> bool:
         """Whether it listens on its own loopback, or only one of the two uses CURVE, as while that is introduced."""

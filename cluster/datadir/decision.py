@@ -239,7 +239,7 @@ def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
     """How the node starts if its provisional member gives way to the settings. None if the member stays, because its
     peers may have recorded the ID of its log.
 
-    A member that was refused or added knows that its cluster exists. It forgets that only for another token.
+    A member that was refused, added or contacted knows that its cluster exists. It forgets that only for another token.
     """
     identity = seen.identity
     if identity is None or identity.members is None or config.initial_cluster_error:
@@ -258,6 +258,8 @@ def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
     if seen.is_refused:
         reason = "the member knows that its cluster exists, and has other addresses for it"
         return Decision(Action.JOIN, reason, discard=Discard.IDENTITY) if has_other_list else None
+    if seen.was_contacted:
+        return None
     if has_other_list or (not is_restored and (config.initial_backup or identity.cluster_id != config.cluster_id)):
         return _begin_again(seen, config)
     return None

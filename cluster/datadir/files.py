@@ -22,6 +22,7 @@ PROVISIONAL = "provisional"
 SUCCESSOR = "successor.json"
 ADMITTED = "log.json"
 REFUSED = "refused.json"
+PEERS = "peers.json"
 EPOCH = "epoch"
 RECEIPT = "etcdutl.json"
 RESERVE = "reserve"
@@ -65,7 +66,7 @@ FILES = (
     File(SUCCESSOR, Meaning.NOTHING),
     File(ADMITTED, Meaning.NOT_EMPTY),
     # What it has recorded.
-    File("peers.json", Meaning.MEMBER_DATA, is_record=True),  # cluster/replica/peer_logs.py
+    File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # cluster/replica/peer_logs.py
     File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py
     File(RESERVE, Meaning.NOT_EMPTY, is_record=True),  # cluster/apply/space/reserve_file.py
     File("pids.json", Meaning.NOT_EMPTY, is_record=True),

@@ -69,6 +69,8 @@ class Observation(NamedTuple):
     has_store: bool = False
     wal: Wal = Wal.VACANT
     etcd: Etcd = Etcd.NONE
+    was_contacted: bool = False
+    """A member with data has contacted this provisional one, and may still admit it (cluster/replica/lookout.py)."""
     content: tuple[str, ...] = ()
     """Without a member: the entries that keep the directory from being empty, apart from etcd's."""
     wal_content: tuple[str, ...] = ()
@@ -119,8 +121,8 @@ def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
         has_store=os.path.exists(data / "store/CURRENT"),
     )
     seen = seen._replace(wal=_wal(seen), etcd=_etcd(data, wal))
-    if stage is not Stage.NONE:
-        return seen
+    if identity is not None:
+        return seen._replace(was_contacted=seen.is_provisional and _lists_itself(data, identity))
     wal_content = files.entries(wal) - etcd_files.entries(wal)
     return seen._replace(
         content=_content(data, wal, named_entries),
@@ -140,6 +142,16 @@ def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:
         if identity := member_file.read(data_dir, name):
             return stage, identity
     return Stage.NONE, None
+
+
+def _lists_itself(data: Path, identity: Identity) -> bool:
+    """A damaged peers.json counts, so that it stays for the raft process to report."""
+    try:
+        return f"{identity.member_id:x}" in json.loads((data / files.PEERS).read_bytes())
+    except FileNotFoundError:
+        return False
+    except (ValueError, TypeError):
+        return True
 
 
 def _etcd(data: Path, wal: Path) -> Etcd:

@@ -14,10 +14,11 @@ import json
 import os
 
 from cluster.datadir.data_dir import UnusableDataDir, replace_file
+from cluster.datadir.files import PEERS
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 
-NAME = "peers.json"
+NAME = PEERS
 
 
 class PeerLogs:

@@ -28,6 +28,10 @@ class Verdict(NamedTuple):
     text: str
 
 
+def is_unadmitted(member: Seen) -> bool:
+    return bool(member.metrics.get("kvorum_member_waiting")) and member.metrics.get("kvorum_raft_takes_part") == 0
+
+
 def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -> Verdict:
     """Whether this member can stop.
 
@@ -37,7 +41,7 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     member = next((one for one in survey.members if one.id == member_id), None)
     if member is None:
         return Verdict(Answer.UNKNOWN, f"Cluster {survey.cluster_id:x} has no member {member_id:x}.")
-    if member.metrics.get("kvorum_member_waiting") and member.metrics.get("kvorum_raft_takes_part") == 0:
+    if is_unadmitted(member):
         return Verdict(Answer.YES, f"{member.name} can stop: it is not admitted, so no quorum includes it.")
     if doubts := [*survey.outsiders, *(f"{one.name} {one.disagreement}" for one in survey.members if one.disagreement)]:
         return _unknown(member, doubts)

@@ -10,7 +10,7 @@ import pytest
 from cluster.cli import export_whole_log
 from cluster.runtime.exits import Exit
 from storage.snapshot import export, restore
-from tests.startup.survivor import Survivor
+from tests.datadir.survivor import Survivor
 from tests.support.filled_stores import opened
 from tests.support.memory_engine import MemoryEngine
 from tests.support.stores import Store

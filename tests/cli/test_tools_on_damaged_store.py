@@ -13,7 +13,7 @@ from cluster.runtime.exits import Exit
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import damage
-from tests.startup.survivor import Survivor
+from tests.datadir.survivor import Survivor
 
 
 @pytest.mark.parametrize("command", ["force", "export"])

@@ -52,7 +52,10 @@ def all_observations(stage):
     for wal_dir, identity, marks, wal, etcd, (content, wal_content) in itertools.product(
         (f"{DATA}/wal", "/nowhere/wal"), identities, itertools.product(BOTH, repeat=4), Wal, Etcd, contents
     ):
-        yield Observation(DATA, wal_dir, stage, identity, *marks, wal, etcd, content, wal_content)
+        seen = Observation(DATA, wal_dir, stage, identity, *marks, wal, etcd, content=content, wal_content=wal_content)
+        yield seen
+        if identity is not None and seen.is_provisional:
+            yield seen._replace(was_contacted=True)
 
 
 def without_member(seen, cluster, config):
@@ -102,6 +105,7 @@ def discarded(seen, cluster, config):
         (is_restored and not config.initial_backup, Discard.NOTHING),
         (cluster == "another token", Discard.EVERYTHING),
         (not config.auto_join or seen.identity.joined, Discard.NOTHING),
+        (seen.was_contacted and not seen.is_refused, Discard.NOTHING),
         (cluster == "another list", Discard.IDENTITY if seen.is_refused else Discard.EVERYTHING),
         (seen.is_refused or is_restored, Discard.NOTHING),
         (config.initial_backup or cluster == "no token", Discard.EVERYTHING),
@@ -133,7 +137,7 @@ def test_every_combination(stage):
             assert decision.owner.member_id == RECORDED.member_id
         if decision.action is Action.FOUND:
             assert config is None or not (config.initial_backup or config.initial_cluster_state == "existing")
-        knows_its_cluster = stage is Stage.COMPLETE and (seen.is_refused or seen.identity.joined)
+        knows_its_cluster = stage is Stage.COMPLETE and (seen.is_refused or seen.identity.joined or seen.was_contacted)
         if knows_its_cluster and cluster != "another token":
             assert decision.action in (Action.JOIN, Action.CONTINUE, Action.REFUSE)
     assert len(actions) == {Stage.NONE: 5, Stage.RESTORING: 3, Stage.MIGRATING: 2, Stage.COMPLETE: 6}[stage]

@@ -11,7 +11,7 @@ from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, decode, encode
 from storage.log.entry import EntryKind
-from tests.startup.survivor import NOW_MS, Survivor
+from tests.datadir.survivor import NOW_MS, Survivor
 
 
 def member(id: int, *, learner: bool = False) -> pb.Member:

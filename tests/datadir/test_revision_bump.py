@@ -11,7 +11,7 @@ from cluster.datadir import revision_bump
 from storage.engine.rocks import RocksEngine
 from storage.log import wal
 from storage.snapshot import replacement, store_dir
-from tests.startup.survivor import Survivor
+from tests.datadir.survivor import Survivor
 from tests.support.stores import Store
 
 UNCOMMITTED = ("bump.applied", "bump.prepared", "journalBeforeRestore")

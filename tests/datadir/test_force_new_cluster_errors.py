@@ -15,7 +15,7 @@ from storage.engine.rocks_errors import StoreDamaged
 from storage.log.wal import TEST_VARIABLE
 from storage.snapshot import replacement, store_dir
 from storage.snapshot.checkpoint import inspect
-from tests.startup.survivor import Survivor
+from tests.datadir.survivor import Survivor
 from tests.support.os_errors import failing
 
 

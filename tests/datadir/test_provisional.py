@@ -10,6 +10,7 @@ from cluster.config.node import resolve
 from cluster.datadir import data_dir, provisional, succession
 from cluster.datadir.data_dir import DataDir
 from cluster.datadir.own_log import OwnLog
+from cluster.replica.peer_logs import PeerLogs
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 
@@ -82,6 +83,14 @@ def test_only_another_token_makes_a_refused_member_forget_its_cluster(tmp_path, 
     second = settings(tmp_path, **change)
     assert start(second).members == second.members
     assert Path(first.data_dir, "refused.json").exists() == ("initial-cluster-token" not in change)
+
+
+@pytest.mark.parametrize("change", [{"members": 1}, {"initial-backup": "file"}])
+def test_a_member_that_its_cluster_has_contacted_stays(tmp_path, change):
+    begin(first := settings(tmp_path))
+    PeerLogs(first.data_dir).record(first.member_id, 7)
+    assert start(settings(tmp_path, **change)).cluster_id == first.cluster_id
+    assert first.member_id in PeerLogs(first.data_dir)
 
 
 def test_the_admission_ends_it(tmp_path):
