@@ -26,7 +26,7 @@ from pathlib import Path
 
 from cluster.config.node import NodeConfig
 from cluster.datadir import files, member_file, ownership, provisional
-from cluster.datadir.decision import Action, Decision, decide, decide_without_discarding, owner_of
+from cluster.datadir.decision import Action, Decision, Discard, decide, decide_without_discarding, owner_of
 from cluster.datadir.etcd import etcd_data, etcd_files
 from cluster.datadir.member_file import Identity
 from cluster.datadir.observation import Etcd, Observation, Stage, observe_node, recorded_identity
@@ -204,7 +204,12 @@ def inspect(config: NodeConfig) -> NodeConfig:
     """The settings with the identity that the directory records. Raises UnusableDataDir where a start would, but takes
     no lock, contacts no peer and writes nothing."""
     seen = observe_node(config)
-    return _checked(decide(seen, config), seen, config)
+    decision = decide(seen, config)
+    if decision.discard is Discard.IF_ADDED_AGAIN:
+        otherwise = decide_without_discarding(seen, config)
+        if otherwise.action is Action.REFUSE:
+            log.warn(f"unless the cluster has another ID for this member, the start fails: {otherwise.reason}")
+    return _checked(decision, seen, config)
 
 
 def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeConfig:

@@ -10,6 +10,7 @@ found out afterwards, because they need other programs' data or other machines: 
 from __future__ import annotations
 
 from enum import Enum, auto
+from pathlib import PurePath
 from typing import NamedTuple
 
 from cluster.config.initial_cluster import Member, cluster_id
@@ -205,6 +206,13 @@ def _unknown_members(data_dir: str, identity: Identity, config: NodeConfig) -> s
 
 def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
     """The refusal if the WAL is not the one that the member has used with this directory."""
+    if seen.wal is Wal.FOREIGN and identity.restored_wal_dir is not None and not (seen.is_admitted or seen.has_mark):
+        return _refuse(
+            Exit.DAMAGED,
+            f"{seen.wal_dir} and {seen.data_dir} do not belong together: that WAL is older than the restore, which has "
+            f"put its own into {PurePath(seen.data_dir, identity.restored_wal_dir)}. Give that --wal-dir, or restore "
+            "again into two empty directories, with --data-dir and --wal-dir",
+        )
     if seen.wal is Wal.FOREIGN:
         return _refuse(
             Exit.DAMAGED,
@@ -247,12 +255,12 @@ def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
     if config.initial_cluster_state == "existing":
         return Decision(Action.JOIN, "the member has never participated", discard=Discard.IF_ADDED_AGAIN)
     is_restored = seen.wal is Wal.RESTORED
-    if is_restored and not config.initial_backup:  # the backup could not be restored again
-        return None
+    has_only_copy = is_restored and not config.initial_backup  # the backup could not be restored again
+    is_blocked = seen.is_refused or seen.was_contacted
     token = config.initial_cluster_token
-    if ownership.is_explicit(token) and token != identity.token:
+    if ownership.is_explicit(token) and token != identity.token and (is_blocked or not has_only_copy):
         return _begin_again(seen, config)
-    if not config.auto_join or identity.joined:
+    if has_only_copy or not config.auto_join or identity.joined:
         return None
     has_other_list = _addresses(identity.members) != _addresses(config.members)
     if seen.is_refused:

@@ -173,9 +173,14 @@ def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str
     for name in ("store", "wal"):
         if (data / name).is_dir() and not files.entries(data / name):
             names = names - {name}
-    if files.EPOCH in names and (data / files.EPOCH).read_bytes() == b"0\n":  # a first start ended before member.json
+    if _has_no_epochs(data):  # a first start ended before member.json
         names = names - {files.EPOCH}
     return tuple(sorted(name for name in names if files.meaning(name, named_entries) is not Meaning.NOTHING))
+
+
+def _has_no_epochs(data: Path) -> bool:
+    """Whether the file `epoch` shows that no process of a node has ever run here."""
+    return (data / files.EPOCH).exists() and (data / files.EPOCH).read_bytes() == b"0\n"
 
 
 def _wal(seen: Observation) -> Wal:
@@ -186,6 +191,9 @@ def _wal(seen: Observation) -> Wal:
         return Wal.NO_SEGMENTS
     if seen.is_admitted:
         return _admitted_wal(seen)
+    is_restored = seen.identity is not None and seen.identity.restored_wal_dir is not None
+    if is_restored and _has_no_epochs(Path(seen.data_dir)) and _is_longer_than_restored(wal):
+        return Wal.FOREIGN
     if not seen.has_mark and not seen.is_refused:
         return Wal.USED
     state = _use_of(wal)
@@ -226,6 +234,13 @@ def _use_of(wal: Path) -> Wal:
             return Wal.USED
         starts.add(start)
     return Wal.RESTORED if RESTORED in starts else Wal.UNUSED
+
+
+def _is_longer_than_restored(wal: Path) -> bool:
+    """--force-new-cluster adds one entry before any process of the node runs."""
+    from native.segments import Segment, walk
+
+    return any(isinstance(segment, Segment) and segment.last[0] > RESTORED[0] + 1 for segment in walk(wal))
 
 
 def _has_served(wal: Path, member_id: int) -> bool:

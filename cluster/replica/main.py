@@ -158,13 +158,17 @@ def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log:
         )
 
 
+def _is_late_founder(node: NodeConfig, found: Recovered) -> bool:
+    """Whether a running member has told this empty one that it is among the founders (cluster/startup/join.py)."""
+    return node.initial_cluster_state == "existing" and _is_new(found) and not node.auto_join and not node.joined
+
+
 def _lookout(
     node: NodeConfig, found: Recovered, inquiries: PeerCalls, peer_logs: PeerLogs, *, is_provisional: bool
 ) -> Lookout | None:
     """None if the member has a history of its own, or has got its identity from its cluster."""
     has_history = not is_provisional and not _is_new(found)
-    has_asked = node.initial_cluster_state == "existing" and _is_new(found) and not node.auto_join
-    if has_history or has_asked or node.joined:
+    if has_history or _is_late_founder(node, found) or node.joined:
         return None
     silence_ticks = PATIENCE_ELECTIONS * node.election_ms // node.heartbeat_ms
     return Lookout(node, inquiries, peer_logs, logger, silence_ticks=silence_ticks, is_provisional=is_provisional)
@@ -194,6 +198,8 @@ def main(argv: Sequence[str]) -> int:
         peer_logs = PeerLogs(node.data_dir)
         wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
         own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=may_apply)
+        if is_provisional and _is_late_founder(node, found):  # a contact, which a start as "new" must not forget
+            peer_logs.record(node.member_id, wal.log_id)
     except UnusableDataDir as refused:
         return process.fatal(refused.code, str(refused))
     except Damaged as damage:

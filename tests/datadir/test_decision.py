@@ -102,6 +102,7 @@ def discarded(seen, cluster, config):
     is_restored = seen.wal is Wal.RESTORED
     rows = [
         (config.initial_cluster_state == "existing", Discard.IF_ADDED_AGAIN),
+        (cluster == "another token" and (seen.is_refused or seen.was_contacted), Discard.EVERYTHING),
         (is_restored and not config.initial_backup, Discard.NOTHING),
         (cluster == "another token", Discard.EVERYTHING),
         (not config.auto_join or seen.identity.joined, Discard.NOTHING),

@@ -16,6 +16,7 @@ from cluster.datadir.own_log import OwnLog
 from cluster.runtime.exits import Exit
 from storage.log.entry import Entry, EntryKind, HardState
 from storage.log.wal import WriteAheadLog
+from tests.datadir.databases import database
 
 
 @pytest.fixture
@@ -25,13 +26,14 @@ def config(tmp_path):
     return made
 
 
-def write_wal(config, proposer):
-    """Replace the WAL by one with an entry of this member. Returns its ID."""
+def write_wal(config, proposer, entries=1):
+    """Replace the WAL by one with entries of this member. Returns its ID."""
     shutil.rmtree(config.wal_dir, ignore_errors=True)
     ids = {"cluster_id": config.cluster_id, "member_id": config.member_id}
     wal, _ = WriteAheadLog.open(Path(config.wal_dir), **ids, segment_bytes=1 << 16)
     with contextlib.closing(wal):
-        wal.append(HardState(1, 0, 1), [Entry(1, 1, EntryKind.NORMAL, proposer.to_bytes(8, "little") + bytes(16))])
+        data = proposer.to_bytes(8, "little") + bytes(16)
+        wal.append(HardState(1, 0, 1), [Entry(1, index + 1, EntryKind.NORMAL, data) for index in range(entries)])
         return wal.log_id
 
 
@@ -66,6 +68,19 @@ def test_an_admitted_member_is_refused_with_any_other_used_wal_and_starts_with_i
     shutil.rmtree(config.wal_dir)
     shutil.move(own, config.wal_dir)
     DataDir.open(config).close()
+
+
+def test_a_restore_that_was_not_given_the_wal_dir_is_refused_beside_the_old_wal(config, tmp_path, capsys):
+    write_wal(config, proposer=77, entries=3)
+    shutil.rmtree(config.data_dir)
+    (tmp_path / "s.db").write_bytes(database(1))
+    assert not main.main(
+        ["snapshot", "restore", f"{tmp_path}/s.db", "--skip-hash-check", f"--data-dir={config.data_dir}"]
+    )
+    expect_refusal(config, capsys)
+    with pytest.raises(UnusableDataDir, match=f"its own into {config.data_dir}/wal. Give that --wal-dir"):
+        DataDir.open(config)
+    DataDir.open(config._replace(wal_dir=f"{config.data_dir}/wal")).close()
 
 
 def test_a_damaged_log_id_is_left_to_the_wal_s_own_check(config):
