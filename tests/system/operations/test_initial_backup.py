@@ -176,3 +176,31 @@ def test_with_auto_join_the_setting_can_stay_and_serves_after_a_lost_majority(tm
             cluster.start(node, wait=False, settings={"initial-cluster-token": "restored"})
         cluster.await_ready()
         assert [value(cluster, node) for node in range(3)] == [b"saved"] * 3
+
+
+@pytest.mark.soak
+def test_a_late_member_remembers_the_cluster_that_it_has_asked(tmp_path: Path, snapshot: Path) -> None:
+    with closing(Cluster(tmp_path / "cluster", 3, {"initial-backup": str(snapshot)})) as cluster:
+        cluster.start(0, wait=False)
+        cluster.start(1)
+        with kvorum.client(cluster.endpoint(0)) as client:
+            client.put("a", "later")
+        cluster.destroy(1)
+        kept = cluster.data_dir(1).rename(tmp_path / "kept")
+        cluster.start(2, wait=False)
+        eventually(lambda: "the log is empty: waiting for" in cluster.log(2))
+        cluster.destroy(0)
+        cluster.destroy(2)
+        cluster.start(2, wait=False)
+        cluster.start(1, wait=False)
+        eventually(lambda: "a member of its cluster has contacted it" in cluster.log(2))
+        eventually(lambda: cluster.http(1, "/livez")[0] == 200)
+        with kvorum.client(cluster.endpoint(1), timeout=5) as client, pytest.raises(errors.KvorumError):
+            client.put("a", "in a second cluster")
+        cluster.destroy(1)
+        shutil.rmtree(cluster.data_dir(1))
+        kept.rename(cluster.data_dir(1))
+        cluster.start(0, wait=False)
+        cluster.start(1, wait=False)
+        cluster.await_ready()
+        assert value(cluster, 2) == b"later"
