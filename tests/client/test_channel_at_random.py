@@ -11,7 +11,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from kvorum import errors, wire
@@ -95,7 +95,9 @@ class Judge:
         elif isinstance(call.error, errors.Unreachable):
             assert left == 0 or call.idempotent, "said to be certainly not done, and had left"
         elif isinstance(call.error, errors.ConnectionLost | errors.DeadlineExceeded):
-            assert left > 0, "said to be perhaps done, and never left"
+            # The client can move a read to another node before it sees that the first has refused its token.
+            was_moved = call.idempotent and call.attempts > 0 and call.payload in self.left
+            assert left > 0 or was_moved, "said to be perhaps done, and never left"
         elif isinstance(call.error, errors.AuthFailed | errors.InvalidAuthToken):
             assert left == 0 or call.idempotent, "said to be refused, and may have been done"
         assert left <= 1 or call.idempotent, "a write left twice"
@@ -212,6 +214,7 @@ def run(seed: int) -> Judge:
 
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(st.integers(0, 2**32))
+@example(1103)
 def test_every_call_ends_once_with_a_true_outcome(seed: int) -> None:
     """A write without an answer may have been done, at most once, and the client says so (docs/guarantees.md)."""
     run(seed)
