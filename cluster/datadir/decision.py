@@ -10,7 +10,6 @@ found out afterwards, because they need other programs' data or other machines: 
 from __future__ import annotations
 
 from enum import Enum, auto
-from pathlib import PurePath
 from typing import NamedTuple
 
 from cluster.config.initial_cluster import Member, cluster_id
@@ -210,7 +209,7 @@ def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
         return _refuse(
             Exit.DAMAGED,
             f"{seen.wal_dir} and {seen.data_dir} do not belong together: that WAL is older than the restore, which has "
-            f"put its own into {PurePath(seen.data_dir, identity.restored_wal_dir)}. Give that --wal-dir, or restore "
+            f"put its own into {seen.path_of(identity.restored_wal_dir)}. Give that --wal-dir, or restore "
             "again into two empty directories, with --data-dir and --wal-dir",
         )
     if seen.wal is Wal.FOREIGN:

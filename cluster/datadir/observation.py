@@ -80,6 +80,10 @@ class Observation(NamedTuple):
     failure: UnusableDataDir | None = None
     """Something could not be read. The other fields are then unknown."""
 
+    def path_of(self, name: str) -> str:
+        """`name` is absolute, or relative to the data directory."""
+        return os.path.join(self.data_dir, name)
+
     @property
     def is_wal_separate(self) -> bool:
         return not Path(self.wal_dir).is_relative_to(self.data_dir)
