@@ -119,9 +119,9 @@ class Lookout:
             )
         return (
             f"member {former:x} has already been bootstrapped: member {sighting.sender:x} has this peer address in its "
-            "cluster, whose data this member lacks. Start it with the --data-dir and --wal-dir that it had last, and "
-            f"check that they are mounted. If they are lost, run `kvorumctl member remove {former:x}` and then {add} "
-            f"{rest}"
+            "cluster, whose data this member lacks. If it was just added, start with --initial-cluster-state existing. "
+            "Otherwise start it with the --data-dir and --wal-dir that it had last, and check that they are mounted. "
+            f"If they are lost, run `kvorumctl member remove {former:x}` and then {add} {rest}"
         )
 
     def tick(self, silent: Sequence[int]) -> list[Sighting]:

@@ -181,7 +181,7 @@ def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
             own_log.record_refusal(str(lost))
         except UnusableDataDir as failed:
             logger.error(str(failed))
-    return process.fatal(Exit.DAMAGED, str(lost))
+    return process.fatal(Exit.USAGE if lost.blames_settings else Exit.DAMAGED, str(lost))
 
 
 def main(argv: Sequence[str]) -> int:

@@ -47,12 +47,13 @@ class LogLost(Exception):
     """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one.
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
-    (cluster/datadir/own_log.py).
+    (cluster/datadir/own_log.py). `blames_settings`: --initial-cluster lists the members of a cluster that exists.
     """
 
-    def __init__(self, reason: str, by_peers: bool = False) -> None:
+    def __init__(self, reason: str, by_peers: bool = False, *, blames_settings: bool = False) -> None:
         super().__init__(reason)
         self.by_peers = by_peers
+        self.blames_settings = blames_settings
 
 
 def already_bootstrapped(own: int, evidence: str, *, has_served: bool) -> LogLost:
@@ -171,7 +172,7 @@ class Participation:
         if not lookout.recognizes(sighting) or lookout.has_place(sighting):
             return
         if applicant is None:
-            raise LogLost(lookout.refusal(sighting), True)
+            raise LogLost(lookout.refusal(sighting), True, blames_settings=bool(self._bootstrap.peers))
         applicant.on_cluster(sighting)
 
     def on_log_checked(self) -> None:
