@@ -266,7 +266,10 @@ def test_a_paused_apply_process_is_fenced_after_its_successor_has_started(tmp_pa
             successor.kill()
             successor.wait()
             sleeping.close()
-        cluster.kill(0, "raft")  # which remembers the epoch 1000
+        cluster.pause(0, "supervisor")
+        for name in ("epoch", "epoch.new"):  # as if it had given the epoch 1000 itself, also if it is about to rename
+            (cluster.data_dir(0) / name).write_text("1000\n")
+        cluster.resume()
         with tied(cluster, 0) as client:
             assert retry(lambda: client.get("a", timeout=5.0))[0] == b"after"
             assert client.get("b")[0] is None

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from cluster.datadir import files
 from tests.system.harness.cluster import ROOT, Cluster
 
 RUN_BY = {
@@ -54,10 +55,12 @@ def points() -> dict[str, str]:
 
 
 def _spelled_out(point: str, text: str) -> list[str]:
-    """`datadir.{name}.before_rename` is one point for each name that the file gives to `replace_file`."""
+    """`datadir.{name}.before_rename` is one point for each name that a DataDir gives to `replace_file`."""
     if "{name}" not in point:
         return [point]
-    names = dict.fromkeys(re.findall(r'replace_file\([^,()]+, "([^"]+)"', text))
+    literal = re.findall(r'replace_file\([^,()]+, "([^"]+)"', text)
+    listed = [getattr(files, name) for name in re.findall(r"replace_file\(self\.path, files\.(\w+)", text)]
+    names = dict.fromkeys([*literal, *listed])
     return [point.replace("{name}", name) for name in names]
 
 

@@ -114,7 +114,7 @@ def refusal_of_make_up(clone: Path, *variables: str) -> str:
     (clone / "ops").mkdir()
     for name in ("Makefile", "ops/develop.sh", "ops/up.py"):
         shutil.copy(ROOT / name, clone / name)
-    for name in ("cluster", "kvorum"):
+    for name in ("cluster", "kvorum", "storage"):
         (clone / name).symlink_to(ROOT / name)
     before = set(clone.iterdir())
     command = ["make", "up", f"KVORUM_PYTHON={Path(sys.executable).resolve()}", *variables]
