@@ -53,7 +53,7 @@ class File(NamedTuple):
 FILES = (
     File("LOCK", Meaning.NOTHING),  # the supervisor's flock; LOCK.raft and so on are those of its processes
     File("lost+found", Meaning.NOTHING),
-    # Who the member is (member_file.py). At most one of the first three counts, and a rename commits each step.
+    # The identity (member_file.py). At most one of the first three counts, and a rename commits each step.
     File(MEMBER, Meaning.NOT_EMPTY),
     File(MEMBER_MIGRATING, Meaning.NOT_EMPTY),  # storage/migrations/driver.py
     File(MEMBER_RESTORING, Meaning.NOT_EMPTY),  # restore/target_dirs.py

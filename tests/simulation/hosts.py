@@ -225,7 +225,7 @@ class Hosts(Observer):
             elif to == host.node.id and HEAD.unpack_from(parted(frame)[0])[2] == host.node.config.history_id:
                 host.node.from_peer(frame)
             else:
-                host.node.raft.receive("strangers", b"", frame)
+                host.node.raft.receive("other clusters", b"", frame)
 
 
 def await_true(run: Run, condition: Callable[[], object], seconds: int = 30) -> None:

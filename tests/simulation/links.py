@@ -70,7 +70,7 @@ class RaftLink:
             if port == "inquiries":
                 yield JoinRequest(source)
                 continue
-            if port == "strangers":
+            if port == "other clusters":
                 yield from self._sightings(frame)
                 continue
             item = self._from_peer(frame)
