@@ -44,6 +44,10 @@ class Member:
         self.link.send_introduction(0, log_id)
         self.inputs: list[object] = []
         self.ticks = 0
+        self.were_stuck: set[int] = set()
+
+    def has_confirmed(self, peer: int) -> bool:
+        return self.link._peers[peer].connections.probe.confirmed
 
     def turn(self) -> None:
         self.link.wait(idle=False, disk=False)
@@ -55,6 +59,7 @@ class Member:
                 self.link.send_introduced(item.sender, item.log_id, verdict, 0)
             elif isinstance(item, FromRemoved):
                 self.link.send_removed(item.sender, 9)
+        self.were_stuck.update(self.link.stuck_peers())
 
 
 class World:
@@ -103,6 +108,12 @@ class World:
 
         self.until(has_arrived)
         return request.body
+
+    def confirm(self, *members: Member) -> None:
+        """Wait until these use the connections that they have dialled. A member doubts its own when the other one's
+        first probe arrives, and replaces a connection that stays in doubt."""
+        others = {STAYER: MOVER, MOVER: STAYER}
+        self.until(lambda: all(member.has_confirmed(others[member.config.member_id]) for member in members))
 
     def caller(self, at: Member) -> Caller:
         socket = self._stack.enter_context(self._stack.enter_context(zmq.Context()).socket(zmq.DEALER))
@@ -164,7 +175,7 @@ def test_a_member_is_reached_at_its_new_address_and_later_at_its_url(world: Worl
 def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(world: World) -> None:
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
-    world.until(lambda: stayer.link._peers[MOVER].connections.probe.confirmed)
+    world.confirm(stayer)
     relay.freeze()
     world.redirect(relay, NOWHERE)
     mover.link.connect({}, {})
@@ -187,10 +198,12 @@ def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: st
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: url_of_stayer})
     world.deliver(stayer, mover)
     world.deliver(mover, stayer)
+    world.confirm(*([stayer, mover] if url_of_stayer == STAYER else [stayer]))
     assert not stayer.link.stuck_peers()
+    stayer.were_stuck.clear()
     accepted = relay.accepted
     relay.freeze(direction)
-    world.until(lambda: stayer.link.stuck_peers() == [MOVER])
+    world.until(lambda: stayer.were_stuck == {MOVER})
     world.deliver(stayer, mover)
     world.deliver(mover, stayer)
     world.until(lambda: relay.accepted > accepted and not stayer.link.stuck_peers() and not mover.link.stuck_peers())
@@ -214,7 +227,7 @@ def test_a_path_that_passes_only_probes_is_avoided_for_a_while(world: World, mon
 def test_a_message_may_take_longer_than_the_limit_on_silence(world: World) -> None:
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
-    world.until(lambda: world.deliver(stayer, mover) in relay.seen)
+    world.confirm(stayer, mover)
     relay.bytes_per_second = 32_000
     world.deliver(stayer, mover)
     accepted = relay.accepted
