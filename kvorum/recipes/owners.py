@@ -48,6 +48,8 @@ class _Attempt:
     """Its caller has released this caller's lost acquisition, and replaces it, as an `on_lost` does."""
     is_contested: bool = False
     """Another attempt has failed while this one had the lock."""
+    has_rival: bool = False
+    """It has waited for another attempt, or another has waited for it."""
 
     @property
     def is_orphan(self) -> bool:
@@ -101,6 +103,10 @@ class Owners:
                 self._attempts.pop(other, None)
         self._attempts[entry] = _Attempt(ref(caller), pool_job(), next(_moments), self._deputies.get(caller))
         self._exclude(caller)
+        rivals = [attempt for other, attempt in self._attempts.copy().items() if not other.ending.happened]
+        if len(rivals) > 1:
+            for attempt in rivals:
+                attempt.has_rival = True
 
     def end(self, entry: QueueEntry, caller: Caller) -> None:
         """The attempt has succeeded or failed."""
@@ -139,8 +145,8 @@ class Owners:
     def find(self, caller: Caller, *, uncontested: bool = False) -> QueueEntry | None:
         """The acquisition that the caller may use, if any. Raises OwnerUnknown.
 
-        uncontested: omit another caller's acquisition if an attempt has failed during it. That attempt may have been
-          made for this caller, which now asks for the result.
+        uncontested: omit another caller's acquisition if a second attempt has overlapped with it. The Lock then has
+          several users, and this caller may be one whose attempt has failed, still waits, or was never made.
         """
         principal = _principals.get(WeakKeyDictionary()).get(self, ref(caller))
         if (entry := self.own(caller) or self._latest_of(principal)) is not None:
@@ -151,7 +157,7 @@ class Owners:
         if len(unreleased) > 1:
             raise OwnerUnknown
         ((entry, attempt),) = unreleased.items()
-        return None if uncontested and attempt.is_contested else entry
+        return None if uncontested and (attempt.is_contested or attempt.has_rival) else entry
 
     def orphan_for(self, caller: Caller) -> QueueEntry | None:
         """A thread that has released its own lost acquisition may also release that of a successor that has ended."""

@@ -103,6 +103,49 @@ def test_anyone_else_uses_the_only_acquisition(client, other):
         assert other(lock.release)
 
 
+def test_a_thread_that_never_asked_does_not_see_a_contested_lock_as_acquired(client):
+    lock = Lock(client, "lock", TTL)
+    with ThreadPoolExecutor(1) as second:
+        with lock:
+            waiting = second.submit(lock.acquire)
+            eventually(lambda: len(client.get_prefix("lock/")) == 2)
+            assert (lock.is_acquired(), in_thread(lock.is_acquired)) == (True, False)
+        assert waiting.result(WAIT)
+        assert (second.submit(lock.is_acquired).result(WAIT), in_thread(lock.is_acquired)) == (True, False)
+        assert second.submit(lock.release).result(WAIT)
+    with lock:
+        assert in_thread(lock.is_acquired), "this acquisition has no rival"
+    assert not is_taken(client)
+
+
+def test_a_task_that_never_asked_does_not_release_a_contested_lock(cluster):
+    async def program(client, lock):
+        async def handle(amount):
+            try:
+                int(amount)
+                await lock.acquire()
+                entered.put_nowait(amount)
+                await may_leave.acquire()
+            finally:
+                if lock.is_acquired():
+                    await lock.release()
+
+        entered, may_leave = asyncio.Queue(), asyncio.Semaphore(0)
+        handlers = [asyncio.create_task(handle(amount)) for amount in "12"]
+        while len(await client.get_prefix("bystander/")) < 2:
+            await asyncio.sleep(0.01)
+        for queued in (2, 1):
+            await entered.get()
+            with pytest.raises(ValueError, match="three"):
+                await asyncio.create_task(handle("three"))
+            assert len(await client.get_prefix("bystander/")) == queued
+            may_leave.release()
+        await asyncio.gather(*handlers)
+        assert not await client.get_prefix("bystander/")
+
+    in_loop(cluster, "bystander", program)
+
+
 def test_a_lost_acquisition_counts_until_it_is_released(client, other):
     lock = Lock(client, "lock", TTL)
     with lock:
