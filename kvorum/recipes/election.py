@@ -14,10 +14,10 @@ from __future__ import annotations
 
 import contextlib
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from functools import partial
 from itertools import chain
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 from kvorum import _waiting, txn
 from kvorum import etcd_pb2 as pb
@@ -152,7 +152,7 @@ class Election(BaseElection):
         ttl: int = 60,
         *,
         lease: KeptLease | None = None,
-        on_lost: Callable[[Election], None] | None = None,
+        on_lost: Callable[[Election], object] | None = None,
     ) -> None:
         super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
@@ -192,7 +192,7 @@ class Election(BaseElection):
         return self._client.call(self._look())
 
     @generator_function
-    def observe(self) -> Iterator[Leader]:
+    def observe(self) -> Generator[Leader, None, None]:
         """Yield the current leader, then every new leader and every new value that a leader proclaims. Never ends.
 
         A leader that resigns before it was read may be left out. The iterator can be read on after an exception.
@@ -200,7 +200,7 @@ class Election(BaseElection):
         return GuardedGenerator(partial(self._observe, Observed(), leader_in), restarts=True)
 
     @generator_function
-    def observe_response(self) -> Iterator[pb.RangeResponse]:
+    def observe_response(self) -> Generator[pb.RangeResponse, None, None]:
         """Like observe(), but yields a RangeResponse with one key each."""
         return GuardedGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
 
@@ -229,7 +229,7 @@ class Election(BaseElection):
         entry = self._entry
         run(self._client, self._close(entry), abandoning(entry))
 
-    def __enter__(self) -> Election:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

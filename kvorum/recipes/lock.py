@@ -16,7 +16,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import Any, Self
 from weakref import ref
 
 from kvorum import _waiting
@@ -209,7 +209,7 @@ class Lock(BaseLock, SyncHolder):
         ttl: int = 60,
         *,
         lease: KeptLease | None = None,
-        on_lost: Callable[[Any], None] | None = None,
+        on_lost: Callable[[Any], object] | None = None,
     ) -> None:
         super().__init__(client._keeper, name, ttl, lease, on_lost)
         self._client = client
@@ -248,7 +248,7 @@ class Lock(BaseLock, SyncHolder):
         self._client.call(api.refresh_lease(_required(self._entry()).lease.id))
         self.check()
 
-    def __enter__(self) -> Lock:
+    def __enter__(self) -> Self:
         self.acquire()
         self._owners.enter_block(self._caller())
         return self

@@ -17,7 +17,8 @@ import contextlib
 import sys
 import threading
 import time
-from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from collections.abc import Callable, Container, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from typing import TYPE_CHECKING, Self, TypeVar, overload
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
@@ -33,6 +34,7 @@ __all__ = ["View"]
 
 RETRY_SECONDS = 0.5
 
+T = TypeVar("T")
 Changes = dict[bytes, bytes | None]
 Changed = Callable[[Changes], object]
 
@@ -94,7 +96,23 @@ class _Items(ItemsView[bytes, bytes]):
         return iter(self._mapping._current().items())
 
 
-class BaseView(Mapping[bytes, bytes]):
+class _AnyKeyLookups(Container[Key]):
+    """Tells type checkers that get() and `in` accept a str too. Mapping implements both with __getitem__()."""
+
+    if TYPE_CHECKING:
+
+        @overload
+        def get(self, key: Key) -> bytes | None: ...
+        @overload
+        def get(self, key: Key, default: bytes) -> bytes: ...
+        @overload
+        def get(self, key: Key, default: T) -> bytes | T: ...
+        def get(self, key: Key, default: object = None) -> object: ...
+
+        def __contains__(self, key: object) -> bool: ...
+
+
+class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
     """The state of a view, for both clients."""
 
     def __init__(self, prefix: Key, on_change: Changed | None) -> None:
@@ -142,7 +160,7 @@ class BaseView(Mapping[bytes, bytes]):
                 raise self._failure.with_traceback(None)
         return self._state
 
-    def _holds(self, predicate: Callable[[Mapping[bytes, bytes]], bool]) -> bool:
+    def _holds(self, predicate: Callable[[Self], bool]) -> bool:
         self._current()
         return predicate(self)
 
@@ -257,7 +275,7 @@ class View(BaseView):
         """
         return self.wait_for(lambda _: self._announced >= revision, timeout)
 
-    def wait_for(self, true: Callable[[Mapping[bytes, bytes]], bool], timeout: float | None = None) -> bool:
+    def wait_for(self, true: Callable[[Self], bool], timeout: float | None = None) -> bool:
         """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
         self._current()  # in a forked child, the condition may be locked
         with self._changed:
@@ -274,7 +292,7 @@ class View(BaseView):
             if self._thread is not threading.current_thread():
                 self._thread.join()
 
-    def __enter__(self) -> View:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

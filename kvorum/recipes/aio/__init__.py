@@ -20,7 +20,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import Any, Self
 
 from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
@@ -139,7 +139,7 @@ class Election(BaseElection):
         entry = self._entry
         await run(self._client, self._close(entry), abandoning(entry), shielded=True)
 
-    async def __aenter__(self) -> Election:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

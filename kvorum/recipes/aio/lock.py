@@ -9,7 +9,7 @@ import asyncio
 import inspect
 import sys
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from kvorum import _waiting
 from kvorum.core.interfaces import AsyncClient, KeptLease
@@ -139,7 +139,7 @@ class Lock(BaseLock, AsyncHolder):
         entry = find()
         return await run(self._client, self._release(entry, caller), abandoning(entry), shielded=True)
 
-    async def __aenter__(self) -> Lock:
+    async def __aenter__(self) -> Self:
         await self.acquire()
         self._owners.enter_block(self._caller())
         return self

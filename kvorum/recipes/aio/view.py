@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
+from typing import Self
 
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, AsyncWatch
@@ -91,7 +92,7 @@ class View(BaseView):
         """
         return await self.wait_for(lambda _: self._announced >= revision, timeout)
 
-    async def wait_for(self, true: Callable[[Mapping[bytes, bytes]], bool], timeout: float | None = None) -> bool:
+    async def wait_for(self, true: Callable[[Self], bool], timeout: float | None = None) -> bool:
         """Wait until `true(view)`. False after `timeout` seconds, or if the view is closed."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout):
@@ -110,7 +111,7 @@ class View(BaseView):
                 with contextlib.suppress(ClientClosed):
                     self._task.result()
 
-    async def __aenter__(self) -> View:
+    async def __aenter__(self) -> Self:
         await self.start()
         return self
 
