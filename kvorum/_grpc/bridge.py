@@ -4,15 +4,28 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc import streams
 from kvorum._grpc.http2 import Http2, Metadata
+from kvorum._grpc.snapshots import Snapshots
+from kvorum._grpc.statuses import NOT_GRPC, Unprocessed
+from kvorum._grpc.watches import Watches
 from kvorum.core.client_urls import ClientUrl
+from kvorum.core.connection import GOING_AWAY, SNAPSHOT_ID, UNPROCESSED
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
+
+_NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
+_LEARNER = "rpc not supported for learner"
+
+
+class _Running(NamedTuple):
+    task: asyncio.Task[None]
+    inbox: asyncio.Queue[bytes]
+    is_call: bool
 
 
 class Bridge:
@@ -22,11 +35,36 @@ class Bridge:
         self, url: ClientUrl, connection: Http2, tasks: asyncio.TaskGroup, respond: Callable[[bytes], None]
     ) -> None:
         self._url, self._connection, self._tasks, self._respond = url, connection, tasks, respond
-        self._running: dict[int, tuple[asyncio.Task[None], asyncio.Queue[bytes]]] = {}
-        self._snapshots = streams.Snapshots(connection, tasks)
+        self._running: dict[int, _Running] = {}
+        self._snapshots = Snapshots(connection, tasks, self._announce_remainder)
+        self._watches = Watches(connection, tasks)
         self._token = b""
         self._is_kvorum = True  # until Hello turns out to be unknown
         self._is_for_watches = False
+        self._hello_id = 0  # the last stream of the first Hello; 0 until that has succeeded
+        self._is_draining = False  # the channel has been told of GOAWAY
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether serve() is about to raise, so that no record may be handled."""
+        return self._connection.has_ended and not self._is_draining
+
+    async def serve(self) -> None:
+        """Raises OSError or EOFError when the connection has ended, and each call with a known outcome has its reply.
+
+        After GOAWAY it returns instead. The server may close the connection as soon as it has sent everything, but the
+        channel still fetches the rest of its streams.
+        """
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._connection.serve(self.server_is_stopping))
+                tasks.create_task(self._connection.keep_alive())
+        except* (OSError, EOFError):
+            self._connection.end()
+            if self.is_finished:
+                if calls := [running.task for running in self._running.values() if running.is_call]:
+                    await asyncio.wait(calls)
+                raise
 
     def handle(self, record: Record) -> None:
         if record.kind == Kind.TOKEN:
@@ -35,31 +73,46 @@ class Bridge:
             metadata = [(b"token", self._token)] if record.status else []
             inbox: asyncio.Queue[bytes] = asyncio.Queue()
             task = self._tasks.create_task(self._run(record, metadata, inbox))
-            self._running[record.id] = task, inbox
+            self._running[record.id] = _Running(task, inbox, record.kind == Kind.CALL)
         elif record.id not in self._running:
             pass  # it has just ended
         elif record.kind == Kind.STREAM_CLOSE:
-            self._running.pop(record.id)[0].cancel()
+            self._running.pop(record.id).task.cancel()
         else:
-            self._running[record.id][1].put_nowait(record.payload)
+            self._running[record.id].inbox.put_nowait(record.payload)
 
     def server_is_stopping(self) -> None:
-        if self._is_for_watches:
-            raise ConnectionError("is stopping")
-        self._respond(wire.encode(0, Kind.REPLY, 0, 0, b""))
+        """GOAWAY counts as a failure if it has an error or leaves no call, so that the next dial has a backoff."""
+        connection = self._connection
+        if not self._hello_id:
+            return  # Hello reports it
+        if self._is_for_watches:  # they resume on the next connection
+            raise ConnectionError(connection.complaint or "is stopping")
+        self._is_draining = True
+        if connection.complaint or connection.accepted_id <= self._hello_id:
+            self._respond(wire.encode(0, Kind.REPLY, 0, 0, (connection.complaint or _NO_CALLS).encode()))
+        else:
+            self._announce_remainder()
+
+    def _announce_remainder(self) -> None:
+        if self._is_draining:
+            snapshots = b"".join(map(SNAPSHOT_ID.pack, self._snapshots.open))
+            self._respond(wire.encode(0, Kind.REPLY, GOING_AWAY, 0, snapshots))
 
     async def _run(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> None:
-        is_call, status, payload = record.kind == Kind.CALL, 0, b""
+        is_call = record.kind == Kind.CALL
+        status, payload = 0, b""
         try:
             if is_call:
                 payload = await self._call(Method(record.method), record.payload, metadata)
             else:
                 await self._stream(record, metadata, inbox)
         except KvorumError as error:
-            status, payload = error.code, error.text.encode()
-            if error.text.endswith("rpc not supported for learner"):  # etcd 3.4 reports this refusal as an outage
-                status = Code.FAILED_PRECONDITION
-        del self._running[record.id]
+            if isinstance(error, errors.ConnectionLost) and self.is_finished:
+                return  # the socket's end tells the channel, with the reason
+            status, payload = _status_of(error), error.text.encode()
+        finally:
+            self._running.pop(record.id, None)
         self._respond(
             wire.encode(record.method, Kind.REPLY if is_call else Kind.STREAM_CLOSE, status, record.id, payload)
         )
@@ -78,25 +131,38 @@ class Bridge:
             self._respond(wire.encode(record.method, Kind.STREAM_MESSAGE, 0, record.id, message))
 
         if record.method == Method.WATCH:
-            return streams.watch(self._connection, metadata, inbox, deliver, is_kvorum=self._is_kvorum)
+            return self._watches.serve(metadata, inbox, deliver, is_kvorum=self._is_kvorum)
         return streams.range_stream(self._connection, record.payload, metadata, inbox, deliver)
 
     async def _hello(self, request: pb.HelloRequest, metadata: Metadata) -> pb.HelloResponse:
         """The response names no native address, so that the members are reached by their client URLs."""
         self._is_for_watches = request.watches
-        hello = await self._kvorums_hello(metadata) or pb.HelloResponse(header=await self._etcds_header(metadata))
+        try:
+            hello = await self._kvorums_hello(metadata) or pb.HelloResponse(header=await self._etcds_header(metadata))
+        except Unprocessed:
+            self._require_first_call()
+            raise
+        self._require_first_call()
+        self._hello_id = self._hello_id or self._connection.accepted_id
         hello.protocol, hello.sessions, hello.cancellation, hello.watches = wire.PROTOCOL, False, True, request.watches
         del hello.members[:]
         hello.members.add(member_id=hello.header.member_id, name=hello.name)
         return hello
+
+    def _require_first_call(self) -> None:
+        if self._hello_id or self._connection.takes_calls:
+            return
+        if self._connection.has_gone_away:
+            raise errors.Unavailable(self._connection.complaint or _NO_CALLS)
+        raise errors.ConnectionLost
 
     async def _kvorums_hello(self, metadata: Metadata) -> pb.HelloResponse | None:
         if self._is_kvorum:
             request = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
             try:
                 response = await self._connection.unary(METHODS[Method.HELLO].path, request, metadata, limited=False)
-            except errors.Refused as error:
-                if error.code is not Code.UNIMPLEMENTED:
+            except KvorumError as error:
+                if not _is_unknown_method(error):
                     raise
                 self._is_kvorum = False
             else:
@@ -111,8 +177,26 @@ class Bridge:
         for method in (Method.MEMBER_LIST, Method.STATUS):
             try:
                 response = await self._connection.unary(METHODS[method].path, b"", metadata, limited=False)
-            except KvorumError:  # if the cause matters, the command's own request reports it
-                continue
+            except KvorumError as error:
+                if error.code is Code.UNAVAILABLE and not error.text.endswith(_LEARNER):
+                    raise  # an outage must not let another cluster pass
+                continue  # if the cause matters, the command's own request reports it
             kind = pb.StatusResponse if method is Method.STATUS else pb.MemberListResponse
             return kind.FromString(response).header
         return pb.ResponseHeader()
+
+
+def _status_of(error: KvorumError) -> int:
+    if isinstance(error, Unprocessed):
+        return UNPROCESSED
+    if error.text.endswith(_LEARNER):  # etcd 3.4 reports this refusal as an outage
+        return Code.FAILED_PRECONDITION
+    return error.code
+
+
+def _is_unknown_method(error: KvorumError) -> bool:
+    """A proxy that passes on only etcd's services may deny the others, or serve a web site for them."""
+    if error.code is Code.UNIMPLEMENTED:
+        return True
+    is_from_server = error.text.startswith(("etcdserver:", "kvorum:")) and not error.text.startswith(NOT_GRPC)
+    return not is_from_server and error.code in (Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.UNKNOWN)

@@ -87,7 +87,11 @@ async def _connect(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
         return Http2(*streams, "localhost", url.options)
     parts = urlsplit(url)
     streams = await asyncio.open_connection(
-        parts.hostname, parts.port, ssl=context, happy_eyeballs_delay=NEXT_ADDRESS_SECONDS
+        parts.hostname,
+        parts.port,
+        ssl=context,
+        server_hostname=(parts.hostname or "").removesuffix(".") if context else None,  # RFC 6066, section 3
+        happy_eyeballs_delay=NEXT_ADDRESS_SECONDS,
     )
     return Http2(*streams, parts.netloc, url.options)
 

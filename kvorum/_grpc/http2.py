@@ -4,30 +4,38 @@
 
 A stream's window reopens only as its messages are read, so an unread call holds at most WINDOW_BYTES. The connection's
 window reopens at once, so that such a call delays no other.
+
+GOAWAY names the last stream that the server may process. Those up to it go on. The others, and all later calls, end as
+Unprocessed. A second GOAWAY can lower the limit. What has arrived stays readable after the connection's end.
 """
 
 from __future__ import annotations
 
 import asyncio
+import os
+import socket
 import struct
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from time import monotonic
-from urllib.parse import unquote
 
 from h2 import events
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.errors import ErrorCodes
-from h2.exceptions import ProtocolError, StreamClosedError
+from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 
 from kvorum import errors
+from kvorum._grpc import statuses
+from kvorum._grpc.statuses import Unprocessed
 from kvorum.core.client_urls import GrpcOptions
 from kvorum.errors import Code
 
 WINDOW_BYTES = 4 << 20
 MESSAGE_BYTES_MAX = (1 << 31) - 1
+STREAM_ID_MAX = (1 << 31) - 1
 PING_SECONDS_MIN = 1.0
 """kvorum closes a connection that floods it with SETTINGS frames."""
 UPLOAD_BYTES_PER_SECOND_MIN = 8000
@@ -37,10 +45,14 @@ Metadata = Sequence[tuple[bytes, bytes]]
 
 _PREFIX = struct.Struct(">BI")
 _FRAME_HEADER_BYTES, _SETTINGS, _GOAWAY = 9, 4, 7
+_GOAWAY_FIELDS = struct.Struct(">II")
+_READ_BYTES = 1 << 18
+_DEBUG_BYTES_MAX = 200
+_UNLIMITED = GrpcOptions()
 _HEADERS = (
     (b"content-type", b"application/grpc"),
     (b"te", b"trailers"),
-    (b"user-agent", b"kvorumctl"),
+    (b"user-agent", b"kvorum-python"),
 )
 
 
@@ -49,21 +61,38 @@ class NotHttp2(ConnectionError):
 
 
 class Http2:
-    """Call handshake(), and keep serve() and keep_alive() running. When one of them raises, cancel all calls."""
+    """Call handshake(), and keep serve() and keep_alive() running. When one of them raises, call end()."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, authority: str, options: GrpcOptions
     ) -> None:
+        self.has_gone_away = self.has_ended = False
+        self.accepted_id = 0
+        """The last stream that has been opened and not rejected by GOAWAY."""
+        self.complaint = ""
+        """The error that GOAWAY has reported, if any."""
         self._options = options
         self._reader, self._writer = reader, writer
+        self._pid = os.getpid()
         scheme = b"https" if writer.get_extra_info("ssl_object") else b"http"
         self._target = ((b":method", b"POST"), (b":scheme", scheme), (b":authority", authority.encode()))
-        self._h2 = H2Connection(H2Configuration(validate_outbound_headers=False, validate_inbound_headers=False))
+        configuration = H2Configuration(
+            validate_outbound_headers=False,
+            normalize_outbound_headers=False,
+            validate_inbound_headers=False,
+            normalize_inbound_headers=False,
+        )
+        self._h2 = H2Connection(configuration)
         self._calls: dict[int, Call] = {}
-        self._changed = asyncio.Event()  # a window or the limit on streams may have room again
+        self._waiting: deque[asyncio.Future[None]] = deque()  # for the server's limit on streams
+        self._changed = asyncio.Event()  # a window may have room again, or a call has ended
         self._heard = asyncio.Event()
         self._heard_at = monotonic()
-        self._is_going_away = False
+        self._on_goaway: Callable[[], None] = lambda: None
+
+    @property
+    def takes_calls(self) -> bool:
+        return not (self.has_gone_away or self.has_ended)
 
     async def handshake(self) -> None:
         """Raises OSError or EOFError."""
@@ -74,23 +103,25 @@ class Http2:
         header = await self._reader.readexactly(_FRAME_HEADER_BYTES)
         if header[0] or header[3] != _SETTINGS:
             raise NotHttp2("does not speak gRPC")
-        self._handle(await self._frame(header))
+        self._handle(header + await self._reader.readexactly(int.from_bytes(header[:3])))
+        self._flush()
 
     async def serve(self, on_goaway: Callable[[], None]) -> None:
-        """Read frames until the connection ends, which raises OSError or EOFError."""
-        while True:
-            frame = await self._frame(await self._reader.readexactly(_FRAME_HEADER_BYTES))
-            if frame[3] != _GOAWAY:
-                self._handle(frame)
-                continue
-            # h2 would accept no further frame, but a server that is stopping still completes its calls.
-            self._is_going_away = True
-            on_goaway()
-            last_stream = int.from_bytes(frame[_FRAME_HEADER_BYTES:][:4])
-            for id, call in self._calls.items():
-                if id > last_stream:
-                    call.end(errors.Stopped())
+        """Read frames until the connection ends, which raises OSError or EOFError. `on_goaway` is called once."""
+        self._on_goaway = on_goaway
+        unread = bytearray()
+        while data := await self._reader.read(_READ_BYTES):
+            self._heard_at = monotonic()
+            self._heard.set()
+            unread += data
+            while len(unread) >= (size := _FRAME_HEADER_BYTES + int.from_bytes(unread[:3])):
+                self._handle(bytes(unread[:size]))
+                del unread[:size]
+            if (used := WINDOW_BYTES - self._h2.inbound_flow_control_window) >= WINDOW_BYTES // 4:
+                self._h2.increment_flow_control_window(used)
             self._changed.set()
+            self._flush()
+        raise EOFError
 
     async def keep_alive(self) -> None:
         """Raises TimeoutError if the server stays silent after a ping. Any frame counts, because on a slow link the
@@ -116,25 +147,40 @@ class Http2:
             except TimeoutError:
                 raise TimeoutError("does not respond to pings") from None
 
+    def end(self) -> None:
+        """Close the connection, and end its calls."""
+        self.close()
+        self.has_ended = True
+        self._wake_all()
+        for call in self._calls.values():
+            call.end(errors.ConnectionLost())
+
     def close(self) -> None:
+        if self._pid != os.getpid() or self._writer.is_closing():
+            return
+        with suppress(OSError):  # a forked child has a copy of the descriptor, which would keep the connection open
+            self._writer.get_extra_info("socket").shutdown(socket.SHUT_RDWR)
         self._writer.transport.abort()
 
     @asynccontextmanager
     async def call(self, path: str, metadata: Metadata, *, limited: bool = True) -> AsyncIterator[Call]:
         """Start a call. The end of the block cancels it, unless it is complete. `limited`: the user's size limits
         apply."""
-        while len(self._calls) >= self._h2.remote_settings.max_concurrent_streams:
-            await self._change()
-        if self._is_going_away:
-            raise errors.Stopped
-        id = self._h2.get_next_available_stream_id()
+        while self.takes_calls and not self._has_room():
+            await self._turn()
+        if not self.takes_calls or self._writer.is_closing():
+            raise Unprocessed
+        id = self.accepted_id = self._h2.get_next_available_stream_id()
         self._h2.send_headers(id, [*self._target, (b":path", path.encode()), *_HEADERS, *metadata])
-        call = self._calls[id] = Call(self, id, self._options if limited else GrpcOptions())
+        call = self._calls[id] = Call(self, id, self._options if limited else _UNLIMITED)
         try:
+            if id >= STREAM_ID_MAX:
+                self._go_away(id)
+            self._admit_next()
             yield call
         finally:
             del self._calls[id]
-            self._changed.set()
+            self._admit_next()
             with suppress(ProtocolError):  # the stream or the connection has ended
                 self._h2.reset_stream(id, ErrorCodes.CANCEL)
                 self._flush()
@@ -159,10 +205,11 @@ class Http2:
                 continue
             self._h2.send_data(call.id, data[at : at + room], end_stream=last and at + room >= len(data))
             at += room
+            call.may_be_processed |= at >= len(data)
         self._flush()
 
     def reopen_window(self, call: Call, count: int) -> None:
-        with suppress(StreamClosedError):
+        with suppress(ProtocolError, KeyError):  # the stream has ended
             self._h2.increment_flow_control_window(count, call.id)
         self._flush()
 
@@ -170,24 +217,67 @@ class Http2:
         self._changed.clear()
         await self._changed.wait()
 
-    async def _frame(self, header: bytes) -> bytes:
-        frame = header + await self._reader.readexactly(int.from_bytes(header[:3]))
-        self._heard_at = monotonic()
-        self._heard.set()
-        return frame
+    def _has_room(self) -> bool:
+        return len(self._calls) < self._h2.remote_settings.max_concurrent_streams
+
+    async def _turn(self) -> None:
+        """Wait until a stream may be free. One call is woken at a time, because thousands can wait."""
+        turn = asyncio.get_running_loop().create_future()
+        self._waiting.append(turn)
+        try:
+            await turn
+        except asyncio.CancelledError:
+            self._admit_next()
+            raise
+
+    def _admit_next(self) -> None:
+        while self._waiting and (self._has_room() or not self.takes_calls):
+            if not (turn := self._waiting.popleft()).done():
+                turn.set_result(None)
+                if self.takes_calls:
+                    return
+
+    def _wake_all(self) -> None:
+        self._admit_next()
+        self._changed.set()
 
     def _handle(self, frame: bytes) -> None:
+        if frame[3] == _GOAWAY:  # h2 would accept no further frame
+            self._read_goaway(frame[_FRAME_HEADER_BYTES:])
+            return
         try:
             happened = self._h2.receive_data(frame)
         except ProtocolError as error:
             raise ConnectionError(f"violates HTTP/2: {error}") from None
         for event in happened:
-            if call := self._calls.get(getattr(event, "stream_id", 0)):
+            if isinstance(event, events.RemoteSettingsChanged):
+                self._stream_limit_changed()
+            elif call := self._calls.get(getattr(event, "stream_id", 0)):
                 call.handle(event)
-        if (used := WINDOW_BYTES - self._h2.inbound_flow_control_window) >= WINDOW_BYTES // 4:
-            self._h2.increment_flow_control_window(used)
-        self._changed.set()
-        self._flush()
+
+    def _stream_limit_changed(self) -> None:
+        for call in list(self._calls.values())[self._h2.remote_settings.max_concurrent_streams :]:
+            call.exceeds_limit = True
+        self._admit_next()
+
+    def _read_goaway(self, payload: bytes) -> None:
+        if len(payload) < _GOAWAY_FIELDS.size:
+            raise ConnectionError("violates HTTP/2: GOAWAY is too short")
+        last_id, code = _GOAWAY_FIELDS.unpack_from(payload)
+        if code:
+            debug = payload[_GOAWAY_FIELDS.size :][:_DEBUG_BYTES_MAX].decode("utf-8", "replace")
+            self.complaint = f"has sent GOAWAY with {statuses.name_of(code)}" + (f": {debug!r}" if debug else "")
+        self._go_away(last_id & STREAM_ID_MAX)
+
+    def _go_away(self, last_id: int) -> None:
+        self.accepted_id = min(self.accepted_id, last_id)
+        for id, call in self._calls.items():
+            if id > last_id:
+                call.end(errors.Stopped() if call.has_response else Unprocessed())
+        if not self.has_gone_away:
+            self.has_gone_away = True
+            self._wake_all()
+            self._on_goaway()
 
     def _flush(self) -> None:
         if (data := self._h2.data_to_send()) and not self._writer.is_closing():
@@ -198,15 +288,24 @@ class Call:
     """One task may send while another receives."""
 
     def __init__(self, connection: Http2, id: int, limits: GrpcOptions) -> None:
-        self.id, self.has_ended = id, False
+        self.id = id
+        self.has_ended = False
+        self._error: errors.KvorumError | None = None
+        self.may_be_processed = False
+        """A whole request has been sent."""
+        self.exceeds_limit = False
+        """The server has lowered its limit on streams while the call was on its way."""
         self.unconfirmed_bytes = 0
         """The size of the requests since the last response."""
         self._connection, self._limits = connection, limits
         self._headers: dict[bytes, bytes] = {}
         self._data = bytearray()
         self._unacknowledged = 0
-        self._error: errors.KvorumError | None = None
         self._arrived = asyncio.Event()
+
+    @property
+    def has_response(self) -> bool:
+        return bool(self._headers)
 
     async def send(self, message: bytes, *, last: bool) -> None:
         if 0 < (limit := self._limits.request_bytes_max) < len(message):
@@ -232,23 +331,29 @@ class Call:
     def handle(self, event: events.Event) -> None:
         if isinstance(event, events.ResponseReceived | events.TrailersReceived):
             self._headers.update((name, value) for name, value in event.headers)
-            if not self._headers.get(b"content-type", b"").startswith(b"application/grpc"):
-                self.end(_error_of(self._headers))
+            if isinstance(event, events.ResponseReceived) and not statuses.is_grpc(self._headers):
+                self.end(statuses.error_of(self._headers))
         elif isinstance(event, events.DataReceived) and not self.has_ended:
             self._data += event.data
             self.unconfirmed_bytes = 0
             self._unacknowledged += event.flow_controlled_length
             self._arrived.set()
         elif isinstance(event, events.StreamEnded):
-            self.end(_error_of(self._headers))
+            self.end(statuses.error_of(self._headers))
         elif isinstance(event, events.StreamReset):
-            text = f"kvorum: the server has reset the call (HTTP/2 error {event.error_code})"
-            self.end(errors.Ambiguous(text, Code.UNAVAILABLE))
+            self.end(Unprocessed() if self._is_rejected(event.error_code) else statuses.reset_error(event.error_code))
 
     def end(self, error: errors.KvorumError | None) -> None:
         if not self.has_ended:
-            self.has_ended, self._error = True, error
+            self.has_ended = True
+            self._error = error
             self._arrived.set()
+
+    def _is_rejected(self, code: int) -> bool:
+        """REFUSED_STREAM alone is no proof (statuses.RefusedStream)."""
+        if code != ErrorCodes.REFUSED_STREAM or self.has_response:
+            return False
+        return self.exceeds_limit or not self.may_be_processed
 
     def _next_message(self) -> bytes | None:
         if len(self._data) < _PREFIX.size:
@@ -264,11 +369,3 @@ class Call:
         message = bytes(memoryview(self._data)[_PREFIX.size : end])
         del self._data[:end]
         return message
-
-
-def _error_of(headers: dict[bytes, bytes]) -> errors.KvorumError | None:
-    status = headers.get(b"grpc-status", b"")
-    if not status.isdigit():  # from a proxy, which may have passed the request on
-        http = headers.get(b":status", b"").decode("latin-1")
-        return errors.Ambiguous(f"kvorum: the response is not gRPC (HTTP status {http})", Code.UNAVAILABLE)
-    return errors.from_wire(int(status), unquote(headers.get(b"grpc-message", b""))) if int(status) else None

@@ -1,18 +1,21 @@
 """A gRPC connection with the interface of kvorum.transport.Socket.
 
 Like ZeroMQ's I/O thread, its thread responds to pings and notices the connection's end while the program does something
-else. It connects once.
+else. It connects once. The thread ends with the connection, or when the socket is closed or collected. A forked child
+has no such thread, and leaves its parent's connection alone.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import selectors
 import socket
 import ssl
 import threading
+import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
 from typing import Any
 
@@ -21,7 +24,9 @@ from google.protobuf.message import DecodeError
 from kvorum import wire
 from kvorum._grpc.bridge import Bridge
 from kvorum._grpc.dialing import Misconfigured, dial
+from kvorum._grpc.statuses import Unprocessed
 from kvorum.core.client_urls import ClientUrl
+from kvorum.core.connection import UNPROCESSED
 from kvorum.errors import Code
 from kvorum.keys import Curve
 
@@ -48,81 +53,136 @@ class GrpcSocket:
         self.up = self.foreign = False
         self.unread = self.monitor_unread = True
         self.reason = ""
-        self._readable, self._bell = socket.socketpair()
-        self._readable.setblocking(False)
-        self._bell.setblocking(False)
-        self.fds: tuple[int, ...] = (self._readable.fileno(),)
-        self._url = url
-        self._requests: asyncio.Queue[bytes] = asyncio.Queue()
-        self._responses: deque[bytes] = deque()
-        self._ending = ""  # becomes `reason` in the owner's thread
-        self._loop = _Loop()
-        self._task = self._loop.create_task(self._serve())
-        threading.Thread(target=self._run, name="kvorum-grpc", daemon=True).start()
+        self._worker = _Worker(url)
+        self.fds: tuple[int, ...] = (self._worker.readable.fileno(),)
+        self._finalizer = weakref.finalize(self, self._worker.close)
+        self._finalizer.atexit = False  # exit handlers and daemon threads may still use the socket
+        threading.Thread(target=self._worker.run, name="kvorum-grpc", daemon=True).start()
 
     def send(self, batch: bytes) -> bool:
         """False if the connection has ended, so that the batch was not sent."""
-        return not self._ending and self._in_thread(lambda: self._requests.put_nowait(batch))
+        return self._worker.submit(batch)
 
     def receive(self) -> bytes | None:
-        if not self._responses:
+        responses = self._worker.responses
+        if not responses:
             with suppress(BlockingIOError):
-                self._readable.recv(1 << 16)
-        return self._responses.popleft() if self._responses else None
+                self._worker.readable.recv(1 << 16)
+        return responses.popleft() if responses else None
 
     def read_monitor(self) -> None:
         """The socket counts as up at once: Hello waits for the handshakes, and reports their mistakes."""
-        self.up, self.reason = True, self.reason or self._ending
+        self.up = True
+        self.reason = self.reason or self._worker.ending
 
     def abandon(self, reason: str) -> None:
         self.reason = reason
 
     def close(self) -> None:
-        self._in_thread(self._task.cancel)
-        self._readable.close()
+        self._worker.close()
+        self._finalizer.detach()  # only now: it finishes a close that an exception has interrupted
 
-    def _in_thread(self, function: Callable[[], object]) -> bool:
+
+class _Worker:
+    """The thread's side. It does not refer to the GrpcSocket, which could otherwise never be collected."""
+
+    def __init__(self, url: ClientUrl) -> None:
+        self.readable, self._bell = socket.socketpair()
+        self.readable.setblocking(False)
+        self._bell.setblocking(False)
+        self.responses: deque[bytes] = deque()
+        self.ending = ""
+        """Why the connection has ended. It is set after the last response."""
+        self._url = url
+        self._pid = os.getpid()
+        self._requests: deque[bytes] = deque()
+        self._has_requests = asyncio.Event()
+        self._takes_requests = True
+        self._loop = _Loop(selectors.PollSelector())  # a forked child would share the state of epoll
+        self._task = self._loop.create_task(self._serve())
+
+    def submit(self, batch: bytes) -> bool:
+        """For the owner's thread. Whoever takes a batch from the queue accounts for it."""
+        self._requests.append(batch)
+        if self._takes_requests:
+            self._in_thread(self._has_requests.set)
+            return True
         try:
-            self._loop.call_soon_threadsafe(function)
-        except RuntimeError:  # the loop has ended
-            return False
-        return True
+            self._requests.pop()
+        except IndexError:
+            return True
+        return False
 
-    def _run(self) -> None:
-        with self._bell, closing(self._loop):  # closing the bell wakes the owner
+    def close(self) -> None:
+        """For any thread."""
+        if os.getpid() == self._pid:
+            self._in_thread(self._task.cancel)
+        self.readable.close()
+
+    def run(self) -> None:
+        with self._bell, closing(self._loop):
+            reason = "connection closed"
             try:
                 with suppress(asyncio.CancelledError):
                     self._loop.run_until_complete(self._task)
             except* (OSError, EOFError, DecodeError, UnicodeError) as failures:
-                self._ending = _describe(failures.exceptions[0])
+                reason = _describe(failures)
             finally:
-                self._ending = self._ending or "connection closed"
+                self._return_requests()
+                self.ending = reason
+                with suppress(OSError):  # unlike close(), this wakes the owner even if a forked child has a copy
+                    self._bell.shutdown(socket.SHUT_WR)
+
+    def _in_thread(self, function: Callable[[], object]) -> None:
+        with suppress(RuntimeError):  # the loop has ended
+            self._loop.call_soon_threadsafe(function)
 
     async def _serve(self) -> None:
         try:
             connection = await dial(self._url)
         except Misconfigured as mistake:
-            (hello,) = wire.decode(await self._requests.get())
+            await self._has_requests.wait()
+            hello = next(self._records())
             text = f"{self._url}: {mistake}".encode(errors="replace")
             self._respond(wire.encode(hello.method, wire.Kind.REPLY, Code.FAILED_PRECONDITION, hello.id, text))
             return
         with closing(connection):
             async with asyncio.TaskGroup() as tasks:
                 bridge = Bridge(self._url, connection, tasks, self._respond)
-                tasks.create_task(connection.serve(bridge.server_is_stopping))
-                tasks.create_task(connection.keep_alive())
+                tasks.create_task(bridge.serve())
                 while True:
-                    batch = await self._requests.get()
-                    for record in wire.decode(batch, bytes_max=len(batch)):
+                    await self._has_requests.wait()
+                    self._has_requests.clear()
+                    if bridge.is_finished:
+                        continue  # a new task would be cancelled without a reply
+                    for record in self._records():
                         bridge.handle(record)
 
+    def _records(self) -> Iterator[wire.Record]:
+        while True:
+            try:
+                batch = self._requests.popleft()
+            except IndexError:
+                return
+            yield from wire.decode(batch, bytes_max=len(batch))
+
+    def _return_requests(self) -> None:
+        """The calls in the queue have not left this process, so their outcome is known."""
+        self._takes_requests = False
+        for record in self._records():
+            if record.kind == wire.Kind.CALL and record.method != wire.Method.HELLO:
+                text = Unprocessed.text.encode()
+                self._respond(wire.encode(record.method, wire.Kind.REPLY, UNPROCESSED, record.id, text))
+
     def _respond(self, batch: bytes) -> None:
-        self._responses.append(batch)
+        self.responses.append(batch)
         with suppress(BlockingIOError, ConnectionError):  # the owner has been woken, or has closed the socket
             self._bell.send(b"!")
 
 
-def _describe(error: Exception) -> str:
+def _describe(error: BaseException) -> str:
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
     if isinstance(error, socket.gaierror | UnicodeError):
         return f"cannot resolve the host name: {error}"
     if isinstance(error, OSError) and error.errno and not isinstance(error, ssl.SSLError):

@@ -21,6 +21,8 @@ A *connection* goes through these phases:
 New calls go to the current connection only. If a node responds but cannot serve (no leader, timed out), or does not
 respond within the deadlines, and a new connection may lead to another node, its connection is drained: it gets no new
 calls. The pending calls that are safe to repeat move on (kvorum.core.probe), and the others wait for their responses.
+A gRPC connection is also drained after GOAWAY. Then its streams go on (kvorum.core.remainder), and the calls that the
+server has not seen are sent again, also writes.
 
 A pending read that times out, is cancelled or moves on is cancelled at its node, which then sends no response.
 
@@ -44,19 +46,20 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
-from kvorum.core.connection import Connection, Phase
+from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
 from kvorum.core.hello import is_direct, read_hello
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
 from kvorum.core.recovery import INTERRUPTED, carry_over
+from kvorum.core.remainder import Remainder
 from kvorum.core.retry import RetryPolicy
 from kvorum.core.sender import Sender
 from kvorum.core.session import SESSION_BYTES_MAX, Session
 from kvorum.core.stream_calls import StreamCalls, ended_early
 from kvorum.errors import Code, KvorumError
-from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind
+from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 
 __all__ = ["DIAL_SECONDS"]
 
@@ -115,6 +118,7 @@ class Channel:
         """When tick() is due."""
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
+        self._remainders: dict[Connection, Remainder] = {}  # of those that drain after GOAWAY
         self._cancelled: deque[Call] = deque()  # reads, since the last cancelling()
         self._streams = Streams()
         self._parts = StreamCalls(self._streams, backlog)
@@ -127,8 +131,9 @@ class Channel:
 
     def restart(self, calls: Iterable[Call], now: float) -> None:
         """Forget all connections, and go on with these calls (kvorum.core.recovery). The caller closes the sockets."""
-        for stream in self._streams.all_open():
-            stream.error, stream.over, stream.id = ended_early(INTERRUPTED), True, 0
+        for streams in (self._streams, *(remainder.streams for remainder in self._remainders.values())):
+            for stream in streams.all_open():
+                stream.error, stream.over, stream.id = ended_early(INTERRUPTED), True, 0
         self._clear(self._sender)
         if self.login is not None:
             self.login.lost()
@@ -183,13 +188,17 @@ class Channel:
         call.submitted_at = self._now = now
         stream = call.stream
         if stream is None or not (stream.id or stream.parts or stream.over):
-            self.outbox.append(call)
+            if not (self._remainders and self._continues_snapshot(call)):
+                self.outbox.append(call)
         elif stream.parts or stream.over:
-            self._parts.finish_part(call, stream)
+            remainder = self._remainder_of(stream)
+            (remainder.parts if remainder else self._parts).finish_part(call, stream)
             return
         else:
-            assert self.current is not None
-            self.current.pending[stream.id] = call
+            remainder = self._remainder_of(stream)
+            connection = remainder.connection if remainder else self.current
+            assert connection is not None
+            connection.pending[stream.id] = call
         if call.deadline < self._sweep_at:
             self._sweep_at = call.deadline
             if call.deadline < self.wake_at:
@@ -198,6 +207,14 @@ class Channel:
             self.wake_at = min(self.wake_at, max(now, self.endpoints.usable_at()))
         elif self.login is not None:
             self.wake_at = min(self.wake_at, max(now, self.login.due_at))
+
+    def _continues_snapshot(self, call: Call) -> bool:
+        """If so, the call has gone to the snapshot's connection."""
+        remainders = self._remainders.values()
+        return call.method == Method.SNAPSHOT and any(remainder.send_if_own(call) for remainder in remainders)
+
+    def _remainder_of(self, stream: Stream) -> Remainder | None:
+        return next((remainder for remainder in self._remainders.values() if remainder.has(stream)), None)
 
     @property
     def via(self) -> str:
@@ -224,6 +241,11 @@ class Channel:
 
     def close_stream(self, stream: Stream) -> None:
         """Stop reading a stream. A pending call for it must have been cancelled."""
+        if remainder := self._remainder_of(stream):
+            remainder.connection.pending.pop(stream.id, None)
+            remainder.streams.close(stream)
+            self._close_if_done(remainder.connection)
+            return
         if stream.id and self.current is not None:
             self.current.pending.pop(stream.id, None)
         self._streams.close(stream)
@@ -351,6 +373,8 @@ class Channel:
                     if connection.timeouts >= SUSPECT_CALLS and now - connection.silent_since >= SUSPECT_SECONDS:
                         self._suspect(connection, now, "does not answer")
                     self._close_if_done(connection)
+        for remainder in self._remainders.values():
+            remainder.release_controls()
         return [connection for connection in self._connections() if connection.cancellations]
 
     def next_batch(self) -> bytes:
@@ -388,9 +412,7 @@ class Channel:
                 if end > size:
                     raise struct.error
                 if kind != _REPLY and not (kind == _RECORDED_ERROR and status):
-                    current = connection if connection is self.current else None
-                    if failed := self._parts.received(current, (method, kind, status, id), batch[at:end]):
-                        self._call_failed(connection, *failed, now)
+                    self._stream_record(connection, (method, kind, status, id), batch[at:end], now)
                     at = end
                     continue
                 call = pending.pop(id, None)
@@ -406,8 +428,12 @@ class Channel:
                         call.error = None  # clear the error of an earlier attempt
                         call.finished = True
                         finished.append(call)
+                    elif status == UNPROCESSED:
+                        self._unprocessed(connection, call, batch[at:end], now)
                     else:
                         self._call_failed(connection, call, _error(status, batch[at:end]), now, kind != _REPLY)
+                elif id == 0 and status == GOING_AWAY:
+                    self._going_away(connection, batch[at:end], now)
                 elif id == 0 and status:  # the node could not decode our batch
                     self.lost(connection, now, batch[at:end].decode("utf-8", "replace"))
                     return
@@ -421,10 +447,26 @@ class Channel:
         if connection.phase is Phase.DRAINING:
             self._close_if_done(connection)
 
+    def _stream_record(
+        self, connection: Connection, head: tuple[int, int, int, int], payload: bytes, now: float
+    ) -> None:
+        """Raises struct.error."""
+        if remainder := self._remainders.get(connection):
+            failed = remainder.parts.received(connection, head, payload)
+        else:
+            failed = self._parts.received(connection if connection is self.current else None, head, payload)
+        if failed is None:
+            return
+        call, error = failed
+        if head[2] == UNPROCESSED:
+            self._unprocessed(connection, call, payload, now)
+        else:
+            self._call_failed(connection, call, error, now)
+
     def _other_reply(self, connection: Connection, id: int, status: int, payload: bytes, now: float) -> None:
         """Process a reply that belongs to no pending call. Raises DecodeError."""
         if id == 0:  # the node is about to stop, but still responds to pending calls
-            self._suspect(connection, now, "is stopping", move=False)
+            self._suspect(connection, now, payload.decode("utf-8", "replace") or "is stopping", move=False)
         elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
             self._hello_answered(connection, status, payload, now)
         elif id == connection.hello_id and not status:
@@ -437,6 +479,32 @@ class Channel:
             connection.probe_id = 0
             if not status and not pb.StatusResponse.FromString(payload).leader:
                 self._suspect(connection, now, errors.NoLeader.text)
+
+    # ---- GOAWAY
+
+    def _going_away(self, connection: Connection, snapshots: bytes, now: float) -> None:
+        """The server may be stopping, so another endpoint is preferred. But it may as well be a proxy that limits the
+        age of its connections, so the only endpoint gets no backoff. Raises struct.error."""
+        if connection is self.current and connection.phase is Phase.READY:
+            if self.endpoints.others(connection.endpoint, now):
+                self._failed(connection, now, "is stopping")
+            connection.phase = Phase.DRAINING
+            self._draining.append(connection)
+            self._remainders[connection] = Remainder(connection, self._streams, self._backlog)
+            self._leave_current()
+        if remainder := self._remainders.get(connection):
+            remainder.set_snapshots(snapshots)
+        self._set_wake()
+
+    def _unprocessed(self, connection: Connection, call: Call, text: bytes, now: float) -> None:
+        if connection is self.current:
+            error = errors.Unavailable(text.decode("utf-8", "replace"))
+            if call.attempts:
+                self._suspect(connection, now, error.text, move=False)
+            self._backlog.retry(call, error, now)
+        else:
+            self.outbox.append(call)
+        self._set_wake()
 
     # ---- Hello
 
@@ -564,7 +632,11 @@ class Channel:
             self.login.lost()
 
     def _close_if_done(self, connection: Connection) -> None:
-        if connection.phase is Phase.DRAINING and not connection.pending:
+        if connection.phase is not Phase.DRAINING or connection.pending:
+            return
+        remainder = self._remainders.get(connection)
+        if remainder is None or remainder.is_empty:
+            self._remainders.pop(connection, None)
             connection.phase = Phase.CLOSED
             self._draining.remove(connection)
             self.closing.append(connection)
@@ -572,6 +644,8 @@ class Channel:
     def _drop(self, connection: Connection, now: float, reason: str, refusal: KvorumError | None = None) -> None:
         if connection.phase is Phase.DRAINING:
             self._draining.remove(connection)
+            if remainder := self._remainders.pop(connection, None):
+                remainder.parts.interrupt(connection, reason)
         else:
             assert connection is self.current
             self._parts.interrupt(connection, reason)

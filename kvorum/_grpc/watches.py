@@ -1,0 +1,176 @@
+"""Carries the watches of a connection on one gRPC stream for each auth token, as etcd's clientv3 does.
+
+The watch channel opens a stream for each watch. A proxy allows only about 100 at a time, and a further one would wait
+for ever. So here they share a stream, and the responses are told apart by the IDs that the server assigns. Only the
+order relates a `created` response to its request, and etcd's gRPC proxy does not keep it. So one watch is created at a
+time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum._grpc.http2 import Call, Http2, Metadata
+from kvorum.errors import Code, KvorumError
+from kvorum.wire import METHODS, Method
+
+_ALL = -1  # the watch ID of a response for the whole stream
+_PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString()
+
+
+@dataclass(eq=False)
+class _Watch:
+    create: bytes
+    inbox: asyncio.Queue[bytes]
+    deliver: Callable[[bytes], None]
+    id: int = _ALL
+    wants_progress: bool = False
+    stale_responses: int = 0
+    """So many progress responses may date from before its creation, and would make it skip history."""
+
+
+class Watches:
+    def __init__(self, connection: Http2, tasks: asyncio.TaskGroup) -> None:
+        self._connection, self._tasks = connection, tasks
+        self._streams: dict[Metadata, _SharedStream] = {}
+
+    async def serve(
+        self, metadata: Metadata, inbox: asyncio.Queue[bytes], deliver: Callable[[bytes], None], *, is_kvorum: bool
+    ) -> None:
+        """Serve one stream of the channel, whose requests are in `inbox`. Raises KvorumError.
+
+        etcd ignores a progress request on a stream without a watch, so the channel's probes get their response here,
+        and HTTP/2's pings detect a silent server. For etcd, the response claims to cover all streams up to revision 0.
+        That stops the channel's own progress requests, whose responses can overtake events in older versions of etcd.
+        """
+        probed = pb.WatchResponse(watch_id=_ALL)
+        if not is_kvorum:
+            probed.all_streams.SetInParent()
+        while pb.WatchRequest.FromString(request := await inbox.get()).HasField("progress_request"):
+            deliver(probed.SerializeToString())
+        key = tuple(metadata)
+        stream = self._streams.get(key)
+        if stream is None or stream.error is not None:
+            stream = self._streams[key] = _SharedStream(self._connection, metadata, self._tasks)
+        watch = _Watch(request, inbox, deliver)
+        stream.add(watch)
+        try:
+            while True:
+                await inbox.get()
+                if stream.error is not None:
+                    raise stream.error
+                stream.request_progress(watch)  # the channel has no other request for an existing watch
+        finally:
+            stream.remove(watch)
+            if not stream.watches:
+                stream.task.cancel()
+                if self._streams.get(key) is stream:
+                    del self._streams[key]
+
+
+class _SharedStream:
+    def __init__(self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup) -> None:
+        self.watches: set[_Watch] = set()
+        self.error: KvorumError | None = None
+        self._uncreated: deque[_Watch] = deque()  # the request of the first one is in flight
+        self._by_id: dict[int, _Watch] = {}
+        self._outbox: asyncio.Queue[bytes] = asyncio.Queue()
+        self._is_progress_queued = False
+        self._unanswered = 0  # progress requests; a server drops one if a watch is behind
+        self.task = tasks.create_task(self._run(connection, [*metadata, (b"hasleader", b"true")]))
+
+    def add(self, watch: _Watch) -> None:
+        self.watches.add(watch)
+        self._uncreated.append(watch)
+        if len(self._uncreated) == 1:
+            self._outbox.put_nowait(watch.create)
+
+    def remove(self, watch: _Watch) -> None:
+        self.watches.remove(watch)
+        if self._by_id.get(watch.id) is watch:
+            del self._by_id[watch.id]
+            self._cancel(watch.id)
+
+    def request_progress(self, watch: _Watch) -> None:
+        watch.wants_progress = True
+        if not self._is_progress_queued:
+            self._is_progress_queued = True
+            self._outbox.put_nowait(_PROGRESS)
+
+    async def _run(self, connection: Http2, metadata: Metadata) -> None:
+        try:
+            async with connection.call(METHODS[Method.WATCH].path, metadata) as call:
+                await call.send(await self._outbox.get(), last=False)
+                sending = asyncio.create_task(self._send_all(call))
+                try:
+                    while (response := await call.receive()) is not None:
+                        self._dispatch(response)
+                finally:
+                    sending.cancel()
+            self.error = errors.Stopped()
+        except KvorumError as error:
+            is_too_large = error.code is Code.INTERNAL and "larger than max" in error.text  # also after resuming
+            self.error = errors.Refused(error.text, Code.OUT_OF_RANGE) if is_too_large else error
+        for watch in self.watches:
+            watch.inbox.put_nowait(b"")
+
+    async def _send_all(self, call: Call) -> None:
+        while True:
+            request = await self._outbox.get()
+            if request is _PROGRESS:
+                self._is_progress_queued = False
+                self._unanswered += 1
+            try:
+                await call.send(request, last=False)
+            except errors.Refused as error:  # too large
+                call.end(error)
+
+    def _dispatch(self, encoded: bytes) -> None:
+        response = pb.WatchResponse.FromString(encoded)
+        if response.created:
+            if self._uncreated:
+                self._created(response, encoded)
+        elif response.watch_id != _ALL:
+            if (watch := self._by_id.get(response.watch_id)) is not None:
+                watch.deliver(encoded)
+                if response.canceled:
+                    del self._by_id[watch.id]
+        elif response.canceled:
+            for watch in self.watches:
+                watch.deliver(encoded)
+        else:
+            self._progressed(encoded)
+
+    def _created(self, response: pb.WatchResponse, encoded: bytes) -> None:
+        watch = self._uncreated.popleft()
+        if watch in self.watches:
+            watch.deliver(encoded)
+            if not response.canceled:
+                watch.id = response.watch_id
+                watch.stale_responses = self._unanswered
+                self._by_id[watch.id] = watch
+        elif not response.canceled:
+            self._cancel(response.watch_id)
+        while self._uncreated and self._uncreated[0] not in self.watches:
+            self._uncreated.popleft()
+        if self._uncreated:
+            self._outbox.put_nowait(self._uncreated[0].create)
+
+    def _progressed(self, encoded: bytes) -> None:
+        self._unanswered = max(self._unanswered - 1, 0)
+        for watch in self._by_id.values():
+            if watch.stale_responses:
+                watch.stale_responses -= 1
+                if watch.wants_progress:
+                    self.request_progress(watch)
+            elif watch.wants_progress:
+                watch.wants_progress = False
+                watch.deliver(encoded)
+
+    def _cancel(self, id: int) -> None:
+        self._outbox.put_nowait(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=id)).SerializeToString())

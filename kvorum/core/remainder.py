@@ -1,0 +1,69 @@
+"""What a gRPC connection still serves after GOAWAY, besides its pending calls: streamed ranges and snapshots.
+
+A proxy sends GOAWAY routinely, and completes the streams that it has accepted. Their further requests cannot move to
+the next connection, so they bypass the outbox. Pure.
+"""
+
+from __future__ import annotations
+
+import itertools
+
+from google.protobuf.message import DecodeError
+
+from kvorum import etcd_pb2 as pb
+from kvorum.core.backlog import Backlog
+from kvorum.core.call import Call
+from kvorum.core.connection import SNAPSHOT_ID, Connection
+from kvorum.core.range_stream import Stream, Streams
+from kvorum.core.stream_calls import StreamCalls
+from kvorum.wire import Kind, Method, encode
+
+_FIRST_ID = 1 << 63  # above all IDs of kvorum.core.sender
+
+
+class Remainder:
+    """Takes over all of the open `streams`."""
+
+    def __init__(self, connection: Connection, streams: Streams, backlog: Backlog) -> None:
+        self.connection, self._backlog = connection, backlog
+        self._snapshots: set[int] = set()
+        self._ids = itertools.count(_FIRST_ID)
+        self.streams = Streams()
+        self.parts = StreamCalls(self.streams, backlog)
+        self.streams.controls, streams.controls = streams.controls, []
+        for stream in streams.all_open():
+            id = stream.id
+            streams.unopened(stream)
+            self.streams.opened(stream, id)
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self._snapshots or self.streams.all_open())
+
+    def has(self, stream: Stream) -> bool:
+        return self.streams[stream.id] is stream
+
+    def set_snapshots(self, payload: bytes) -> None:
+        """Process a GOING_AWAY record. Raises struct.error."""
+        self._snapshots = {id for (id,) in SNAPSHOT_ID.iter_unpack(payload)}
+        outbox = self._backlog.outbox
+        for call in [call for call in outbox if call.method == Method.SNAPSHOT]:
+            if self.send_if_own(call):
+                outbox.remove(call)
+
+    def send_if_own(self, call: Call) -> bool:
+        """Send a call of the method Snapshot, if it continues a snapshot of this connection."""
+        try:
+            if pb.SnapshotRequest.FromString(call.payload).snapshot not in self._snapshots:
+                return False
+        except DecodeError:
+            return False
+        call.id = next(self._ids)
+        self.connection.pending[call.id] = call
+        self.connection.cancellations.append(encode(call.method, Kind.CALL, 0, call.id, call.payload))
+        return True
+
+    def release_controls(self) -> None:
+        """Hand the streams' grants and cancellations to the transport."""
+        self.connection.cancellations += self.streams.controls
+        self.streams.controls.clear()
