@@ -1,32 +1,64 @@
-"""The connection arguments of python-etcd3's client(), which both clients accept."""
+"""Turns the connection arguments of both clients, which include python-etcd3's, into the endpoints for a channel."""
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
+from pathlib import Path
 
 from kvorum import _deprecation
+from kvorum.core.client_urls import TLS_SCHEMES, Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
 from kvorum.core.endpoints import ETCD_PORT, parse
+from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule, is_native
 
-DEFAULT_ENDPOINT = "127.0.0.1:2381"
+File = str | os.PathLike[str]
+
+_GRPC_SCHEMES = ("https://", "unix://", "unixs://")
 
 
-def check_grpc_arguments(ca_cert: object, cert_key: object, cert_cert: object, grpc_options: object) -> None:
-    """Raises ValueError if they ask for TLS."""
-    if (ca_cert, cert_key, cert_cert) != (None, None, None):
-        raise ValueError("kvorum's client has no TLS: encrypt with curve_server_key and curve_client_key")
+def rule_of(
+    ca_cert: File | None, cert_cert: File | None, cert_key: File | None, grpc_options: object, *, has_curve: bool
+) -> ProtocolRule:
+    """Raises ValueError if a path is empty."""
     if grpc_options:
-        _deprecation.ignored("grpc_options", "because kvorum's client does not use gRPC")
+        _deprecation.ignored("grpc_options", "because kvorum's client does not use grpcio")
+    tls = Tls(_path("ca_cert", ca_cert), _path("cert_cert", cert_cert), _path("cert_key", cert_key))
+    has_tls = tls != Tls()
+    return ProtocolRule(GrpcOptions(tls, is_library=True), has_tls=has_tls, requires_tls=has_tls, has_curve=has_curve)
 
 
-def endpoints_of(endpoints: str | Iterable[str], host: str | None, port: int | str | None) -> list[str]:
-    """The addresses that a client's arguments name. With a `port`, `endpoints` can be the host.
+def endpoints_of(
+    endpoints: str | Iterable[str], host: str | None, port: int | str | None, rule: ProtocolRule
+) -> list[str]:
+    """The endpoints that a client's arguments name. With a `port`, `endpoints` can be the host.
 
     Raises:
       TypeError: the arguments name the host twice.
-      ValueError: an address is malformed.
+      ValueError: an endpoint is malformed or lacks the encryption that the rule asks for, or a TLS file is unusable.
     """
-    if host is None and port is None:
-        return parse(endpoints)
+    if host is not None or port is not None:
+        texts = [_host_and_port(endpoints, host, port)]
+    elif endpoints is DEFAULT_ENDPOINT:
+        texts = [f"tcp://{DEFAULT_ENDPOINT}"]
+    elif isinstance(endpoints, str) and not isinstance(endpoints, Chosen):
+        texts = endpoints.split(",")
+    elif isinstance(endpoints, str):
+        texts = [endpoints]
+    else:
+        texts = list(endpoints)
+    return parse([_endpoint(text, rule) for text in texts])
+
+
+def _path(argument: str, file: File | None) -> str:
+    """Absolute, because each connection reads the file, and the program may change its directory."""
+    if file is None:
+        return ""
+    if not os.fspath(file):  # an unset variable must not turn TLS off
+        raise ValueError(f"{argument} is empty: give the path of a file, or None")
+    return str(Path(file).absolute())
+
+
+def _host_and_port(endpoints: str | Iterable[str], host: str | None, port: int | str | None) -> str:
     if not isinstance(endpoints, str) or (host is not None and endpoints is not DEFAULT_ENDPOINT):
         raise TypeError("give either endpoints, or a host and a port")
     if host is None:
@@ -34,4 +66,30 @@ def endpoints_of(endpoints: str | Iterable[str], host: str | None, port: int | s
     if not isinstance(host, str) or host.count(":") == 1 or "/" in host or "," in host:
         raise ValueError(f"host must be one name or IP address, without a scheme or port, not {host!r}")
     host = f"[{host}]" if ":" in host and not host.startswith("[") else host
-    return parse(f"{host}:{ETCD_PORT if port is None else port}")
+    return f"{host}:{ETCD_PORT if port is None else port}"
+
+
+def _endpoint(text: str, rule: ProtocolRule) -> str:
+    """Unlike etcdctl, this refuses an endpoint that would leave the user's certificates or keys unused."""
+    if isinstance(text, Chosen) and not (rule.has_tls or rule.has_curve):
+        return text
+    text = text.strip()
+    if rule.has_tls and (is_native(text) or text.startswith("http://")):
+        raise ValueError(f"{text} has no TLS: with ca_cert or cert_cert, name a client URL, such as https://HOST:2379")
+    if not text.startswith(_GRPC_SCHEMES):
+        parse([text])  # the rule is more lenient
+    chosen = rule.choose(text)
+    if isinstance(chosen, ClientUrl) and rule.has_curve:
+        raise ValueError(f"{chosen} is reached by gRPC, which has no CURVE: omit the CURVE keys, or name a native port")
+    if chosen.startswith(TLS_SCHEMES):
+        _check_files(rule.options.tls)
+    return chosen
+
+
+def _check_files(tls: Tls) -> None:
+    from kvorum._grpc.dialing import tls_context  # lazily, to keep the import of the client fast
+
+    try:
+        tls_context(tls)
+    except ValueError as error:
+        raise ValueError(with_argument_names(str(error))) from None

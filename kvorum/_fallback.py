@@ -1,11 +1,13 @@
 """Chooses between the native protocol and gRPC for an endpoint that may offer either (NativeFirst).
 
-The native protocol is tried first, as for any endpoint (kvorum._lookup). The same connection turns to gRPC if
+kvorum.core.protocols has decided what may be tried. The native protocol is first, as for any endpoint (kvorum._lookup).
+The same connection turns to gRPC if
 
-- the endpoint is a server that names no native port, such as etcd or a port with TLS, or
+- the endpoint is a server that names no native port, such as etcd, a gRPC proxy or a port with TLS,
+- it is a client port, and the native port that it names must not be used, or
 - the native port that it names is closed, silent, refuses this client, or belongs to another member.
 
-An endpoint that is down, or is itself a native port, never turns to gRPC. No request is sent before the choice.
+An endpoint that is down, or is itself a native port, stays undecided. No request is sent before the choice.
 
 A client URL that is meant for one member is dialed again until its balancer leads there.
 """
@@ -20,7 +22,7 @@ from google.protobuf.message import DecodeError
 from kvorum._lookup import CallTransport, NoHttp, NoNativePort, look_up
 from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
-from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum.core.client_urls import ClientUrl, NativeFirst, with_argument_names
 from kvorum.core.connection import Connection, Phase
 from kvorum.core.hello import read_hello
 from kvorum.core.login import NEVER
@@ -31,10 +33,13 @@ from kvorum.wire import HEADER, Kind, Method, encode
 
 SILENCE_SECONDS = 0.3
 """How long a port may take for ZeroMQ's handshake before the endpoint is suspected to be for gRPC only."""
+LIBRARY_SILENCE_SECONDS = 1.0
+"""A program waits longer for the native port that a node has named, because only that has exactly-once writes."""
 SILENCE_LOOKUPS = 3
 """On a slow link, the named native port also gets the time of this many lookups."""
 BALANCER_DIALS_MAX = 32
 """How often a balancer is dialed for one member. Choosing among five at random, it fails once in 1,000 times."""
+_NAME_IT = "to use it, name it with --endpoints"
 
 
 @dataclass
@@ -47,6 +52,8 @@ class _Attempt:
     silent_at: float
     may_turn: bool
     """The URL is known to be something else than the native port that is being dialed."""
+    has_native_port: bool = False
+    """A lookup has named one."""
     probe: Lookup[object] | None = None
 
 
@@ -57,11 +64,13 @@ class FallbackTransport(CallTransport):
         super().__init__(channel, watch, unwatch, keys)
         self._attempt: _Attempt | None = None  # a channel dials one connection at a time
         self._misses = 0  # consecutive dials through a balancer that have led to another member
+        self._refused: set[str] = set()  # undecided endpoints whose URL has refused this client
+        self._left_native: Connection | None = None  # the last one that has turned away from a named native port
 
     def pump(self, now: float) -> None:
         super().pump(now)
         if self._attempt is not None and self._is_silent(self._attempt, now):
-            self._turn(self._attempt, now)
+            self._turn(self._attempt, now, f"{self._attempt.connection.found} does not respond")
             super().pump(now)
 
     def wait(self, now: float) -> float:
@@ -85,7 +94,9 @@ class FallbackTransport(CallTransport):
         if attempt.probe is None or (result := attempt.probe.result) is None:
             return False
         self._end_probe(attempt)
-        return is_dialing and isinstance(result, NoNativePort)
+        if isinstance(result, NotFound):
+            return is_dialing and isinstance(result, NoNativePort)
+        return is_dialing and not attempt.endpoint.may_look_up
 
     def _open(self, connection: Connection, address: str, now: float) -> None:
         if isinstance(address, NativeFirst):
@@ -94,12 +105,22 @@ class FallbackTransport(CallTransport):
                 address = connection.found = address.url
             elif address.is_native is None:
                 elsewhere = address.partition("://")[2] != address.url.partition("://")[2]
-                self._attempt = _Attempt(connection, address, now, now + SILENCE_SECONDS, may_turn=elsewhere)
+                silent_at = min(now + SILENCE_SECONDS, (now + connection.give_up_at) / 2)
+                self._attempt = _Attempt(connection, address, now, silent_at, may_turn=elsewhere)
+        elif isinstance(connection.endpoint, NativeFirst) and not connection.endpoint.may_look_up:
+            self._lost_to_client_port(connection, now)
+            return
         elif attempt := self._attempt_of(connection):  # a lookup has named the native port
-            attempt.may_turn = True
-            attempt.silent_at = now + SILENCE_SECONDS + SILENCE_LOOKUPS * (now - attempt.began_at)
+            attempt.may_turn = attempt.has_native_port = True
+            silence = LIBRARY_SILENCE_SECONDS if attempt.endpoint.url.options.is_library else SILENCE_SECONDS
+            attempt.silent_at = now + silence + SILENCE_LOOKUPS * (now - attempt.began_at)
             attempt.silent_at = min(attempt.silent_at, (now + connection.give_up_at) / 2)
         super()._open(connection, address, now)
+
+    def _lost_to_client_port(self, connection: Connection, now: float) -> None:
+        if attempt := self._attempt_of(connection):
+            attempt.may_turn = True
+        self._lost(connection, now, "is a client port without TLS")
 
     def _not_found(self, connection: Connection, now: float, reason: str, failure: NotFound) -> None:
         if (attempt := self._attempt_of(connection)) and isinstance(failure, NoHttp | NoNativePort):
@@ -108,17 +129,24 @@ class FallbackTransport(CallTransport):
 
     def _lost(self, connection: Connection, now: float, reason: str) -> None:
         if (attempt := self._attempt_of(connection)) and attempt.may_turn:
-            self._turn(attempt, now)
-        else:
-            super()._lost(connection, now, reason)
+            self._turn(attempt, now, reason)
+            return
+        if attempt is not None:
+            self._channel.endpoints.note(attempt.endpoint, "")
+        address = connection.found or connection.endpoint
+        if isinstance(address, ClientUrl) and address.options.is_library:
+            reason = with_argument_names(reason)
+        super()._lost(connection, now, reason)
 
     def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
-        endpoint, attempt = connection.endpoint, self._attempt_of(connection)
+        endpoint, address = connection.endpoint, connection.found or connection.endpoint
+        if isinstance(address, ClientUrl):
+            batch = _explained(batch, address)
         if isinstance(endpoint, NativeFirst) and endpoint.is_native is None:
             if _member_id(connection, batch) is not None:
-                endpoint.is_native = attempt is not None
-            elif attempt is not None and attempt.may_turn:
-                socket.abandon("does not serve this client")
+                self._decide(connection, endpoint)
+            elif reason := self._reason_to_go_on(connection, endpoint, batch):
+                socket.abandon(reason)
                 return
         elif isinstance(endpoint, ClientUrl) and (wanted := endpoint.options.member_id):
             self._misses = self._misses + 1 if _member_id(connection, batch) not in (None, 0, wanted) else 0
@@ -132,8 +160,35 @@ class FallbackTransport(CallTransport):
         self._end_attempt()
         super()._hello_received(connection, socket, batch, now)
 
-    def _turn(self, attempt: _Attempt, now: float) -> None:
+    def _decide(self, connection: Connection, endpoint: NativeFirst) -> None:
+        """A program tries a named native port again for its next connection, because that may only have been slow."""
+        self._refused.discard(endpoint)
+        if not isinstance(connection.found, ClientUrl):
+            endpoint.is_native = True
+        elif not (endpoint.url.options.is_library and connection is self._left_native):
+            endpoint.is_native = False
+
+    def _reason_to_go_on(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
+        """Empty if this failure of Hello is the endpoint's result.
+
+        The first refusal by a URL is not: behind a forwarded port, a native port may have come up between the two
+        dials. An etcd at the default client port never is, because kvorum may be restarting beside it.
+        """
+        if not isinstance(connection.found, ClientUrl):
+            attempt = self._attempt_of(connection)
+            if attempt is None or not attempt.may_turn:
+                return ""
+            return _error_text(failure) or "another node is there"
+        text = _error_text(failure)
+        if endpoint in self._refused and not text.endswith(_NAME_IT):
+            return ""
+        self._refused.add(endpoint)
+        return text
+
+    def _turn(self, attempt: _Attempt, now: float, reason: str) -> None:
         connection = attempt.connection
+        self._left_native = connection if attempt.has_native_port else None
+        self._channel.endpoints.note(attempt.endpoint, reason if attempt.has_native_port else "")
         self._end_attempt()
         if socket := self._sockets.pop(connection, None):
             self._close_socket(socket)
@@ -163,3 +218,21 @@ def _member_id(connection: Connection, hello: bytes) -> int | None:
         return read_hello(connection, HEADER.unpack_from(hello)[3], hello[HEADER.size :], 0).header.member_id
     except (KvorumError, DecodeError):
         return None
+
+
+def _error_text(hello: bytes) -> str:
+    """From the batch with the response to Hello. Empty if that is no error."""
+    return hello[HEADER.size :].decode(errors="replace") if HEADER.unpack_from(hello)[3] else ""
+
+
+def _explained(hello: bytes, url: ClientUrl) -> bytes:
+    """The batch with the response to Hello, in which an error has the remedy for this user."""
+    text = _error_text(hello)
+    if not text:
+        return hello
+    if url.options.is_default and "needs kvorum" in text:
+        text = f"{url} is etcd, a gRPC proxy, or a kvorum before 0.5.0: {_NAME_IT}"
+    if url.options.is_library:
+        text = with_argument_names(text)
+    _, method, kind, status, id = HEADER.unpack_from(hello)
+    return encode(method, kind, status, id, text.encode())

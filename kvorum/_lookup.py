@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from socket import create_connection
 
 from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
@@ -29,6 +30,9 @@ from kvorum.wire import HEADER, PROTOCOL
 SECONDS_MAX = 10.0
 """The timeout of each step of a lookup. Usually the dial that waits for it gives up sooner."""
 ANSWER_BYTES_MAX = 1 << 20
+_HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+_EMPTY_SETTINGS = bytes.fromhex("000000 04 00 00000000")
+_ZEROMQ_SIGNATURE = b"\xff"
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
 
 
@@ -37,7 +41,7 @@ class NoHttp(NotFound):
 
 
 class NoNativePort(NotFound):
-    """The endpoint is an HTTP server, but names no native port."""
+    """The endpoint is a server of HTTP/1.1 or HTTP/2, but names no native port."""
 
 
 def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
@@ -58,7 +62,7 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
         finally:
             connection.close()
     except (http.client.HTTPException, ConnectionResetError, BrokenPipeError):
-        raise NoHttp(f"no answer to HTTP; if this is a port for etcd's clients with TLS, {_ADVICE}") from None
+        raise _without_http1(endpoint, _greeting(host.strip("[]"), int(port))) from None
     except (OSError, ValueError) as error:
         raise NotFound(str(error)) from None
     try:
@@ -71,6 +75,24 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
     except (ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError):
         pass  # reported below, like any other response without an address
     raise NoNativePort(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
+
+
+def _greeting(host: str, port: int) -> bytes:
+    """The first bytes of the server's response to HTTP/2's connection preface. Empty if there are none."""
+    try:
+        with create_connection((host, port), SECONDS_MAX) as connection, connection.makefile("rb") as received:
+            connection.sendall(_HTTP2_PREFACE + _EMPTY_SETTINGS)
+            return received.read(len(_EMPTY_SETTINGS))
+    except OSError:
+        return b""
+
+
+def _without_http1(endpoint: str, greeting: bytes) -> NotFound:
+    if greeting[3:] == _EMPTY_SETTINGS[3:]:  # SETTINGS of any length, as from a gRPC proxy without TLS
+        return NoNativePort(f"an HTTP/2 server that names no port for kvorum clients; {_ADVICE}")
+    if greeting.startswith(_ZEROMQ_SIGNATURE) and endpoint.startswith("tcp://"):
+        return NotFound("it is a native port, which has ended the handshake")
+    return NoHttp(f"no answer to HTTP; if this is a port for etcd's clients with TLS, {_ADVICE}")
 
 
 class _Lookup(Lookup[tuple[str, tuple[int, int]]]):

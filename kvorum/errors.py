@@ -603,6 +603,8 @@ def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
 
 
 _BY_WIRE = _table(KvorumError)
+_WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
+_NEEDS_KVORUM = "this call needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
 
 
 def from_wire(code: int, text: str) -> KvorumError:
@@ -610,6 +612,8 @@ def from_wire(code: int, text: str) -> KvorumError:
     cls = _BY_WIRE.get((code, text))
     if cls is not None:
         return cls()
+    if (code, text) == _WITHOUT_OUR_METHODS:
+        text = _NEEDS_KVORUM
     try:
         known = Code(code)
     except ValueError:

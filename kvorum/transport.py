@@ -180,6 +180,7 @@ class Socket:
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 self.up = True
             elif event == zmq.EVENT_DISCONNECTED:
+                self.foreign |= not (self.up or self.reason)  # as with a server that begins with HTTP/2's SETTINGS
                 self.reason = self.reason or "connection lost"
             elif event == zmq.EVENT_CLOSED:
                 self.reason = self.reason or "connection refused"
@@ -231,6 +232,13 @@ def _socket(address: str, curve: Curve | None) -> AnySocket:
     from kvorum._grpc.socket_thread import GrpcSocket
 
     return GrpcSocket(address)
+
+
+def _close_dropped(sockets: dict[int, AnySocket], pid: int) -> None:
+    """For a client that was dropped without close(). A gRPC socket is never collected, because its thread has it."""
+    if os.getpid() == pid:
+        for socket in set(sockets.values()):
+            socket.close()
 
 
 class AnyConnection(Protocol):
@@ -294,6 +302,7 @@ class Transport(Generic[C]):
         self._resolver = Resolver(channel.endpoints.spread)
         self._resolving: dict[C, _NamedDial] = {}
         self._resolved: dict[C, _NamedDial] = {}
+        self._finalizer: object = None
 
     def readable(self, fd: int) -> None:
         """`fd` polled readable: the next pump() reads it."""
@@ -455,6 +464,9 @@ class Transport(Generic[C]):
             self._lost(connection, now, str(error))
             return
         self._sockets[connection] = socket
+        if isinstance(address, ClientUrl) and self._finalizer is None:
+            finalizer = self._finalizer = weakref.finalize(self, _close_dropped, self._by_fd, os.getpid())
+            finalizer.atexit = False  # exit handlers may still use the client
         for fd in socket.fds:
             self._by_fd[fd] = socket
             self._watch(fd)

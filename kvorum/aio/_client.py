@@ -1,7 +1,7 @@
 """The asyncio client. It drives the same channel as the synchronous client, but from the event loop.
 
 All calls that tasks make in one iteration of the loop are sent as one batch. The loop itself polls ZeroMQ's file
-descriptors, so only the lookup of an address and leases need threads.
+descriptors, so only the lookup of an address, leases and connections over gRPC need threads.
 A client belongs to the loop in which it was first used.
 """
 
@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, T
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
-from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
+from kvorum._etcd3 import endpoints_of, rule_of
+from kvorum._fallback import FallbackTransport
 from kvorum._iterators import async_generator_function, coroutine_function, guarded_async
-from kvorum._lookup import CallTransport
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.aio.lease import Lease, LeaseKeeper
@@ -36,6 +36,7 @@ from kvorum.core.connection import Connection
 from kvorum.core.ending import ClientClosed
 from kvorum.core.login import Login
 from kvorum.core.prefix_watch import set_prefix
+from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
@@ -111,16 +112,16 @@ class Client(BrowseMethods):
         curve_client_key: str | os.PathLike[str] | None = None,
         exactly_once: bool = True,
         host: str | None = None,
-        ca_cert: None = None,
-        cert_key: None = None,
-        cert_cert: None = None,
+        ca_cert: str | os.PathLike[str] | None = None,
+        cert_key: str | os.PathLike[str] | None = None,
+        cert_cert: str | os.PathLike[str] | None = None,
         grpc_options: object = None,
     ) -> None:
-        check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
+        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=bool(curve_server_key))
         self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
         """The default timeout of a call, in seconds."""
         self._channel = Channel.to(
-            endpoints_of(endpoints, host, port),
+            endpoints_of(endpoints, host, port, rule),
             Random(),
             discover=discover,
             spread=spread,
@@ -130,7 +131,7 @@ class Client(BrowseMethods):
         )
         keys = Keyring(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
-            self._channel, self._run_callbacks, self._restart, keys, CallTransport
+            self._channel, self._run_callbacks, self._restart, keys, FallbackTransport
         )
         self._calls: dict[Call, None] = {}  # those that a task waits for
         self._watcher = Watcher(self, self._channel, discover, keys)

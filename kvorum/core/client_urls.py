@@ -1,4 +1,4 @@
-"""Endpoints that are reached by gRPC (kvorum._grpc). Only kvorumctl creates them.
+"""Endpoints that may be reached by gRPC (kvorum._grpc). kvorum.core.protocols creates them.
 
 They are strings like any other endpoint, so the channels need not tell them apart. Each carries what a transport needs
 to dial it, also to the connections for watches and renewals. Pure.
@@ -6,9 +6,12 @@ to dial it, also to the connections for watches and renewals. Pure.
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple, Self
 
 TLS_SCHEMES = ("https://", "unixs:")
+_TLS_ARGUMENTS = {"--cacert": "ca_cert", "--cert": "cert_cert", "--key": "cert_key"}
+_TLS_FLAG = re.compile(r"(?<![^ (])--(cacert|cert|key)\b")
 
 
 class Tls(NamedTuple):
@@ -32,9 +35,21 @@ class GrpcOptions(NamedTuple):
     """Refuse a server that lacks kvorum's own methods."""
     member_id: int = 0
     """If not 0, the URL is a load balancer's: connect again until it leads to this member."""
+    is_default: bool = False
+    """The user has not named the URL."""
+    is_library: bool = False
+    """The client is a program's, which may live long, and not a command's."""
 
 
-class ClientUrl(str):
+class Chosen(str):
+    """An endpoint whose protocols are decided. A client that is given one does not decide again."""
+
+
+class NativeOnly(Chosen):
+    """An endpoint of kvorum.core.endpoints.parse() that must not turn to gRPC."""
+
+
+class ClientUrl(Chosen):
     """A URL with the scheme http, https, unix or unixs."""
 
     options: GrpcOptions
@@ -44,15 +59,30 @@ class ClientUrl(str):
         self.options = options
         return self
 
+    def __reduce__(self) -> tuple[type[Self], tuple[str, GrpcOptions]]:
+        return type(self), (str(self), self.options)
 
-class NativeFirst(str):
+
+class NativeFirst(Chosen):
     """An endpoint of kvorum.core.endpoints.parse(), and the URL to use if it leads to no native port."""
 
     url: ClientUrl
+    may_look_up: bool
+    """If it is a client port, the native port that it names may be used."""
     is_native: bool | None
     """None until one of the two has worked. All clients that share this object then stay with that one."""
 
-    def __new__(cls, endpoint: str, url: ClientUrl) -> Self:
+    def __new__(cls, endpoint: str, url: ClientUrl, may_look_up: bool = True) -> Self:
         self = super().__new__(cls, endpoint)
-        self.url, self.is_native = url, None
+        self.url = url
+        self.may_look_up = may_look_up
+        self.is_native = None
         return self
+
+    def __reduce__(self) -> tuple[type[Self], tuple[str, ClientUrl, bool]]:
+        return type(self), (str(self), self.url, self.may_look_up)
+
+
+def with_argument_names(text: str) -> str:
+    """Replace kvorumctl's TLS flags in an error text with the arguments of the Python clients."""
+    return _TLS_FLAG.sub(lambda flag: _TLS_ARGUMENTS[flag[0]], text)

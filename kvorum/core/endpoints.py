@@ -22,7 +22,7 @@ import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
-from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum.core.client_urls import Chosen
 from kvorum.errors import KvorumError
 
 DEFAULT_PORT = 2381
@@ -46,7 +46,7 @@ def parse(endpoints: str | Iterable[str]) -> list[str]:
     texts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
     found: list[str] = []
     for text in texts:
-        if isinstance(text, ClientUrl | NativeFirst):
+        if isinstance(text, Chosen):
             address: str = text
         elif (text := text.strip()).startswith("http://"):
             address = _address(text.removeprefix("http://").removesuffix("/"), ETCD_PORT).replace("tcp", "http", 1)
@@ -64,7 +64,7 @@ def _address(text: str, default_port: int = DEFAULT_PORT) -> str:
         return text
     scheme, mark, rest = text.rpartition("://")
     if mark and scheme != "tcp":
-        raise ValueError(f"endpoint {text!r}: expected host:port, not {scheme}:// (that is for etcd's clients)")
+        raise ValueError(f"endpoint {text!r}: expected host:port or a client URL, not {scheme}://")
     host, mark, port = rest.rpartition(":")
     if not mark or rest.endswith("]"):
         host, port = rest, str(default_port)
@@ -113,14 +113,14 @@ def of_same_host(address: str, via: str) -> str:
 
 
 class _Endpoint:
-    __slots__ = ("address", "failed_at", "failures", "proven", "reason", "refusal", "retry_at")
+    __slots__ = ("address", "failed_at", "failures", "note", "proven", "reason", "refusal", "retry_at")
 
     def __init__(self, address: str, *, proven: bool = False) -> None:
         self.address, self.proven = address, proven
         self.failures = 0
         self.failed_at = -math.inf
         self.retry_at = 0.0
-        self.reason = ""
+        self.reason = self.note = ""
         self.refusal: KvorumError | None = None
 
 
@@ -192,6 +192,7 @@ class Endpoints:
     def succeeded(self, address: str) -> None:
         e = self._find(address)
         e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
+        e.note = ""
         e.proven = self._has_worked = True
         self._dialed_at = -math.inf
 
@@ -212,6 +213,10 @@ class Endpoints:
         e.reason, e.refusal = reason, refusal
         e.failed_at = now
         self._turn = self._list.index(e if again else self._successor(e, now))
+
+    def note(self, address: str, text: str) -> None:
+        """Why the endpoint's first protocol has failed, while the second is tried. reasons() includes it."""
+        self._find(address).note = text
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
         proven = [] if failed.proven else [one for one in self._list if one.proven and one.retry_at <= now]
@@ -238,7 +243,8 @@ class Endpoints:
 
     def reasons(self) -> str:
         """The last failure of each endpoint, in one line."""
-        return "; ".join(f"{e.address}: {e.reason}" for e in self._list if e.reason)
+        texts = {e.address: "; over gRPC: ".join(filter(None, (e.note, e.reason))) for e in self._list}
+        return "; ".join(f"{address}: {text}" for address, text in texts.items() if text)
 
     def draw(self) -> None:
         """Choose the endpoint to start with."""

@@ -23,11 +23,12 @@ from click.core import ParameterSource
 from kvorum import _durations, errors
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.login import Token
+from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, NO_TLS, is_native
 from kvorum.ctl import environment, failover, go_format, passwords, unsupported_flags
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import LAST_LIST, GoFlags, ListOption
 from kvorum.ctl.printer import FORMATS, Printer
-from kvorum.ctl.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, NO_TLS, Protocols, is_native
+from kvorum.ctl.protocols import Protocols
 from kvorum.keys import Keyring
 from kvorum.sync.client import Client
 
@@ -64,6 +65,7 @@ class Settings:
     _preferred: list[str] = field(
         default_factory=list
     )  # the last of several --endpoints, the only one that older releases used
+    _tls_variables: list[str] = field(default_factory=list)  # to warn of, if an endpoint turns out to be a native port
     _asking: threading.Lock = field(default_factory=threading.Lock)
 
     @cached_property
@@ -89,6 +91,12 @@ class Settings:
         given = "write_out" in click.get_current_context().meta.get(_FLAGS_GIVEN, ())
         if self.write_out != "simple" and (given or self.write_out not in FORMATS):
             warn(f"--write-out={self.write_out} has no effect on this command")
+
+    def warn_of_unused_tls(self) -> None:
+        """Warn once of the TLS variables, if a HOST:PORT has turned out to be a native port."""
+        if any("://" not in text and self.protocols.has_used_native(text) for text in self.endpoints):
+            while self._tls_variables:
+                warn(f"{self._tls_variables.pop(0)} is ignored: {NO_TLS}")
 
     def last_endpoints_only(self) -> Settings:
         """The settings for a single-endpoint command: if --endpoints is repeated, only the last one is used."""
@@ -162,6 +170,7 @@ class Settings:
                 raise Failure(Exit.ERROR if by_grpc and not self._login else Exit.BAD_CONNECTION, text) from None
             except errors.DeadlineExceeded as error:  # not ambiguous: the command has sent nothing yet
                 raise Failure(Exit.ERROR, error.text) from None
+            self.warn_of_unused_tls()
             if self.debug:
                 print(f"connected to {client.via}", file=sys.stderr)
             yield client
@@ -409,18 +418,21 @@ def settings(ctx: click.Context) -> Settings:
         values["endpoints"] = etcdctls
     elif protocols.requires_tls:
         values["endpoints"] = [DEFAULT_CLIENT_PORT]
+        protocols.is_default = True
     else:
         own = environment.of_this_member(environment.MEMBER_FILE)  # its credentials go to no other endpoint
         values |= {name: value for name, value in own.items() if not values[name]}
         values["endpoints"] = Endpoints().convert(own.get("endpoints") or values["endpoints"], None, None)
         protocols.is_default = not own.get("endpoints")
     protocols.has_curve = bool(values["curve_server_key"])
+    tls_variables = environment.meant_for_kvorumctl(os.environ, _for_tls(values))
     if not (protocols.is_default or protocols.requires_tls) and all(map(is_native, values["endpoints"])):
-        for variable in environment.meant_for_kvorumctl(os.environ, _for_tls(values)):
+        for variable in tls_variables:
             warn(f"{variable} is ignored: {NO_TLS}")
         if values["auth_jwt_token"] and not ("auth_jwt_token" in given or os.environ.get("KVORUMCTL_AUTH_JWT_TOKEN")):
             warn("ETCDCTL_AUTH_JWT_TOKEN is ignored: for a native endpoint, set KVORUMCTL_AUTH_JWT_TOKEN")
             values["auth_jwt_token"] = ""
+        tls_variables = []
     if {"auth_jwt_token", "user"} <= given and values["auth_jwt_token"] and values["user"]:
         raise Failure(Exit.BAD_ARGS, "give either --user or --auth-jwt-token, not both")
     if (values["user"] or protocols.has_curve) and "auth_jwt_token" not in given:  # the variable may be etcdctl's
@@ -429,7 +441,11 @@ def settings(ctx: click.Context) -> Settings:
         _print_settings(values)
     kept = {each.name: values[each.name] for each in fields(Settings) if each.name in values}
     kept["has_command_timeout"] = _TIMEOUT_GIVEN in ctx.meta
-    return Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
+    chosen = Settings(**kept, protocols=protocols, _preferred=ctx.meta.get(LAST_LIST + "endpoints", []))
+    if not (protocols.is_default or protocols.has_curve):
+        chosen._tls_variables = tls_variables
+    ctx.call_on_close(chosen.warn_of_unused_tls)  # for the commands that do not use connected()
+    return chosen
 
 
 def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -> Protocols:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import kvorum
 from kvorum.examples import run
 from kvorum.recipes import View
 from kvorum.txn import put
 
 
-def main(endpoints: str) -> None:
-    with kvorum.client(endpoints) as client:
+def main(**options: Any) -> None:
+    with kvorum.client(**options) as client:
         client.put("example/config/color", "blue")
         with View(client, "example/config/") as config:
             config.on_change(lambda changed: print("reload", sorted(key.decode() for key in changed)))

@@ -3,21 +3,22 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import kvorum
 from kvorum.examples import run
 from kvorum.recipes import Counter
 
 
-def main(endpoints: str) -> None:
+def main(**options: Any) -> None:
     def add(times: int) -> None:
-        with kvorum.client(endpoints) as client:
+        with kvorum.client(**options) as client:
             for _ in range(times):
                 Counter(client, "example/counter").add()
 
     with ThreadPoolExecutor() as threads:
         list(threads.map(add, (20, 20, 20)))
-    with kvorum.client(endpoints) as client:
+    with kvorum.client(**options) as client:
         print("counted", Counter(client, "example/counter").value)
         client.delete("example/counter")
 

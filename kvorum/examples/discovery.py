@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import kvorum
 from kvorum.examples import run
 from kvorum.recipes import Service
 
 
-def main(endpoints: str) -> None:
-    with kvorum.client(endpoints) as client:
+def main(**options: Any) -> None:
+    with kvorum.client(**options) as client:
         mail = Service(client, "example-mail")
         with mail.view() as view:  # a watch keeps it up to date, so reading it costs no request
             with mail.register("10.0.0.7:25", metadata="eu"), mail.register("10.0.0.8:25", metadata="us"):

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import threading
+from typing import Any
 
 import kvorum
 from kvorum.examples import run
 from kvorum.recipes import Election
 
 
-def main(endpoints: str) -> None:
-    with kvorum.client(endpoints) as client:
+def main(**options: Any) -> None:
+    with kvorum.client(**options) as client:
         first, second = Election(client, "example/leader", ttl=10), Election(client, "example/leader", ttl=10)
         first.campaign("ada")
         print("leader", (who := first.leader()) and who.value.decode())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import kvorum
 from kvorum.examples import run
@@ -10,9 +11,9 @@ from kvorum.recipes import Lock
 from kvorum.txn import put
 
 
-def main(endpoints: str) -> None:
+def main(**options: Any) -> None:
     def work(name: str) -> str:
-        with kvorum.client(endpoints) as client, Lock(client, "example/lock", ttl=10).take() as hold:
+        with kvorum.client(**options) as client, Lock(client, "example/lock", ttl=10).take() as hold:
             # If this process is paused here for longer than its lease, another worker gets the lock. Then this
             # transaction does nothing, because it has the lock as its condition.
             done, _ = client.transaction([hold.held], [put("example/report", f"by {name}")])
@@ -20,7 +21,7 @@ def main(endpoints: str) -> None:
 
     with ThreadPoolExecutor() as workers:
         print("\n".join(workers.map(work, ("ada", "bob", "cyd"))))
-    with kvorum.client(endpoints) as client:
+    with kvorum.client(**options) as client:
         _, meta = client.get("example/report")
         print("written", meta.version if meta else 0, "times")
 

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import kvorum
 from kvorum.examples import run
 
 
-def main(endpoints: str) -> None:
-    with kvorum.client(endpoints) as client, kvorum.client(endpoints) as other:
+def main(**options: Any) -> None:
+    with kvorum.client(**options) as client, kvorum.client(**options) as other:
         # The client keeps the lease alive until the `with` ends or the process dies.
         with client.lease(10) as session:
             client.put("online/ada", "since today", lease=session)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import kvorum.aio
 from kvorum.examples import run
@@ -16,8 +17,8 @@ async def work(name: str, client: kvorum.aio.Client) -> str:
         return f"{name} {'wrote' if done else 'came too late'}"
 
 
-async def demo(endpoints: str) -> None:
-    async with kvorum.aio.client(endpoints) as client:
+async def demo(**options: Any) -> None:
+    async with kvorum.aio.client(**options) as client:
         print("\n".join(await asyncio.gather(*(work(name, client) for name in ("ada", "bob", "cyd")))))
         async with Election(client, "example/tasks/leader", ttl=10) as election:
             await election.campaign("ada")
@@ -31,8 +32,8 @@ async def demo(endpoints: str) -> None:
                 break
 
 
-def main(endpoints: str) -> None:
-    asyncio.run(demo(endpoints))
+def main(**options: Any) -> None:
+    asyncio.run(demo(**options))
 
 
 if __name__ == "__main__":

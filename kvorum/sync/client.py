@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, Self, TypeVa
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._etcd3 import DEFAULT_ENDPOINT, check_grpc_arguments, endpoints_of
+from kvorum._etcd3 import endpoints_of, rule_of
 from kvorum._iterators import generator_function, guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
@@ -22,6 +22,7 @@ from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.ending import ClientClosed
 from kvorum.core.login import Login
+from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch
@@ -84,7 +85,7 @@ def _pair_stream_method(
 
 
 class Client(WatchMethods, BrowseMethods):
-    """The blocking client of a kvorum cluster. It is thread-safe. Close it, or use it in a `with`.
+    """The blocking client of a kvorum or etcd cluster. It is thread-safe. Close it, or use it in a `with`.
 
     It connects when the first call needs it, to one endpoint at a time. When that endpoint fails, it moves on to the
     next. Reads, puts, deletes, transactions and lease calls are retried until their deadline, and each is applied once.
@@ -92,12 +93,12 @@ class Client(WatchMethods, BrowseMethods):
     sends one request, None means the client's timeout.
 
     Args:
-      endpoints: "host:port", "tcp://host:port" or "ipc://path". One, several separated by commas, or a list.
-        A node's etcd port also works, as "host:port" or "http://host:port", unless it requires TLS. The client looks up
-        the native port there, so that port must be reachable too.
+      endpoints: one, several separated by commas, or a list. "tcp://host:port" and "ipc://path" use the native
+        protocol. "https://host:port", "unix://path" and "unixs://path" are client URLs of kvorum or etcd, and use gRPC.
+        "host:port" and "http://host:port" use the native protocol if they lead to a native port, and otherwise gRPC.
       host, port: one endpoint, as in python-etcd3, instead of `endpoints`. The default port is 2379.
       timeout: the default timeout of a call in seconds, including retries and failover. None means 10 seconds.
-      discover: also use the other members of the cluster. False: use the listed endpoints only.
+      discover: also use the other members of the cluster. False: use the listed endpoints only, as over gRPC.
       spread: choose endpoints, and the addresses of a name, at random, so that clients spread over the cluster.
         False: keep their order.
       shuffle: the deprecated name of `spread`.
@@ -108,13 +109,16 @@ class Client(WatchMethods, BrowseMethods):
         cluster's public key (`NAME.key`) and of the client's secret key (`NAME.key_secret`). The files are read again
         for each connection, so keys can be rotated while the client runs. Without them, the client uses the node key of
         a local node that requires it (docs/security.md).
-      exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous.
-      ca_cert, cert_key, cert_cert: python-etcd3's TLS options. They must be None.
+      exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous. Over
+        gRPC, that is always so.
+      ca_cert, cert_key, cert_cert: the paths of the PEM files for TLS: the CAs that the server's certificate must
+        have (by default the system's), and the client's private key and certificate. With any of them, every endpoint
+        is reached by gRPC with TLS. The files are read again for each connection.
       grpc_options: python-etcd3's option. It has no effect.
     Raises:
-      ValueError: an endpoint has another form, a timeout is not positive, only one of `user` and `password` is given,
-        or a key file is invalid.
-      OSError: a key file cannot be read.
+      ValueError: an endpoint has another form or cannot use the given certificates or keys, a timeout is not
+        positive, only one of `user` and `password` is given, a CURVE key file is invalid, or a TLS file is unusable.
+      OSError: a CURVE key file cannot be read.
     """
 
     @_deprecation.renamed_argument("shuffle", "spread")
@@ -133,15 +137,15 @@ class Client(WatchMethods, BrowseMethods):
         curve_client_key: str | os.PathLike[str] | None = None,
         exactly_once: bool = True,
         host: str | None = None,
-        ca_cert: None = None,
-        cert_key: None = None,
-        cert_cert: None = None,
+        ca_cert: str | os.PathLike[str] | None = None,
+        cert_key: str | os.PathLike[str] | None = None,
+        cert_cert: str | os.PathLike[str] | None = None,
         grpc_options: object = None,
     ) -> None:
-        check_grpc_arguments(ca_cert, cert_key, cert_cert, grpc_options)
+        rule = rule_of(ca_cert, cert_cert, cert_key, grpc_options, has_curve=bool(curve_server_key))
         self.timeout = TIMEOUT_SECONDS if timeout is None else positive(timeout)
         """The default timeout of a call, in seconds."""
-        listed = endpoints_of(endpoints, host, port)
+        listed = endpoints_of(endpoints, host, port, rule)
 
         def new_channel() -> Channel:
             return Channel.to(

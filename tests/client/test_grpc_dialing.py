@@ -95,17 +95,6 @@ def test_credentials_leave_tls_only_on_request(etcd, endpoints, login, is_plain)
     assert (code, err, etcd.plain_calls > 0) == (0, b"", is_plain)
 
 
-def test_the_default_endpoint_is_shown_with_the_port_that_responded(etcd, monkeypatch):
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        native = f"127.0.0.1:{closed.getsockname()[1]}"
-        monkeypatch.setattr("kvorum.ctl.protocols.DEFAULT_ENDPOINT", native)
-        monkeypatch.setattr("kvorum.ctl.protocols.DEFAULT_CLIENT_PORT", f"127.0.0.1:{etcd.port}")
-        monkeypatch.setattr("kvorum.ctl.environment.of_this_member", lambda _: {})
-        monkeypatch.setattr("kvorum.ctl.options.Endpoints.convert", lambda *_: [native])
-        assert ctl(*PATIENT, "endpoint", "status")[1].startswith(b"127.0.0.1:%d, " % etcd.port)
-
-
 def test_a_new_member_of_etcd_gets_etcds_variables(etcd):
     out = ctl(*PATIENT, f"--endpoints=https://127.0.0.1:{etcd.port}", "member", "add", "b", "--peer-urls=http://b:1")[1]
     assert (out.count(b"\nETCD_"), b"KVORUM" in out) == (4, False)

@@ -2,51 +2,21 @@
 
 from __future__ import annotations
 
-import json
-import socketserver
-import threading
 from collections.abc import Iterator
 
 import pytest
 
 from kvorum import Client, errors
 from kvorum._lookup import NotFound, look_up
-from tests.client.fake import CLUSTER, FakeNode
+from tests.client.client_port import EtcdPort, client_port
+from tests.client.fake import FakeNode
 from tests.conftest import slowness
-
-
-class EtcdPort(socketserver.ThreadingTCPServer):
-    """Answers HTTP with `body`, or not at all if that is None. Hangs up on ZeroMQ, as the gateway does."""
-
-    body: bytes | None = None
-
-    def names(self, address: str, member: int = 0xA1) -> None:
-        header = {"cluster_id": str(CLUSTER), "member_id": str(member)}
-        self.body = json.dumps({"header": header, "members": [{"member_id": str(member), "native": address}]}).encode()
-
-    @property
-    def authority(self) -> str:
-        return f"127.0.0.1:{self.server_address[1]}"
-
-
-class Handler(socketserver.StreamRequestHandler):
-    server: EtcdPort
-
-    def handle(self) -> None:
-        if self.rfile.read(1) == b"P" and self.server.body is not None:
-            while self.rfile.read(1) not in (b"}", b""):
-                pass
-            self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + self.server.body)
 
 
 @pytest.fixture
 def port() -> Iterator[EtcdPort]:
-    with EtcdPort(("127.0.0.1", 0), Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
+    with client_port() as server:
         yield server
-        server.shutdown()
-        thread.join()
 
 
 @pytest.mark.parametrize("form", ["{}", "tcp://{}", "http://{}/"])

@@ -10,6 +10,13 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
+        ("0.5.0",),
+        "client/test_grpc_dialing.py::test_the_default_endpoint_is_shown_with_the_port_that_responded",
+        Reason.CORRECTED,
+        "The default endpoint led to an etcd while kvorum was stopped.",
+        "startswith",
+    ),
+    Excepted(
         ("0.3.0",),
         "system/client/test_aiorecipes.py::test_an_exception_in_a_views_callback_ends_it_and_is_raised",
         Reason.CORRECTED,

@@ -1,13 +1,16 @@
-"""kvorumctl through client URLs alone. The members are in other network namespaces and set up as kubeadm does it: they
-require client certificates, and their native ports are on their own loopback."""
+"""kvorumctl and the Python clients through client URLs alone. The members are in other network namespaces and set up as
+kubeadm does it: they require client certificates, and their native ports are on their own loopback."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import subprocess
 
 import pytest
 
+import kvorum
+import kvorum.aio
 from tests import skips
 from tests.support import backup_agents, etcds
 from tests.support.children import Child
@@ -103,6 +106,30 @@ def test_each_form_of_endpoint_with_etcdctls_variables(cluster, flags, monkeypat
         name, _, path = flag.removeprefix("--").partition("=")
         monkeypatch.setenv(f"ETCDCTL_{name.upper()}", path)
     assert kvorumctl(form.format(cluster.host(2)), *PATIENT, "put", "form", form) == (0, "OK\n", "")
+
+
+def use_with_both_clients(*arguments, **options):
+    async def with_asyncio():
+        async with kvorum.aio.client(*arguments, **options, timeout=20) as client, client.watch("python") as events:
+            async with await client.lease(30) as lease:
+                await client.put("python", "asyncio", lease=lease)
+            return (await anext(events)).value
+
+    assert asyncio.run(with_asyncio()) == b"asyncio"
+    with kvorum.client(*arguments, **options, timeout=20) as client, client.lock("python/lock").take():
+        events, _ = client.watch("python")
+        client.put("python", "blocking")
+        assert next(events).value == b"blocking"
+
+
+def test_python_needs_only_the_client_port(cluster):
+    use_with_both_clients(f"http://{cluster.host(0)}:4001")
+    use_with_both_clients(host=cluster.host(1), port=4001)
+
+
+def test_python_uses_an_etcd_without_tls(etcd):
+    use_with_both_clients(f"http://{etcd}")
+    use_with_both_clients(*etcd.split(":"))
 
 
 def test_each_member_is_reached_behind_a_balancer(cluster, flags):
