@@ -5,18 +5,19 @@ kvorum.migration.copier explains how it works and why it can be interrupted at a
 
 from __future__ import annotations
 
+import os
 import secrets
-import ssl
 import sys
 import time
-from contextlib import suppress
+from contextlib import closing, suppress
+from pathlib import Path
 from time import monotonic
 
 import click
 
 from kvorum import errors
 from kvorum._cli.progress import StatusLine
-from kvorum._tls import from_files
+from kvorum.core.client_urls import Tls
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import ListOption
 from kvorum.ctl.options import Bytes, Command, Duration, Endpoints, Settings, warn_if_given, with_settings
@@ -121,7 +122,7 @@ def migrate(
     urls = source or target or []
     if not finishing:
         warn_if_given("hold", "quiet_period", reason="without --finish")
-    if not any(url.lower().startswith("https://") for url in urls):
+    if all(url.lower().startswith("http://") for url in urls):
         warn_if_given("cacert", "cert", "key", "unverified", reason="without an https:// URL")
     if not user:
         warn_if_given("without_auth", reason="without --user")
@@ -131,7 +132,7 @@ def migrate(
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, str(error)) from None
     display = StatusLine(sys.stdout)
-    with settings.connected() as client:
+    with closing(etcd), settings.connected() as client:
         own = Kvorum(client, ",".join(settings.endpoints))
         begin, end = (etcd, own) if source else (own, etcd)
         copier = Copier(begin, end, prefix, secrets.token_hex(8), monotonic)
@@ -155,18 +156,28 @@ def migrate(
             display.end()
 
 
-def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> ssl.SSLContext:
+def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> Tls:
     if key and not cert:
         warn("--key has no effect without --cert")
         key = None
-    return from_files(cacert or "", cert or "", key or "", verify=not unverified)
+    return Tls(cacert or "", cert or "", _rereadable(key or ""), verify=not unverified)
+
+
+def _rereadable(path: str) -> str:
+    """Each connection reads the key again. So the content of a pipe is kept in a file that exists only in memory."""
+    if not (hasattr(os, "memfd_create") and os.path.exists(path) and Path(path).is_fifo()):
+        return path
+    descriptor = os.memfd_create("key")
+    with open(descriptor, "wb", closefd=False) as copy:
+        copy.write(Path(path).read_bytes())
+    return f"/proc/self/fd/{descriptor}"
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:
     """The etcd credentials from migrate's own --user. `password` is --password, unless the global --user uses it."""
-    if not text:
-        return None
     name, colon, own = text.partition(":")
+    if not name:
+        return None
     return name, own if colon else password or click.prompt("Password", hide_input=True, err=True)
 
 

@@ -51,9 +51,6 @@ OPS_MAX, GROUP = 128, 64
 SAVE_SECONDS = 5.0
 """The interval of position writes while no key changes. These writes are also how a copier detects that it was
 replaced."""
-SILENT_SECONDS = 5.0
-"""If the source has a newer revision and the feed does not deliver anything within this time, another feed is
-opened, and gets twice the time."""
 SILENT_FEEDS_MAX = 3
 """After so many silent feeds in a row, the fault is not in their connections, and all keys are compared again."""
 
@@ -290,7 +287,7 @@ class Copier:
                 self._arrived.append((revision, list(events)))
         elif self.leases.source_revision <= self.position.revision:
             self._heard_at = self.clock()  # the feed has nothing to deliver
-        elif self.clock() > self._heard_at + SILENT_SECONDS * 2**self._silent_feeds:
+        elif self.clock() > self._heard_at + self._feed.silent_seconds * 2**self._silent_feeds:
             self.close()
             self._silent_feeds += 1
             if self._silent_feeds == SILENT_FEEDS_MAX:

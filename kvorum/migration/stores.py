@@ -1,7 +1,7 @@
 """The two clusters of a migration, behind one interface that uses etcd's messages.
 
     Kvorum   kvorum's own client
-    Etcd     etcd's JSON API (kvorum.migration.etcd)
+    Etcd     etcd's gRPC or JSON API (kvorum.migration.etcd)
 
 Both only carry requests. What is copied, and when, is decided in kvorum.migration.copier.
 """
@@ -23,14 +23,17 @@ from kvorum.wire import METHODS, Method
 
 ALL = b"\0"
 """Selects all keys when used as both key and range_end."""
-
-
 CALLS_MAX = 10_000
 """The maximum number of requests in flight."""
+SILENT_SECONDS = 5.0
 
 
 class Feed(Protocol):
     """All changes of a store, in order."""
+
+    silent_seconds: float
+    """If the store has a newer revision and the feed delivers nothing within this time, the copier opens another feed,
+    and gives it twice the time."""
 
     def get(self, timeout: float) -> WatchResponse | None:
         """The next changes, with all events of a revision together. None if there are none within `timeout` seconds.
@@ -77,25 +80,41 @@ class Kvorum(Store):
         self._client = client
 
     def calls(self, method: Method, requests: Sequence[Message]) -> list[Any]:
-        answers: list[Any] = []
+        responses: list[Any] = []
         for at in range(0, len(requests), CALLS_MAX):
-            payloads = [request.SerializeToString() for request in requests[at : at + CALLS_MAX]]
-            pending = [self._client.submit(method, payload) for payload in payloads]
-            for call in pending:
-                self._client.wait(call)
-                if isinstance(call.error, errors.Unavailable | errors.Ambiguous):
-                    raise call.error
-                answers.append(call.error or METHODS[method].response.FromString(call.reply))
-        return answers
+            responses += call_all(self._client, method, requests[at : at + CALLS_MAX])
+        return responses
 
     def feed(self, revision: int) -> Feed:
-        responses, _ = self._client.watch_response(ALL, range_end=ALL, start_revision=revision)
-        return _ClientFeed(cast(Responses, responses))
+        return ClientFeed(self._client, revision)
 
 
-class _ClientFeed:
-    def __init__(self, responses: Responses) -> None:
-        self._responses = responses
+def call_all(
+    client: Client,
+    method: Method,
+    requests: Sequence[Message],
+    *,
+    timeout: float | None = None,
+    idempotent: bool = False,
+) -> list[Any]:
+    """Like Store.calls(), with all requests in flight together."""
+    payloads = [request.SerializeToString() for request in requests]
+    pending = [client.submit(method, payload, timeout=timeout, idempotent=idempotent) for payload in payloads]
+    responses: list[Any] = []
+    for call in pending:
+        client.wait(call)
+        if isinstance(call.error, errors.Unavailable | errors.Ambiguous):
+            raise call.error
+        responses.append(call.error or METHODS[method].response.FromString(call.reply))
+    return responses
+
+
+class ClientFeed:
+    silent_seconds = SILENT_SECONDS
+
+    def __init__(self, client: Client, revision: int) -> None:
+        responses, _ = client.watch_response(ALL, range_end=ALL, start_revision=revision)
+        self._responses = cast(Responses, responses)
 
     def get(self, timeout: float) -> WatchResponse | None:
         try:

@@ -10,7 +10,7 @@ from google.protobuf.message import Message
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.migration.stores import Store
+from kvorum.migration.stores import SILENT_SECONDS, Store
 from kvorum.results import WatchResponse
 from kvorum.wire import Method
 from storage.state.methods import admit
@@ -85,6 +85,9 @@ class Cluster(Store):
         self.after(method)
         return answers
 
+    def close(self) -> None:
+        pass
+
     def feed(self, revision: int) -> Feed:
         return Feed(self, revision, self._clock)
 
@@ -128,6 +131,8 @@ class Cluster(Store):
 
 
 class Feed:
+    silent_seconds = SILENT_SECONDS
+
     def __init__(self, cluster: Cluster, revision: int, clock: Clock) -> None:
         self._cluster, self._next, self._clock = cluster, revision, clock
 

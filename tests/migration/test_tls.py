@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -67,8 +67,8 @@ def serving(certificate: Certificate) -> Iterator[str]:
 
 
 def read_revision(server: Certificate, cacert: Certificate | None) -> int:
-    with serving(server) as url:
-        etcd = Etcd([url], cacert and migrate._tls(cacert.file, None, None, False))
+    tls = cacert and migrate._tls(cacert.file, None, None, False)
+    with serving(server) as url, closing(Etcd([url], tls)) as etcd:
         return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
 
 

@@ -112,6 +112,7 @@ def writing(address: str) -> Iterator[None]:
     finally:
         over.set()
         thread.join()
+        store.close()
 
 
 @pytest.fixture(scope="module")
@@ -123,10 +124,10 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 @pytest.fixture
 def site(tmp_path: Path, cluster: Cluster) -> Iterator[Site]:
     with etcd(tmp_path) as running:
-        store = Etcd([f"http://127.0.0.1:{running.port}"])
-        for page in range(80):
-            puts = [txn.put(b"many/%d/%d" % (page, number), b"v" * 100) for number in range(100)]
-            store.call(Method.TXN, pb.TxnRequest(success=puts))
+        with contextlib.closing(Etcd(running.endpoints)) as store:
+            for page in range(80):
+                puts = [txn.put(b"many/%d/%d" % (page, number), b"v" * 100) for number in range(100)]
+                store.call(Method.TXN, pb.TxnRequest(success=puts))
         yield Site(running.port, cluster)
 
 
@@ -167,7 +168,7 @@ def test_programs_move_while_they_write_and_return(site: Site, cluster: Cluster)
 
 def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
     files = TlsFiles(tmp_path / "files")
-    certificate = str(tmp_path / "client.pem")  # without a common name: with one, etcd's gateway would refuse it
+    certificate = str(tmp_path / "client.pem")  # without a common name, so it names no user
     files.ca.issue_cert("client").private_key_and_cert_chain_pem.write_to_path(certificate)
     settings = {"cert-file": files.certificate, "key-file": files.key}
     settings |= {"trusted-ca-file": files.ca_file, "client-cert-auth": "true"}
@@ -190,6 +191,9 @@ def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
         with site.run(shlex.join([*copy.split(), *tls])) as process:
             await_line(process, "Error: etcd requires a user")
         site.finish(shlex.join([*copy.split(), *tls, "--user=root:secret", "--without-auth"]))
+        root_certificate, root_key = files.issue("client", name="root")
+        as_root = ["--cacert", files.ca_file, "--cert", root_certificate, "--key", root_key]
+        site.finish(shlex.join([*copy.replace("users/", "other/").split(), *as_root, "--quiet-period=1ms"]))
 
         save, *others = commands("Import users and roles")
         save = save.replace("--endpoints=", "--endpoints=https://").replace("PASSWORD", "secret")
