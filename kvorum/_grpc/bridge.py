@@ -41,7 +41,7 @@ class Bridge:
         self._token = b""
         self._is_kvorum = True  # until Hello turns out to be unknown
         self._is_for_watches = False
-        self._hello_id = 0  # the last stream of the first Hello; 0 until that has succeeded
+        self._setup_id = 0  # the last stream of the first Hello and a login after it; 0 until Hello has succeeded
         self._is_draining = False  # the channel has been told of GOAWAY
 
     @property
@@ -84,12 +84,12 @@ class Bridge:
     def server_is_stopping(self) -> None:
         """GOAWAY counts as a failure if it has an error or leaves no call, so that the next dial has a backoff."""
         connection = self._connection
-        if not self._hello_id:
+        if not self._setup_id:
             return  # Hello reports it
         if self._is_for_watches:  # they resume on the next connection
             raise ConnectionError(connection.complaint or "is stopping")
         self._is_draining = True
-        if connection.complaint or connection.accepted_id <= self._hello_id:
+        if connection.complaint or connection.accepted_id <= self._setup_id:
             self._respond(wire.encode(0, Kind.REPLY, 0, 0, (connection.complaint or _NO_CALLS).encode()))
         else:
             self._announce_remainder()
@@ -120,6 +120,8 @@ class Bridge:
     async def _call(self, method: Method, request: bytes, metadata: Metadata) -> bytes:
         if method is Method.HELLO:
             return (await self._hello(pb.HelloRequest.FromString(request), metadata)).SerializeToString()
+        if method is Method.AUTHENTICATE and self._connection.accepted_id == self._setup_id:
+            self._setup_id += 2  # a client's streams have odd IDs
         if method is Method.SNAPSHOT:
             return await self._snapshots.respond(pb.SnapshotRequest.FromString(request), metadata)
         if method is Method.LEASE_KEEP_ALIVE:
@@ -143,14 +145,14 @@ class Bridge:
             self._require_first_call()
             raise
         self._require_first_call()
-        self._hello_id = self._hello_id or self._connection.accepted_id
+        self._setup_id = self._setup_id or self._connection.accepted_id
         hello.protocol, hello.sessions, hello.cancellation, hello.watches = wire.PROTOCOL, False, True, request.watches
         del hello.members[:]
         hello.members.add(member_id=hello.header.member_id, name=hello.name)
         return hello
 
     def _require_first_call(self) -> None:
-        if self._hello_id or self._connection.takes_calls:
+        if self._setup_id or self._connection.takes_calls:
             return
         if self._connection.has_gone_away:
             raise errors.Unavailable(self._connection.complaint or _NO_CALLS)

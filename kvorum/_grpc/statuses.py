@@ -1,4 +1,4 @@
-"""The errors with which a gRPC call can end, also if a proxy ends it and gives no gRPC status. Pure.
+"""The errors with which a gRPC call can end, also if a proxy ends it and gives no gRPC status.
 
 gRPC's tables map HTTP statuses and RST_STREAM codes to its own codes. Here a code also says whether a write can have
 been applied (kvorum.errors), and only UNAVAILABLE makes a read go on. So all that an outage behind a proxy can cause
@@ -8,7 +8,7 @@ is UNAVAILABLE and ambiguous: a status of 500 or more, a response without traile
 from __future__ import annotations
 
 from collections.abc import Mapping
-from http.client import responses
+from http import HTTPStatus
 from urllib.parse import unquote
 
 from h2.errors import ErrorCodes
@@ -28,6 +28,7 @@ _HTTP_CODES = {
     408: Code.UNAVAILABLE,
     429: Code.UNAVAILABLE,
 }
+_PHRASES = {status.value: status.phrase for status in HTTPStatus}
 _DIGITS_MAX = 9
 
 
@@ -78,7 +79,7 @@ def name_of(code: int) -> str:
 
 def _http_error(headers: Headers) -> errors.KvorumError:
     status = _number(headers.get(b":status", b""))
-    details = f"HTTP status {status} {responses.get(status, '')}".rstrip()
+    details = f"HTTP status {status} {_PHRASES.get(status, '')}".rstrip()
     if status == 200:
         details += f", content type {headers.get(b'content-type', b'').decode('latin-1')!r}"
     code = Code.UNAVAILABLE if status >= 500 else _HTTP_CODES.get(status, Code.UNKNOWN)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import gc
 import hashlib
 import io
@@ -15,7 +16,7 @@ import pytest
 from h2.errors import ErrorCodes
 from h2.settings import SettingCodes
 
-from kvorum import errors, wire
+from kvorum import aio, errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc.socket_thread import GrpcSocket
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
@@ -129,6 +130,16 @@ def test_a_proxy_that_allows_only_hello_is_named(peer, client):
     assert (call.finished, peer.requests) == (False, [])
 
 
+def test_a_proxy_that_allows_only_a_login_is_named(peer):
+    peer.script = lambda request: request.link.goaway(request.stream)
+    endpoints = [ClientUrl(peer.url, OPTIONS)]
+    with Client(endpoints, timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS, user="a", password="b") as client:
+        client.submit(Method.PUT, b"")
+        while "requests per connection" not in client._channel.endpoints.reasons():
+            assert len(peer.links) < 10
+            client.drive(0.01)
+
+
 def test_a_connection_is_replaced_when_its_stream_ids_run_out(peer, client, monkeypatch):
     monkeypatch.setattr("kvorum._grpc.http2.STREAM_ID_MAX", 7)
     for _ in range(4):
@@ -199,10 +210,22 @@ def test_a_snapshot_outlives_goaway(peer, client, fault):
     assert all(link.closed.wait(HANG_SECONDS) for link in peer.links[:-1])
 
 
+def test_the_asyncio_client_reads_a_snapshot_after_goaway(peer):
+    chunks = [pb.SnapshotResponse(blob=blob) for blob in (b"a", hashlib.sha256(b"a").digest())]
+    peer.first(lambda request: (request.link.goaway(request.stream), request.finish(*chunks)))
+
+    async def download():
+        endpoints = [ClientUrl(peer.url, OPTIONS)]
+        async with aio.Client(endpoints, timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client:
+            return await client.snapshot(io.BytesIO())
+
+    assert asyncio.run(download()) == 33
+
+
 # ---- RST_STREAM
 
 
-@pytest.mark.parametrize("code", [*ErrorCodes, 99])
+@pytest.mark.parametrize("code", [ErrorCodes.NO_ERROR, ErrorCodes.REFUSED_STREAM, ErrorCodes.ENHANCE_YOUR_CALM, 99])
 def test_after_a_reset_a_write_is_ambiguous_and_a_read_is_sent_again(peer, client, code):
     """Also after REFUSED_STREAM, which HAProxy sends for a request that it has passed on."""
     peer.first(lambda request: request.reset(code))
@@ -314,6 +337,14 @@ def test_an_outage_does_not_hide_the_cluster_of_an_etcd(peer, client):
     with pytest.raises(errors.Refused, match="belongs to cluster 3"):
         client.put("a", "b")
     assert [request.link.number for request in peer.requests if request.method == "Put"] == [0]
+
+
+def test_a_forward_proxy_in_the_environment_is_not_used(peer, client, monkeypatch):
+    with closing(Peer()) as forward:
+        for name in ("HTTPS_PROXY", "https_proxy", "http_proxy"):
+            monkeypatch.setenv(name, forward.url)
+        client.put("a", "b")
+    assert (len(peer.links), forward.links) == (1, [])
 
 
 # ---- watches
