@@ -14,7 +14,7 @@
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
-#                                          its network plugins, iptables, HAProxy, nft and Atheris
+#                                          its network plugins, iptables, HAProxy, nginx, nft and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -87,18 +87,29 @@ Install a newer one, for example with your package manager, pyenv or uv. If it i
     }
 }
 
-# Prometheus is only unpacked: installed, Debian's package would start a service.
+# unpack PACKAGE: into .venv/PACKAGE/. Installed, Debian's package would start a service.
+unpack() {
+    say "fetching $1 into .venv/$1/"
+    mkdir -p ".venv/$1"
+    (
+        cd ".venv/$1"
+        apt-get download -qq "$1" 2> /dev/null ||
+            { may_install && as_root apt-get update -qq && apt-get download -qq "$1"; } || exit 1
+        dpkg -x "$1"_*.deb . && rm "$1"_*.deb
+    ) || say "continuing without $1"
+}
+
 get_prometheus() {
     has prometheus && has promtool && return
     [ ! -x .venv/prometheus/usr/bin/promtool ] && offers prometheus 2 || return 0
-    say "fetching Prometheus into .venv/prometheus/"
-    mkdir -p .venv/prometheus
-    (
-        cd .venv/prometheus
-        apt-get download -qq prometheus 2> /dev/null ||
-            { may_install && as_root apt-get update -qq && apt-get download -qq prometheus; } || exit 1
-        dpkg -x prometheus_*.deb . && rm prometheus_*.deb
-    ) || say "continuing without Prometheus"
+    unpack prometheus
+}
+
+# Its service would take port 80, and fail the installation if that port is in use or the machine has no IPv6.
+get_nginx() {
+    has nginx && return
+    [ ! -x .venv/nginx/usr/sbin/nginx ] && offers nginx 1.22 || return 0
+    unpack nginx
 }
 
 get_node() {
@@ -226,6 +237,7 @@ soak)
     has iptables || optional iptables
     [ -x /usr/lib/cni/bridge ] || [ -x /opt/cni/bin/bridge ] || optional containernetworking-plugins
     has haproxy || optional haproxy
+    get_nginx
     has nft || optional nftables
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
