@@ -7,9 +7,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from kvorum import _deprecation
-from kvorum.core.client_urls import TLS_SCHEMES, Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
+from kvorum.core.client_urls import Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
 from kvorum.core.endpoints import ETCD_PORT, parse
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule, is_native
+from kvorum.transport import NO_GREEN_GRPC, has_green_threads
 
 File = str | os.PathLike[str]
 
@@ -81,7 +82,9 @@ def _endpoint(text: str, rule: ProtocolRule) -> str:
     chosen = rule.choose(text)
     if isinstance(chosen, ClientUrl) and rule.has_curve:
         raise ValueError(f"{chosen} is reached by gRPC, which has no CURVE: omit the CURVE keys, or name a native port")
-    if chosen.startswith(TLS_SCHEMES):
+    if isinstance(chosen, ClientUrl) and has_green_threads():
+        raise ValueError(f"{chosen}: {NO_GREEN_GRPC}")
+    if rule.has_tls:
         _check_files(rule.options.tls)
     return chosen
 

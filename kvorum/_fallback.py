@@ -70,7 +70,8 @@ class FallbackTransport(CallTransport):
     def pump(self, now: float) -> None:
         super().pump(now)
         if self._attempt is not None and self._is_silent(self._attempt, now):
-            self._turn(self._attempt, now, f"{self._attempt.connection.found} does not respond")
+            native = self._attempt.connection.found
+            self._turn(self._attempt, now, f"{native} does not respond" if native else "")
             super().pump(now)
 
     def wait(self, now: float) -> float:
@@ -125,6 +126,7 @@ class FallbackTransport(CallTransport):
     def _not_found(self, connection: Connection, now: float, reason: str, failure: NotFound) -> None:
         if (attempt := self._attempt_of(connection)) and isinstance(failure, NoHttp | NoNativePort):
             attempt.may_turn = True
+            reason = reason.partition("; ")[0]  # without the advice to name a native port
         self._lost(connection, now, reason)
 
     def _lost(self, connection: Connection, now: float, reason: str) -> None:
@@ -188,7 +190,7 @@ class FallbackTransport(CallTransport):
     def _turn(self, attempt: _Attempt, now: float, reason: str) -> None:
         connection = attempt.connection
         self._left_native = connection if attempt.has_native_port else None
-        self._channel.endpoints.note(attempt.endpoint, reason if attempt.has_native_port else "")
+        self._channel.endpoints.note(attempt.endpoint, reason)
         self._end_attempt()
         if socket := self._sockets.pop(connection, None):
             self._close_socket(socket)

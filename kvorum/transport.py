@@ -27,8 +27,10 @@ from __future__ import annotations
 import itertools
 import os
 import struct
+import threading
 import weakref
 from collections.abc import Callable
+from types import BuiltinFunctionType
 from typing import Generic, NamedTuple, Protocol, TypeVar
 
 import zmq
@@ -50,6 +52,7 @@ is noticed on the watch port."""
 RECEIVE_BYTES_MAX = 1 << 30
 """A larger batch of responses ends the connection, before more than this is allocated for it."""
 FORKED = "this client was used before the process forked, so the forked child cannot use it: make a new one there"
+NO_GREEN_GRPC = "gRPC does not work after the monkey patch of gevent or eventlet: use a native port of kvorum"
 
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)
@@ -224,6 +227,11 @@ class AnySocket(Protocol):
     def abandon(self, reason: str) -> None: ...
     def read_monitor(self) -> None: ...
     def close(self) -> None: ...
+
+
+def has_green_threads() -> bool:
+    """Each gRPC connection runs an asyncio loop, which needs a thread of the operating system to itself."""
+    return not isinstance(threading.get_ident, BuiltinFunctionType)
 
 
 def _socket(address: str, curve: Curve | None) -> AnySocket:
@@ -458,6 +466,9 @@ class Transport(Generic[C]):
             self._unwatch(dial.lookup.done.fileno())
 
     def _connect(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
+        if isinstance(address, ClientUrl) and has_green_threads():
+            self._lost(connection, now, NO_GREEN_GRPC)
+            return
         try:
             socket = _socket(address, curve)
         except zmq.ZMQError as error:

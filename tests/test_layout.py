@@ -27,7 +27,7 @@ CLIENT_LAYERS = {
         "_files _time_marks _durations _printable _spelling _manual _program _bbolt _http _cli backup overview"
     ),
     "client core": (
-        "_deprecation _callbacks _iterators results txn core _waiting _resolver _tls _grpc _etcd3 transport _lookup "
+        "_deprecation _callbacks _iterators results txn core _waiting _resolver _tls _grpc transport _etcd3 _lookup "
         "_fallback"
     ),
     "clients and recipes": (

@@ -75,10 +75,11 @@ class ProtocolRule:
             return NativeOnly(native)
         if member_id or scheme == "https" or self.requires_tls:
             return self._url(f"{url_scheme}://{authority}", member_id)
-        if self.is_default and self.has_tls and text == DEFAULT_ENDPOINT:
+        is_default_port = self.is_default and text == DEFAULT_ENDPOINT
+        if is_default_port and self.has_tls:
             authority = DEFAULT_CLIENT_PORT
         url = self._url(f"{url_scheme}://{authority}")
-        return NativeFirst(native, url, may_look_up=url_scheme == "http" or self.has_curve)
+        return NativeFirst(native, url, may_look_up=url_scheme == "http" or self.has_curve or is_default_port)
 
     def _url(self, url: str, member_id: int = 0) -> ClientUrl:
         needs_kvorum = self.options.needs_kvorum or self.is_default

@@ -7,6 +7,8 @@ import gc
 import itertools
 import pickle
 import socket
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -87,7 +89,8 @@ def test_the_rule_holds_for_every_combination():
             assert all(map(is_tls, possible)), case
         if tls == "variable" and not scheme:
             assert all(map(is_tls, urls)), case
-            assert has_curve or "named://" not in possible, case
+            is_named = not (is_default and text == DEFAULT_ENDPOINT)
+            assert has_curve or not is_named or "named://" not in possible, case
 
         # The native protocol is first wherever it is allowed.
         if scheme in ("", "http", "tcp", "ipc") and tls != "flag" and not member_id:
@@ -102,7 +105,8 @@ def files(tmp_path_factory):
 
 
 def test_a_program_gets_its_encryption_or_an_error(files):
-    certificates = [(None, None, None), (files.ca_file, None, None), (None, files.certificate, files.key)]
+    certificates = [(None, None, None), (files.ca_file, None, None), (files.ca_file, files.certificate, files.key)]
+    assert rule_of(None, files.certificate, files.key, None, has_curve=False).requires_tls
     earlier = kvorum.client("http://h:7").via
     for case in itertools.product([*FORMS, earlier], certificates, (False, True)):
         text, given, has_curve = case
@@ -285,6 +289,28 @@ def test_a_native_port_that_comes_up_at_any_step_of_the_choice_is_used(node, out
         kvorum.client(balancer.address, timeout=HANG_SECONDS) as client,
     ):
         assert client.put("k", "v").header.revision == 2
+
+
+@pytest.mark.integration
+def test_green_threads_are_refused_grpc(server):
+    program = f"""
+import kvorum
+early = kvorum.client("{server.plain}", dial_timeout={HANG_SECONDS})
+import eventlet
+eventlet.monkey_patch()
+try:
+    kvorum.client("https://{server.secure}")
+except ValueError as error:
+    print(error)
+while True:
+    try:
+        early.put("a", "b", timeout=0.1)
+    except kvorum.Unavailable as error:
+        if "monkey patch" in error.text:
+            break
+"""
+    output = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=HANG_SECONDS)
+    assert ("monkey patch" in output, server.puts) == (True, [])
 
 
 def test_a_dropped_client_ends_its_thread(server):

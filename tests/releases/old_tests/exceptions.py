@@ -13,8 +13,8 @@ FAILING = (
         ("0.5.0",),
         "client/test_grpc_dialing.py::test_the_default_endpoint_is_shown_with_the_port_that_responded",
         Reason.CORRECTED,
-        "The default endpoint led to an etcd while kvorum was stopped.",
-        "startswith",
+        "The default endpoint led to an etcd while kvorum was stopped. Now the command waits for kvorum.",
+        ENDLESS,
     ),
     Excepted(
         ("0.3.0",),
