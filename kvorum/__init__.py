@@ -28,12 +28,22 @@ import importlib
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from kvorum import aio as aio
     from kvorum import errors as errors
+    from kvorum import etcd_pb2
     from kvorum import events as events
     from kvorum import exceptions as exceptions
     from kvorum import utils as utils
     from kvorum.errors import Ambiguous, KvorumError, Refused, Unavailable
+    from kvorum.recipes import Lock as Lock
+    from kvorum.results import Member as Member
     from kvorum.sync.client import Client, client
+    from kvorum.sync.lease import Lease as Lease
+    from kvorum.txn import Transactions as Transactions
+
+    Etcd3Client = Client
+    Etcd3Exception = KvorumError
+    etcdrpc = etcd_pb2
 
 __version__ = "0.6.0"
 __all__ = [

@@ -123,9 +123,9 @@ class GuardedAsyncGenerator(_Guard[Any], AsyncGenerator[T, None]):
         await self._generator.aclose()
 
 
-def guarded(generate: Callable[P, Iterator[T]]) -> Callable[P, Iterator[T]]:
+def guarded(generate: Callable[P, Iterator[T]]) -> Callable[P, Generator[T, None, None]]:
     @functools.wraps(generate)
-    def start(*args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+    def start(*args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
         return GuardedGenerator(functools.partial(generate, *args, **kwargs), restarts=False)
 
     return generator_function(start)

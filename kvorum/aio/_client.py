@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import io
 import os
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, ParamSpec, Self, TypeVar, Unpack
+from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
@@ -208,7 +209,9 @@ class Client(BrowseMethods):
     put = _method(api.put)
     put_if_not_exists = _method(api.put_if_not_exists)
     replace = _method(api.replace)
-    delete = _method(api.delete)
+    delete = cast(
+        "api.DeleteMethod[Coroutine[Any, Any, bool], Coroutine[Any, Any, pb.DeleteRangeResponse]]", _method(api.delete)
+    )
     delete_range = _method(api.delete_range)
     delete_prefix = _method(api.delete_prefix)
     transaction = _method(api.transaction)
@@ -336,9 +339,9 @@ class Client(BrowseMethods):
 
     async def snapshot(
         self,
-        file: BinaryIO,
+        file: IO[bytes] | io.BufferedIOBase,
         *,
-        progress: Callable[[int, int], None] | None = None,
+        progress: Callable[[int, int], object] | None = None,
         prepare_timeout: float = PREPARE_SECONDS,
     ) -> int:
         """Write a snapshot of the connected node into `file`: all keys, their history and the leases.
@@ -413,7 +416,7 @@ class Client(BrowseMethods):
         self._driver.close()
         await self._keeper.closed()
 
-    async def __aenter__(self) -> Client:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:

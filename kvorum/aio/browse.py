@@ -46,8 +46,8 @@ class BrowseMethods(ABC):
         separator: Key = b"/",
         limit: int = browse.CHILDREN,
         largest: int = browse.LARGEST,
-        on_child: Callable[[Usage], None] | None = None,
-        progress: Callable[[int, int], None] | None = None,
+        on_child: Callable[[Usage], object] | None = None,
+        progress: Callable[[int, int], object] | None = None,
         timeout: float | None = None,
     ) -> DiskUsage:
         """The space that the children of `prefix` occupy. See kvorum.Client.du()."""

@@ -15,6 +15,7 @@ from time import monotonic
 from typing import Any, cast
 
 from kvorum import _waiting, errors
+from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed, Ending
@@ -53,9 +54,10 @@ class Lease(LeaseHandle):
         self._keeper.refreshed(self._held, ttl, sent_at)
         return ttl
 
-    async def info(self) -> Any:
+    async def info(self) -> pb.LeaseTimeToLiveResponse:
         """The LeaseTimeToLiveResponse: remaining TTL, grantedTTL, keys."""
-        return await self._keeper.call(api.get_lease_info(self.id))
+        response: pb.LeaseTimeToLiveResponse = await self._keeper.call(api.get_lease_info(self.id))
+        return response
 
     async def revoke(self) -> None:
         """End the lease now and delete its keys. Raises LeaseNotFound if it has ended."""

@@ -11,7 +11,7 @@ any error of kvorum.errors.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Generic, NamedTuple, TypeVar, Unpack, cast
+from typing import Generic, Literal, NamedTuple, Protocol, TypeVar, Unpack, cast, overload
 
 from google.protobuf.message import DecodeError
 
@@ -76,6 +76,8 @@ __all__ = [
 ]
 
 T = TypeVar("T")
+Existed_co = TypeVar("Existed_co", covariant=True)
+Response_co = TypeVar("Response_co", covariant=True)
 
 _RANGE, _PUT, _DELETE, _TXN = Method.RANGE, Method.PUT, Method.DELETE_RANGE, Method.TXN
 
@@ -260,6 +262,27 @@ def delete(
     read: Callable[[bytes], bool | pb.DeleteRangeResponse]
     read = pb.DeleteRangeResponse.FromString if return_response else _deleted
     return Request(_DELETE, txn.delete_request(key, None, prev_kv).SerializeToString(), read, False, timeout)
+
+
+class DeleteMethod(Protocol[Existed_co, Response_co]):
+    """The type of a client's delete(), whose result depends on `return_response`. A ParamSpec drops overloads."""
+
+    @overload
+    def __call__(
+        self, key: Key, prev_kv: bool = ..., return_response: Literal[False] = ..., *, timeout: float | None = ...
+    ) -> Existed_co: ...
+    @overload
+    def __call__(
+        self, key: Key, prev_kv: bool, return_response: Literal[True], *, timeout: float | None = ...
+    ) -> Response_co: ...
+    @overload
+    def __call__(
+        self, key: Key, prev_kv: bool = ..., *, return_response: Literal[True], timeout: float | None = ...
+    ) -> Response_co: ...
+    @overload
+    def __call__(
+        self, key: Key, prev_kv: bool = ..., return_response: bool = ..., *, timeout: float | None = ...
+    ) -> Existed_co | Response_co: ...
 
 
 def _deleted(reply: bytes) -> bool:

@@ -162,7 +162,7 @@ def _level(
 class _Ranking:
     """Keeps the `limit` largest of a series of Usage in key order. Consecutive ones with one name are added up."""
 
-    def __init__(self, limit: int, on_complete: Callable[[Usage], None] | None) -> None:
+    def __init__(self, limit: int, on_complete: Callable[[Usage], object] | None) -> None:
         self._limit, self._on_complete = limit, on_complete
         self._heap: list[tuple[int, int, Usage]] = []
         self._last: Usage | None = None
@@ -206,8 +206,8 @@ class UsageTotals:
         prefix: Key,
         limit: int,
         largest: int,
-        on_child: Callable[[Usage], None] | None,
-        progress: Callable[[int, int], None] | None,
+        on_child: Callable[[Usage], object] | None,
+        progress: Callable[[int, int], object] | None,
     ) -> None:
         if limit < 0:
             raise ValueError("limit cannot be negative")

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import io
 import itertools
 import os
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from random import Random
 from time import monotonic
-from typing import TYPE_CHECKING, BinaryIO, Concatenate, ParamSpec, Self, TypeVar, Unpack
+from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -61,26 +62,26 @@ def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], 
     return method
 
 
-def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Iterator[T]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+def _stream_method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Client, P], Generator[T, None, None]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[T, None, None]:
         return self.read_stream(build(*args, **kwargs))
 
-    api.describe(method, build, "Iterator[{}]")
+    api.describe(method, build, "Generator[{}, None, None]")
     return method
 
 
 def _pair_stream_method(
     build: Callable[P, Request[pb.RangeResponse]],
-) -> Callable[Concatenate[Client, P], Iterator[tuple[bytes, KVMetadata]]]:
-    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[tuple[bytes, KVMetadata]]:
+) -> Callable[Concatenate[Client, P], Generator[tuple[bytes, KVMetadata], None, None]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Generator[tuple[bytes, KVMetadata], None, None]:
         return pairs(self.read_stream(build(*args, **kwargs)))
 
     @guarded
-    def pairs(parts: Iterator[pb.RangeResponse]) -> Iterator[tuple[bytes, KVMetadata]]:
+    def pairs(parts: Iterator[pb.RangeResponse]) -> Generator[tuple[bytes, KVMetadata], None, None]:
         for part in parts:
             yield from results.pairs(part)
 
-    api.describe(method, build, "Iterator[tuple[bytes, KVMetadata]]")
+    api.describe(method, build, "Generator[tuple[bytes, KVMetadata], None, None]")
     return method
 
 
@@ -204,7 +205,7 @@ class Client(WatchMethods, BrowseMethods):
     put = _method(api.put)
     put_if_not_exists = _method(api.put_if_not_exists)
     replace = _method(api.replace)
-    delete = _method(api.delete)
+    delete = cast("api.DeleteMethod[bool, pb.DeleteRangeResponse]", _method(api.delete))
     delete_range = _method(api.delete_range)
     delete_prefix = _method(api.delete_prefix)
     transaction = _method(api.transaction)
@@ -321,7 +322,7 @@ class Client(WatchMethods, BrowseMethods):
         ttl: int,
         lease_id: int | None = None,
         *,
-        on_lost: Callable[[Lease], None] | None = None,
+        on_lost: Callable[[Lease], object] | None = None,
         timeout: float | None = None,
     ) -> Lease:
         """Grant a lease of `ttl` seconds and keep it alive. A `with` revokes it at the end.
@@ -359,9 +360,9 @@ class Client(WatchMethods, BrowseMethods):
 
     def snapshot(
         self,
-        file: BinaryIO,
+        file: IO[bytes] | io.BufferedIOBase,
         *,
-        progress: Callable[[int, int], None] | None = None,
+        progress: Callable[[int, int], object] | None = None,
         prepare_timeout: float = PREPARE_SECONDS,
     ) -> int:
         """Write a snapshot of the connected node into `file`: all keys, their history and the leases.
@@ -452,14 +453,15 @@ class Client(WatchMethods, BrowseMethods):
 
         Other threads' pending calls fail as if the connection had been lost.
         """
-        if not (self._closed or self._engine.forked):  # a forked child leaves its parent's connections alone
-            if self._watches is not None:
-                self._watches.close()
+        is_own = not self._engine.forked  # a forked child leaves its parent's connections alone
+        if is_own and not self._closed and self._watches is not None:
+            self._watches.close()
+        self._closed = True  # before the holders learn of their loss, so that none begins a call that is then cut off
+        if is_own:
             self._keeper.close()
-        self._closed = True
         self._engine.close()
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

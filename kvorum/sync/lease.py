@@ -35,7 +35,7 @@ class Lease(LeaseHandle):
     one. Leaving its `with` block revokes it.
     """
 
-    def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], None] | None) -> None:
+    def __init__(self, keeper: LeaseKeeper, held: HeldLease, on_lost: Callable[[Lease], object] | None) -> None:
         super().__init__(held, monotonic)
         self._keeper = keeper
         if on_lost is not None:
@@ -125,7 +125,7 @@ class LeaseKeeper(BaseKeeper):
             self._callbacks = Workers("kvorum-on-lost", CALLBACK_THREADS_MAX)
 
     def grant(
-        self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], None] | None, timeout: float | None
+        self, ttl: int, lease_id: int | None, on_lost: Callable[[Lease], object] | None, timeout: float | None
     ) -> Lease:
         calls = grant(ttl, lease_id, timeout, monotonic)
         try:

@@ -14,9 +14,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, TypeVar, cast
 
 from kvorum import _deprecation
+from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import Call
@@ -108,7 +109,7 @@ class Pipeline:
     put = _method(api.put)
     put_if_not_exists = _method(api.put_if_not_exists)
     replace = _method(api.replace)
-    delete = _method(api.delete)
+    delete = cast("api.DeleteMethod[Pending[bool], Pending[pb.DeleteRangeResponse]]", _method(api.delete))
     delete_range = _method(api.delete_range)
     delete_prefix = _method(api.delete_prefix)
     transaction = _method(api.transaction)

@@ -17,7 +17,7 @@ from kvorum.txn import Key
 
 __all__ = ["Callback", "Responses"]
 
-Callback = Callable[[WatchResponse | KvorumError], None]
+Callback = Callable[[WatchResponse | KvorumError], object]
 """The callback of a watch. It gets each response, and the error that ends the watch."""
 
 

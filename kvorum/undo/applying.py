@@ -35,7 +35,7 @@ __all__: list[str] = []
 HISTORY_SECONDS = 2.0
 """How long to wait for a watch to deliver a past event. A watch does not report that there is none."""
 
-Progress = Callable[[int, int], None]
+Progress = Callable[[int, int], object]
 
 
 class Applier:

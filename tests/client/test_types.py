@@ -14,8 +14,6 @@ def write_examples(folder: Path) -> list[Path]:
     """One program for each page that has examples, because they build on each other."""
     programs = []
     for page in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")):
-        if page.name == "python.md":
-            continue
         if examples := manual.blocks(page.read_text(encoding="utf-8"), "python"):
             program = folder / "_".join(page.relative_to(ROOT).with_suffix(".py").parts)
             program.write_text("\n".join(examples), encoding="utf-8")

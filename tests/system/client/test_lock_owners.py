@@ -181,6 +181,17 @@ def test_a_holder_whose_on_lost_has_released_cannot_use_the_next_holders(client)
         lock.release()
 
 
+def test_an_on_lost_that_close_has_caused_finds_the_client_closed(cluster, client, monkeypatch):
+    """Otherwise its release is sent, and can fail with ConnectionLost when close() goes on."""
+    outcomes = []
+    with kvorum.client(cluster.endpoints, timeout=WAIT) as closing:
+        lock = Lock(closing, client._keeper.prefix + b"lock", TTL, on_lost=lambda lock: outcomes.append(lock.release()))
+        assert lock.acquire()
+        monkeypatch.setattr(closing._keeper.renewer, "join", lambda: eventually(lambda: outcomes))
+    assert outcomes == [False]
+    assert is_taken(client), "the release was not sent, so the key stays until its lease expires"
+
+
 def test_pool_workers_that_have_once_held_the_lock_can_use_anothers(client):
     lock, both = Lock(client, "lock", TTL), threading.Barrier(2)
 
