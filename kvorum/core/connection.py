@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from enum import IntEnum
+from typing import NamedTuple
 
 from kvorum.core.call import Call
 from kvorum.wire import Kind, encode
@@ -23,6 +24,15 @@ class Phase(IntEnum):
     READY = 3
     DRAINING = 4
     CLOSED = 5
+
+
+class Identity(NamedTuple):
+    """The node that a lookup or a referral has named. None is unknown."""
+
+    member_id: int
+    cluster_id: int | None = None
+    instance_id: str | None = None
+    """Empty for a node of 0.5.0 or earlier."""
 
 
 class Connection:
@@ -58,7 +68,7 @@ class Connection:
     def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
         self.endpoint = endpoint
         self.found = ""  # the native address that was looked up, if the endpoint is another port
-        self.expected: tuple[int, int] | None = None  # the cluster ID (0: unknown) and member ID from that lookup
+        self.expected: Identity | None = None  # the node that must respond there
         self.direct = True  # another connection to the endpoint would lead to the same member
         self.advertised: list[str] = []  # that member's own address, if it is usable
         self.limit_seconds = limit_seconds  # for getting ready
