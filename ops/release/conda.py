@@ -12,6 +12,7 @@ from typing import Any
 
 import rattler
 
+from ops.release.branches import OPENSSL
 from ops.release.places import GLIBC, HERE, MACHINE, PYTHON, ROOT, WORK, BuildError
 
 _CHANNEL = "conda-forge"
@@ -19,7 +20,7 @@ _PLATFORM = "linux-64" if MACHINE == "x86_64" else f"linux-{MACHINE}"
 _GLIBC = ".".join(map(str, GLIBC))
 LOCK = HERE / f"locks/{_PLATFORM}.txt"
 
-_RUNTIME = (f"python {PYTHON}.*", "openssl 3.*", "libnghttp2", "libstdcxx", "tini")
+_RUNTIME = (f"python {PYTHON}.*", f"openssl {OPENSSL}.*", "libnghttp2", "libstdcxx", "tini")
 _BUILD = (f"gcc_impl_{_PLATFORM} 14.*", f"sysroot_{_PLATFORM} {_GLIBC}.*", "zlib")
 
 

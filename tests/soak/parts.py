@@ -22,7 +22,7 @@ PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packa
 PARTS = (
     Part("units", ("",), ("tests.backup.seaweed:program",)),
     Part("simulation", ("simulation/",)),
-    Part("clients", ("bindings/", "client/", "system/client/")),
+    Part("clients", ("bindings/", "client/", "system/client/"), (ETCD,)),
     Part("releases", ("releases/old_tests/",), (ETCD, "tests.releases.old_tests.staging:all_clients")),
     Part("api", ("system/api/", "system/security/"), (ETCD,)),
     Part("faults", ("system/faults/",)),
@@ -34,7 +34,11 @@ PARTS = (
     Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
     Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests")),
     Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python")),
-    Part("packages", ("system/operations/test_archive", "system/operations/test_image"), (ETCD, PACKAGES[1])),
+    Part(
+        "packages",
+        ("test_bundled", "system/operations/test_archive", "system/operations/test_image"),
+        (ETCD, PACKAGES[1]),
+    ),
     Part(
         "kubernetes",
         ("system/kubernetes/", "helm/"),
