@@ -40,7 +40,9 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None]) -> Steps
     except errors.Refused as error:
         if error.code != errors.Code.UNIMPLEMENTED:
             raise
-        raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
+        if error.text.startswith(errors.Unimplemented.text):
+            raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
+        raise UnknownTime(f"cannot look up the revision of a time ({error.text}): {advice}") from None
     ahead, behind = found.now_ms / 1000 - time.time(), sent - found.now_ms / 1000
     if found.now_ms and max(ahead, behind) > SKEW_SECONDS:
         skew = f"{_durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
