@@ -5,7 +5,7 @@ The same connection turns to gRPC if
 
 - the endpoint is a server that names no native port, such as etcd, a gRPC proxy or a port with TLS,
 - it is a client port, and the native port that it names must not be used, or
-- the native port that it names is closed, silent, refuses this client, or belongs to another member.
+- the native port that it names is closed, silent, refuses this client, or belongs to another node.
 
 An endpoint that is down, or is itself a native port, stays undecided. No request is sent before the choice.
 

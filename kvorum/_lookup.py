@@ -4,8 +4,9 @@
     tcp://HOST:PORT ──(does not speak ZeroMQ)───┴─▶ Hello over HTTP, in a thread ──▶ dial the address that it names
 
 The endpoint is looked up again at each dial, because the native port can change when the node restarts.
-kvorum.core.channel verifies that the node at that address is the member that responded over HTTP: behind a tunnel, the
-address can lead to a different node.
+kvorum.core.hello verifies that the node at that address is the process that responded over HTTP: behind a tunnel, the
+address can lead to a different node. A restart between the two responses looks the same, so the first mismatch of a
+dial only repeats the lookup.
 
 A node on this machine can also fail Hello with a referral to its node key (kvorum.keys), and its metrics port with one
 to the native port. The transport then dials again, once, and the channel never sees that error.
@@ -17,11 +18,15 @@ import json
 from collections.abc import Callable
 from socket import create_connection
 
+from google.protobuf.message import DecodeError
+
+from kvorum import etcd_pb2 as pb
 from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import Connection, Phase
+from kvorum.core.connection import Connection, Identity, Phase
 from kvorum.core.endpoints import of_same_host, usable
+from kvorum.core.hello import is_other_node
 from kvorum.core.sender import BATCH_RECORDS_MAX
 from kvorum.keys import Curve, Keyring, Referral, is_loopback
 from kvorum.transport import AnySocket, Transport
@@ -33,6 +38,7 @@ ANSWER_BYTES_MAX = 1 << 20
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _EMPTY_SETTINGS = bytes.fromhex("000000 04 00 00000000")
 _ZEROMQ_SIGNATURE = b"\xff"
+_OTHER_NODE = "is another node than the lookup has named"
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
 
 
@@ -44,8 +50,8 @@ class NoNativePort(NotFound):
     """The endpoint is a server of HTTP/1.1 or HTTP/2, but names no native port."""
 
 
-def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
-    """Return the native address of the node at `endpoint`, and its cluster ID and member ID. Blocking.
+def look_up(endpoint: str) -> tuple[str, Identity]:
+    """Return the native address of the node at `endpoint`, and its identity. Blocking.
 
     Raises NotFound.
     """
@@ -71,7 +77,7 @@ def look_up(endpoint: str) -> tuple[str, tuple[int, int]]:
         named = next(member["native"] for member in hello["members"] if member["member_id"] == header["member_id"])
         (address,) = usable([of_same_host(named, endpoint)], endpoint)
         if address.startswith("tcp://"):
-            return address, (int(header["cluster_id"]), int(header["member_id"]))
+            return address, Identity(int(header["member_id"]), int(header["cluster_id"]), hello.get("instance_id", ""))
     except (ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError):
         pass  # reported below, like any other response without an address
     raise NoNativePort(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
@@ -95,7 +101,17 @@ def _without_http1(endpoint: str, greeting: bytes) -> NotFound:
     return NoHttp(f"no answer to HTTP; if this is a port for etcd's clients with TLS, {_ADVICE}")
 
 
-class _Lookup(Lookup[tuple[str, tuple[int, int]]]):
+def _contradicts_lookup(connection: Connection, hello: bytes) -> bool:
+    """Whether the batch with the response to Hello comes from another process than the response to the lookup."""
+    if connection.expected is None or connection.expected.instance_id is None or HEADER.unpack_from(hello)[3]:
+        return False
+    try:
+        return is_other_node(connection.expected, pb.HelloResponse.FromString(hello[HEADER.size :]))
+    except DecodeError:  # the channel reports it
+        return False
+
+
+class _Lookup(Lookup[tuple[str, Identity]]):
     """Runs look_up(). `before` is the reason why the preceding dial failed, or ""."""
 
     def __init__(self, endpoint: str, before: str) -> None:
@@ -119,6 +135,7 @@ class CallTransport(Transport[Connection]):
         self._redials: dict[Connection, tuple[str, Curve | None]] = {}  # the address and keys to dial next
         self._referred: set[Connection] = set()
         self._lookups: dict[Connection, _Lookup] = {}
+        self._looked_up_again: Connection | None = None  # a channel dials one connection at a time
 
     def pump(self, now: float) -> None:
         if self._lookups:
@@ -168,6 +185,9 @@ class CallTransport(Transport[Connection]):
                 return
             if not failed:
                 self._keys.found = socket.curve
+        if connection is not self._looked_up_again and _contradicts_lookup(connection, batch):
+            socket.abandon(_OTHER_NODE)
+            return
         self._hello_received(connection, socket, batch, now)
 
     def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
@@ -184,7 +204,8 @@ class CallTransport(Transport[Connection]):
         if referral.key_file and curve is None:
             return False
         if referral.endpoint:
-            connection.found, connection.expected = referral.endpoint, (0, referral.member_id)
+            connection.found = referral.endpoint
+            connection.expected = connection.expected or Identity(referral.member_id)  # a lookup's node stays required
         self._redials[connection] = referral.endpoint or address, curve
         self._referred.add(connection)
         return True
@@ -194,6 +215,12 @@ class CallTransport(Transport[Connection]):
             self._close_socket(self._sockets.pop(connection))
             connection.phase = Phase.DIALING
             self._dial(connection, *self._redials.pop(connection), now)
+            return
+        if reason == _OTHER_NODE:
+            self._close_socket(self._sockets.pop(connection))
+            connection.phase, connection.found, connection.expected = Phase.DIALING, "", None
+            self._looked_up_again = connection
+            self._look_up(connection, "")
             return
         if connection in self._referred:
             reason = f"{connection.found}: {reason}" if connection.found else reason

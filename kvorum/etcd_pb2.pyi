@@ -1088,7 +1088,7 @@ class HelloRequest(_message.Message):
     def __init__(self, protocol: _Optional[int] = ..., client: _Optional[str] = ..., chunks: bool = ..., watches: bool = ..., parts: bool = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches")
+    __slots__ = ("header", "protocol", "version", "name", "members", "request_bytes_max", "sessions", "cancellation", "watches", "instance_id")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -1098,6 +1098,7 @@ class HelloResponse(_message.Message):
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     CANCELLATION_FIELD_NUMBER: _ClassVar[int]
     WATCHES_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     protocol: int
     version: str
@@ -1107,7 +1108,8 @@ class HelloResponse(_message.Message):
     sessions: bool
     cancellation: bool
     watches: bool
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ..., watches: bool = ...) -> None: ...
+    instance_id: str
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., protocol: _Optional[int] = ..., version: _Optional[str] = ..., name: _Optional[str] = ..., members: _Optional[_Iterable[_Union[Endpoint, _Mapping]]] = ..., request_bytes_max: _Optional[int] = ..., sessions: bool = ..., cancellation: bool = ..., watches: bool = ..., instance_id: _Optional[str] = ...) -> None: ...
 
 class WatchStreamOptions(_message.Message):
     __slots__ = ("require_leader", "chunks")

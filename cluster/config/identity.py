@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Sequence
 
 from cluster import version
@@ -23,6 +24,7 @@ class Node:
     def __init__(self, config: NodeConfig) -> None:
         self.name = config.name
         self.member_id, self.snapshot_id = config.member_id, config.snapshot_id
+        self.instance_id = secrets.token_hex(8)
         self.version, self.etcd_version = version.KVORUM, version.ETCD
         self._fixed = (
             tags.RESPONSE_HEADER_CLUSTER_ID
@@ -68,4 +70,5 @@ class Node:
             request_bytes_max=request_bytes_max,
             sessions=True,
             cancellation=True,
+            instance_id=self.instance_id,
         )

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.connection import Connection
+from kvorum.core.connection import Connection, Identity
 from kvorum.wire import PROTOCOL
 
 
@@ -24,6 +24,17 @@ def is_other_cluster(cluster: int, header: pb.ResponseHeader) -> bool:
     return bool(cluster) and header.cluster_id not in (0, cluster)
 
 
+def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
+    """The instance ID matters because two clusters with equal settings have equal cluster and member IDs."""
+    if expected is None:
+        return False
+    return (
+        expected.member_id != hello.header.member_id
+        or expected.cluster_id not in (None, hello.header.cluster_id)
+        or expected.instance_id not in (None, hello.instance_id)
+    )
+
+
 def read_hello(connection: Connection, status: int, payload: bytes, cluster: int) -> pb.HelloResponse:
     """Decode and check the response. `cluster` is the ID of the client's cluster, or 0 if it is not known yet.
 
@@ -37,11 +48,7 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
     hello = pb.HelloResponse.FromString(payload)
     if hello.protocol != PROTOCOL:
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
-    if connection.expected not in (
-        None,
-        (0, hello.header.member_id),
-        (hello.header.cluster_id, hello.header.member_id),
-    ):
+    if is_other_node(connection.expected, hello):
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
     if is_other_cluster(cluster, hello.header):
         raise errors.Refused(f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {cluster:x}")

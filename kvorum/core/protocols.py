@@ -10,7 +10,7 @@ The rule: trying another protocol never changes which server is reached, and nev
 
 It has these consequences:
 
-- A native port that a client port names is used only if the same member responds there (kvorum.core.hello).
+- A native port that a client port names is used only if the same process responds there (kvorum.core.hello).
 - With CURVE keys, no endpoint leads to gRPC without TLS.
 - With TLS settings, a client port given as HOST:PORT is not left for its native port, unless CURVE encrypts that.
 - An endpoint that the user has not named never leads to an etcd. With TLS settings the default has two ports, because

@@ -32,6 +32,7 @@ class Node:
 
     member_id, name, version = 1, "one", "0.1"
     etcd_version, snapshot_id = "3.6.0", 0
+    instance_id = "instance"
     endpoint = pb.Endpoint(member_id=1, native="tcp://one:1")
     publication = pb.MemberPublish(member=pb.Member(ID=1), endpoint=endpoint)
 

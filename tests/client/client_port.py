@@ -16,9 +16,10 @@ class EtcdPort(socketserver.ThreadingTCPServer):
 
     body: bytes | None = None
 
-    def names(self, address: str, member: int = 0xA1) -> None:
+    def names(self, address: str, member: int = 0xA1, **fields: str) -> None:
         header = {"cluster_id": str(CLUSTER), "member_id": str(member)}
-        self.body = json.dumps({"header": header, "members": [{"member_id": str(member), "native": address}]}).encode()
+        members = [{"member_id": str(member), "native": address}]
+        self.body = json.dumps({"header": header, "members": members, **fields}).encode()
 
     @property
     def authority(self) -> str:

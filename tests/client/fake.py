@@ -215,6 +215,7 @@ class FakeNode:
         self.logins = 0
         self._told: dict[tuple[str, bytes], bytes] = {}
         self.cancellation = False
+        self.instance_id = ""
         """Announce it in Hello."""
         self.mute = False
         """Receive everything and answer nothing."""
@@ -352,6 +353,7 @@ class FakeNode:
         members = [self.endpoint, *self.members]
         hello = pb.HelloResponse(header=header, protocol=PROTOCOL, version="0", members=members)
         hello.cancellation = self.cancellation
+        hello.instance_id = self.instance_id
         return hello.SerializeToString()
 
     # ---- users

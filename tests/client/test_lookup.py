@@ -7,10 +7,13 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum import Client, errors
+from kvorum._fallback import FallbackTransport
 from kvorum._lookup import NotFound, look_up
+from kvorum.core.channel import Channel
 from tests.client.client_port import EtcdPort, client_port
 from tests.client.fake import FakeNode
 from tests.conftest import slowness
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture
@@ -32,6 +35,22 @@ def test_another_member_at_the_named_address_is_not_used(port: EtcdPort, node: F
     with Client(port.authority, timeout=slowness()) as client, pytest.raises(errors.Unreachable, match="another node"):
         client.put("k", "v")
     assert not node.batches
+
+
+def test_a_restart_after_the_lookup_only_repeats_it(port: EtcdPort, node: FakeNode, monkeypatch) -> None:
+    def look_up_and_restart(endpoint: str) -> object:
+        result = look_up(endpoint)
+        port.names(node.endpoint.native, instance_id="new")
+        return result
+
+    node.instance_id = "new"
+    port.names(node.endpoint.native, instance_id="old")
+    monkeypatch.setattr("kvorum._lookup.look_up", look_up_and_restart)
+    monkeypatch.setattr(Channel, "lost", lambda *_: pytest.fail("the dial has failed"))
+    monkeypatch.setattr(FallbackTransport, "_turn", lambda *_: pytest.fail("the dial has turned to gRPC"))
+    monkeypatch.setattr("kvorum._fallback.LIBRARY_SILENCE_SECONDS", HANG_SECONDS)
+    with Client(f"http://{port.authority}", timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client:
+        assert client.put("k", "v").header.revision == 2
 
 
 @pytest.mark.parametrize(

@@ -23,11 +23,13 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._etcd3 import endpoints_of, rule_of
 from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum.core.connection import Identity
 from kvorum.core.endpoints import parse
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule
+from kvorum.keys import Referral
 from kvorum.wire import PROTOCOL
 from tests.client.client_port import client_port
-from tests.client.fake import CLUSTER
+from tests.client.fake import CLUSTER, FakeNode
 from tests.support.ctl import ctl
 from tests.support.relay import Relay
 from tests.support.tls_files import TlsFiles
@@ -254,6 +256,24 @@ def test_host_and_port_reach_a_server_without_http_1(server):
         with pytest.raises(errors.Refused, match="this call needs kvorum") as refusal:
             client.changes()
     assert (server.puts, refusal.value.code) == ([b"a", b"c"], errors.Code.UNIMPLEMENTED)
+
+
+@pytest.mark.parametrize(("named", "native"), [("a", "b"), ("", "b"), ("a", "")], ids=["new", "old URL", "old port"])
+def test_a_native_port_with_equal_ids_in_another_process_is_not_used(server, node, monkeypatch, named, native):
+    node.instance_id = native
+    monkeypatch.setattr("kvorum._lookup.look_up", lambda _: (node.address, Identity(0xA1, CLUSTER, named)))
+    assert ctl(*PATIENT, f"--endpoints=http://{server.plain}", "put", "a", "b") == (0, b"OK\n", b"")
+    assert (server.puts, node.batches) == ([b"a"], [])
+
+
+def test_a_referral_does_not_replace_the_node_of_the_lookup(server, node, monkeypatch):
+    """The named port is the metrics port of another node."""
+    node.instance_id = "b"
+    with FakeNode() as metrics_port:
+        metrics_port.hello = lambda _: errors.Refused(f"kvorum: {Referral(node.address, 0xA1).encode().decode()}")
+        monkeypatch.setattr("kvorum._lookup.look_up", lambda _: (metrics_port.address, Identity(0xA1, CLUSTER, "a")))
+        assert ctl(*PATIENT, f"--endpoints=http://{server.plain}", "put", "a", "b") == (0, b"OK\n", b"")
+    assert (server.puts, node.batches) == ([b"a"], [])
 
 
 def test_a_refusal_names_the_clients_arguments(server):

@@ -362,7 +362,9 @@ class Node:
             health=health,
             high_water=HighWater(memoryview(self.mark), self.boot),
         )
-        self.applyd = self._shells.applyd(keyspace, ApplyLink(self), Identity(self.config), metrics, options)
+        identity = Identity(self.config)
+        identity.instance_id = f"{actor.runs:016x}"  # a random one would change the digest
+        self.applyd = self._shells.applyd(keyspace, ApplyLink(self), identity, metrics, options)
         if self.new_ids is not None:
             self.applyd._membership._rng = self.new_ids
         self._flushing = False
