@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import ssl
 import threading
+from collections.abc import Callable
 from pathlib import Path
 
 _CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
@@ -31,8 +32,18 @@ def client_context(ca_file: str | None = None) -> ssl.SSLContext:
     return context
 
 
-def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verify: bool = True) -> ssl.SSLContext:
-    """The context for etcdctl's --cacert, --cert and --key. Raises ValueError, which names the unusable file."""
+def from_files(
+    ca_file: str = "",
+    cert_file: str = "",
+    key_file: str = "",
+    verify: bool = True,
+    *,
+    passphrase: Callable[[], str] | None = None,
+) -> ssl.SSLContext:
+    """The context for etcdctl's --cacert, --cert and --key. `passphrase` is called if the key is encrypted.
+
+    Raises ValueError, which names the unusable file.
+    """
     try:
         for path in filter(None, (ca_file, cert_file, key_file)):
             if not Path(path).is_fifo():  # closing a named pipe would discard its content
@@ -42,7 +53,7 @@ def from_files(ca_file: str = "", cert_file: str = "", key_file: str = "", verif
     context = _trusting(ca_file, "--cacert")
     if cert_file:
         _trusting(cert_file, "--cert")
-        _identify(context, cert_file, key_file or cert_file)
+        _identify(context, cert_file, key_file or cert_file, passphrase)
     elif key_file:
         raise ValueError("--key needs --cert")
     if not verify:
@@ -67,10 +78,19 @@ def _trusting(path: str, flag: str) -> ssl.SSLContext:
         raise ValueError(f"{flag}: {path} is damaged, or has no certificate in PEM form: {error}") from None
 
 
-def _identify(context: ssl.SSLContext, cert: str, key: str) -> None:
+def _identify(context: ssl.SSLContext, cert: str, key: str, passphrase: Callable[[], str] | None) -> None:
+    is_encrypted = False
+
+    def decrypt() -> str:
+        nonlocal is_encrypted
+        is_encrypted = True
+        return passphrase() if passphrase else ""
+
     try:
-        context.load_cert_chain(cert, key)
+        context.load_cert_chain(cert, key, decrypt)
     except OSError as error:
         if getattr(error, "reason", "") in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
             raise ValueError(f"--key: {key} is damaged, or is not the key of {cert}") from None
+        if is_encrypted:
+            raise ValueError(f"--key: {key} is encrypted, and the passphrase is wrong or missing") from None
         raise ValueError(f"--key: {key} is damaged, or has no private key in PEM form: {error}") from None

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 
 from kvorum import _tls
 from kvorum._grpc.http2 import Http2, NotHttp2
-from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, Tls
+from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
 
 DIAGNOSIS_SECONDS = 1.0
 KEY_BYTES_MAX = 1 << 20
@@ -48,11 +48,17 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     return context
 
 
+def _context_for(options: GrpcOptions) -> ssl.SSLContext:
+    if isinstance(options.loaded_tls, ssl.SSLContext):
+        return options.loaded_tls
+    return tls_context(options.tls)
+
+
 async def dial(url: ClientUrl) -> Http2:
-    """The TLS files are read for each connection, so a long-running command follows their renewal."""
+    """Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal."""
     tls = url.options.tls
     try:
-        context = tls_context(tls) if url.startswith(TLS_SCHEMES) else None
+        context = _context_for(url.options) if url.startswith(TLS_SCHEMES) else None
     except ValueError as error:
         raise Misconfigured(str(error)) from None
     try:

@@ -39,6 +39,8 @@ class GrpcOptions(NamedTuple):
     """The user has not named the URL."""
     is_library: bool = False
     """The client is a program's, which may live long, and not a command's."""
+    loaded_tls: object = None
+    """An ssl.SSLContext for every connection, so that the files of `tls` are not read again. Opaque to the core."""
 
 
 class Chosen(str):

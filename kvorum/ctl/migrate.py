@@ -5,12 +5,11 @@ kvorum.migration.copier explains how it works and why it can be interrupted at a
 
 from __future__ import annotations
 
-import os
+import getpass
 import secrets
 import sys
 import time
 from contextlib import closing, suppress
-from pathlib import Path
 from time import monotonic
 
 import click
@@ -26,11 +25,13 @@ from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish
 from kvorum.migration.leases import Leases
 from kvorum.migration.stores import Kvorum
+from kvorum.migration.tls import LoadedTls
 
 STEP_SECONDS = 0.5
 RETRY_SECONDS = 1.0
 CONFIRM_SECONDS = 10.0
 """How long the final renewal of the leases is retried."""
+PASSPHRASE_PROMPT = "Enter PEM pass phrase:"
 
 
 @click.command("migrate", cls=Command, short_help="Copies a running etcd into this cluster, or back")
@@ -122,7 +123,7 @@ def migrate(
     urls = source or target or []
     if not finishing:
         warn_if_given("hold", "quiet_period", reason="without --finish")
-    if all(url.lower().startswith("http://") for url in urls):
+    if all("://" in url and not url.lower().startswith("https://") for url in urls):
         warn_if_given("cacert", "cert", "key", "unverified", reason="without an https:// URL")
     if not user:
         warn_if_given("without_auth", reason="without --user")
@@ -156,21 +157,23 @@ def migrate(
             display.end()
 
 
-def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> Tls:
+def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool) -> LoadedTls:
     if key and not cert:
         warn("--key has no effect without --cert")
         key = None
-    return Tls(cacert or "", cert or "", _rereadable(key or ""), verify=not unverified)
+    return LoadedTls(Tls(cacert or "", cert or "", key or "", verify=not unverified), _ask_passphrase)
 
 
-def _rereadable(path: str) -> str:
-    """Each connection reads the key again. So the content of a pipe is kept in a file that exists only in memory."""
-    if not (hasattr(os, "memfd_create") and os.path.exists(path) and Path(path).is_fifo()):
-        return path
-    descriptor = os.memfd_create("key")
-    with open(descriptor, "wb", closefd=False) as copy:
-        copy.write(Path(path).read_bytes())
-    return f"/proc/self/fd/{descriptor}"
+def _ask_passphrase() -> str:
+    """Like OpenSSL, reads from the terminal, or from standard input if the process has none."""
+    try:
+        open("/dev/tty", "rb").close()
+        return getpass.getpass(PASSPHRASE_PROMPT)
+    except OSError:
+        click.echo(PASSPHRASE_PROMPT, err=True)
+        return "" if sys.stdin is None else sys.stdin.readline().removesuffix("\n")
+    except EOFError:
+        return ""
 
 
 def _user(text: str, password: str) -> tuple[str, str] | None:

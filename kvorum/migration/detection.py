@@ -23,7 +23,6 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 
 from kvorum import errors
-from kvorum._grpc.dialing import tls_context
 from kvorum.errors import Code
 from kvorum.migration.json_api import confirm_json
 from kvorum.migration.urls import Url
@@ -59,9 +58,7 @@ def serves_grpc(url: Url, seconds: float) -> bool:
             line = stack.enter_context(socket.create_connection((url.host, url.port), seconds))
             try:
                 if url.scheme == "https":
-                    context = tls_context(url.tls)
-                    context.set_alpn_protocols(["h2"])
-                    line = stack.enter_context(context.wrap_socket(line, server_hostname=url.host))
+                    line = stack.enter_context(url.tls.grpc_context.wrap_socket(line, server_hostname=url.host))
                 connection = _probe(url)
                 line.sendall(connection.data_to_send())
                 reader = stack.enter_context(line.makefile("rb"))
@@ -74,7 +71,7 @@ def serves_grpc(url: Url, seconds: float) -> bool:
                 return False
             connection.receive_data(first_header)
             return _is_grpc(url, _response_headers(connection, line, reader))
-    except (OSError, ProtocolError, ValueError) as error:  # ValueError: the host's name, or a TLS file being replaced
+    except (OSError, ProtocolError, ValueError) as error:  # ValueError: the host's name
         raise url.failure(error) from None
 
 

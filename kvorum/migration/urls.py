@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import http.client
+import ssl
 from urllib.parse import urlsplit
 
 from kvorum import errors
-from kvorum._grpc.dialing import tls_context
 from kvorum.core.client_urls import Tls
 from kvorum.core.endpoints import ETCD_PORT
+from kvorum.migration.tls import LoadedTls
 
 BROKEN = (OSError, http.client.HTTPException)
 
@@ -17,11 +18,11 @@ class Url:
     """Without a scheme, `text` means https if there are TLS settings, as in etcdctl.
 
     Raises:
-      ValueError: the URL has another form, or a TLS file is unusable.
+      ValueError: the URL has another form.
     """
 
-    def __init__(self, text: str, tls: Tls) -> None:
-        default_scheme = "http" if tls == Tls() else "https"
+    def __init__(self, text: str, tls: LoadedTls) -> None:
+        default_scheme = "http" if tls.files == Tls() else "https"
         parts = urlsplit(text if "://" in text else f"{default_scheme}://{text}")
         if parts.scheme not in ("http", "https") or not parts.hostname or parts.path.strip("/") or parts.query:
             raise ValueError(f"a URL of etcd has the form http://HOST:PORT or https://HOST:PORT, not {text!r}")
@@ -30,15 +31,19 @@ class Url:
         self.port = parts.port or ETCD_PORT
         self.address = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
         self.tls = tls
-        self._context = tls_context(tls)
+        self._has_implied_tls = self.scheme == "https" and "://" not in text
 
     def http_connection(self, seconds: float) -> http.client.HTTPConnection:
         """A connection that is dialed by its first request."""
         if self.scheme == "https":
-            return http.client.HTTPSConnection(self.host, self.port, timeout=seconds, context=self._context)
+            return http.client.HTTPSConnection(self.host, self.port, timeout=seconds, context=self.tls.json_context)
         return http.client.HTTPConnection(self.host, self.port, timeout=seconds)
 
     def failure(self, error: Exception) -> errors.KvorumError:
         """The error to raise for one of BROKEN."""
         kind = errors.DeadlineExceeded if isinstance(error, TimeoutError) else errors.ConnectionLost
-        return kind(f"{self.address}: {error or type(error).__name__}")
+        text = f"{self.address}: {error or type(error).__name__}"
+        is_unverified = isinstance(error, ssl.SSLCertVerificationError)
+        if self._has_implied_tls and isinstance(error, ssl.SSLError | ConnectionResetError) and not is_unverified:
+            text += f". The TLS flags make this an https:// URL: if it has no TLS, write http://{self.address}"
+        return kind(text)

@@ -16,6 +16,7 @@ from h2.errors import ErrorCodes
 from kvorum import errors
 from kvorum.core.client_urls import Tls
 from kvorum.migration.detection import serves_only_json
+from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from tests.timing import HANG_SECONDS
 
@@ -67,7 +68,7 @@ def server(*reactions: Reaction) -> Iterator[Url]:
     with TCPServer(("127.0.0.1", 0), Handler) as listener:
         threading.Thread(target=listener.serve_forever, args=(0.01,), daemon=True).start()
         try:
-            yield Url(f"http://127.0.0.1:{listener.server_address[1]}", Tls())
+            yield Url(f"http://127.0.0.1:{listener.server_address[1]}", LoadedTls(Tls()))
         finally:
             listener.shutdown()
     assert not surplus

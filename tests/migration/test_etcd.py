@@ -18,6 +18,7 @@ from kvorum.core.client_urls import Tls
 from kvorum.migration import etcd as module
 from kvorum.migration.etcd import Etcd
 from kvorum.migration.json_api import JsonApi
+from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
 from kvorum.wire import Method
 from tests.migration.proxies import Proxy
@@ -51,7 +52,7 @@ def store(proxy: Proxy) -> Iterator[Etcd]:
 
 @contextmanager
 def serving(respond: Callable[[bytes], bytes]) -> Iterator[JsonApi]:
-    with member(respond) as url, closing(JsonApi(Url(url, Tls()), None, requires_leader=False)) as api:
+    with member(respond) as url, closing(JsonApi(Url(url, LoadedTls(Tls())), None, requires_leader=False)) as api:
         yield api
 
 
@@ -223,5 +224,5 @@ def test_failover_never_continues_with_another_cluster(address: str) -> None:
     ],
 )
 def test_the_defaults_of_a_url(text: str, tls: Tls, expected: str) -> None:
-    url = Url(text, tls)
+    url = Url(text, LoadedTls(tls))
     assert f"{url.scheme}://{url.address}" == expected

@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import ssl
+import subprocess
+import sys
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
+import grpc
 import pytest
+from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
 from kvorum import errors
@@ -17,7 +23,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.ctl import migrate
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
+from tests.client.client_port import client_port
 from tests.support.old_certificates import Certificate
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture(autouse=True, params=["3.11", "3.13"])
@@ -105,3 +113,85 @@ def test_chain_name_and_validity_are_verified(tmp_path: Path, root: Certificate)
     ):
         with pytest.raises(errors.KvorumError, match=reason):
             read_revision(server, cacert)
+
+
+class OnlyRange(grpc.GenericRpcHandler):
+    def service(self, details):
+        if details.method.startswith("/kvorum."):
+            return None
+        return grpc.unary_unary_rpc_method_handler(
+            lambda *_: pb.RangeResponse(header={"revision": 7}).SerializeToString()
+        )
+
+
+@contextmanager
+def serving_grpc(certificate: Certificate, client_ca: Certificate | None = None) -> Iterator[str]:
+    identity = Path(certificate.key_file).read_bytes(), Path(certificate.file).read_bytes()
+    trusted = client_ca and Path(client_ca.file).read_bytes()
+    server = grpc.server(ThreadPoolExecutor(1), [OnlyRange()])
+    port = server.add_secure_port("127.0.0.1:0", grpc.ssl_server_credentials([identity], trusted, bool(trusted)))
+    server.start()
+    try:
+        yield f"https://127.0.0.1:{port}"
+    finally:
+        server.stop(None).wait()
+
+
+def revision_at(etcd: Etcd) -> int:
+    """Reads on a new connection."""
+    with closing(etcd):
+        return etcd.calls(Method.RANGE, [pb.RangeRequest(key=b"a")])[0].header.revision
+
+
+def encrypt_key(certificate: Certificate, passphrase: bytes) -> None:
+    encryption = serialization.BestAvailableEncryption(passphrase)
+    pem = certificate.key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, encryption)
+    Path(certificate.key_file).write_bytes(pem)
+
+
+@pytest.mark.parametrize("serve", [serving, serving_grpc])
+def test_the_common_name_can_name_the_host(tmp_path: Path, root: Certificate, serve) -> None:
+    tls = migrate._tls(root.file, None, None, False)
+    with serve(Certificate(tmp_path / "localhost", root, address="")) as url:
+        assert revision_at(Etcd([url.replace("127.0.0.1", "localhost")], tls, dial_seconds=HANG_SECONDS)) == 7
+    with (
+        serve(Certificate(tmp_path / "other", root, address="")) as url,
+        pytest.raises(errors.Unreachable, match="mismatch"),
+    ):
+        revision_at(Etcd([url.replace("127.0.0.1", "localhost")], tls, dial_seconds=HANG_SECONDS))
+
+
+@pytest.mark.parametrize("place", ["file", "pipe", "certificate"])
+def test_the_files_and_the_passphrase_are_read_once(tmp_path: Path, root: Certificate, monkeypatch, place: str) -> None:
+    user = Certificate(tmp_path / "user", root)
+    encrypt_key(user, b"secret")
+    key, pem = Path(user.key_file), Path(user.key_file).read_bytes()
+    if place == "pipe":
+        key.unlink()
+        os.mkfifo(key)
+        threading.Thread(target=key.write_bytes, args=(pem,), daemon=True).start()
+    elif place == "certificate":
+        Path(user.file).write_bytes(Path(user.file).read_bytes() + pem)
+    passphrases = ["secret"]
+    monkeypatch.setattr(migrate, "_ask_passphrase", passphrases.pop)
+    with serving_grpc(Certificate(tmp_path / "server", root), root) as url:
+        tls = migrate._tls(root.file, user.file, None if place == "certificate" else user.key_file, False)
+        for path in (root.file, user.file, user.key_file):
+            os.unlink(path)
+        etcd = Etcd([url, url], tls, dial_seconds=HANG_SECONDS)
+        assert [revision_at(etcd), revision_at(etcd)] == [7, 7]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("typed", "error"), [("secret\n", "a URL of etcd"), ("", "passphrase is wrong or missing")])
+def test_without_a_terminal_the_passphrase_is_on_standard_input(root: Certificate, typed: str, error: str) -> None:
+    encrypt_key(root, b"secret")
+    flags = ["--from=https://", f"--cert={root.file}", f"--key={root.key_file}"]  # the URL is checked after the key
+    command = [sys.executable, "-m", "kvorum.ctl.main", "migrate", *flags]
+    done = subprocess.run(command, input=typed, text=True, capture_output=True, start_new_session=True, check=False)
+    assert (done.returncode, done.stderr.count("pass phrase:"), error in done.stderr) == (128, 1, True), done
+
+
+def test_a_tls_flag_is_never_dropped_for_a_port_without_tls(root: Certificate) -> None:
+    with client_port() as port, pytest.raises(errors.Unreachable, match=f"write http://{port.authority}"):
+        revision_at(Etcd([port.authority], migrate._tls(root.file, None, None, False), dial_seconds=HANG_SECONDS))

@@ -21,8 +21,10 @@ class Certificate:
         builder = x509.CertificateBuilder(issuer.name, self.name, self.key.public_key(), x509.random_serial_number())
         builder = builder.not_valid_before(now - timedelta(2)).not_valid_after(now + timedelta(days))
         builder = builder.add_extension(x509.BasicConstraints(ca, None), critical=False)
-        names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))])
-        signed = builder.add_extension(names, critical=False).sign(issuer.key, hashes.SHA256())
+        if address:
+            names = x509.SubjectAlternativeName([x509.IPAddress(ipaddress.ip_address(address))])
+            builder = builder.add_extension(names, critical=False)
+        signed = builder.sign(issuer.key, hashes.SHA256())
         pem, form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8
         self.file, self.key_file = f"{path}.pem", f"{path}.key"
         Path(self.file).write_bytes(signed.public_bytes(pem))
