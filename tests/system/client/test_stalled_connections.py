@@ -18,7 +18,7 @@ from tests.support.children import Child
 from tests.support.stalling_relay import DIRECTIONS, StallingRelay
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl, kvorumctl_command
-from tests.timing import upper_bound
+from tests.timing import HANG_SECONDS, upper_bound
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -197,21 +197,23 @@ def test_slow_links_and_idle_connections_are_kept(stage):
     value = "v" * 30 * SLOW_BYTES_PER_SECOND
     stage.client.put("large", value)
     stage.at_etcd("put", "large", value)
+    patient = f"--dial-timeout={HANG_SECONDS}s", "--command-timeout=2m"  # five commands start together
+    watch_large = *patient, "watch", "large", "--rev=1"
     urls = [stage.client_url(), f"http://{stage.relay(stage.etcd)}"]
     for url in urls:
-        stage.await_output(stage.start(url, "watch", "large", "--rev=1"), "PUT")
+        stage.await_output(stage.start(url, *watch_large), "PUT")
     idle = [(relay, relay.accepted) for relay in stage.relays]
     first_slow = len(stage.relays)
     urls = [stage.client_url(), f"http://{stage.relay(stage.etcd)}", stage.client_url()]
     reverse, forward = f"http://{stage.relay(stage.etcd)}", f"http://{stage.relay(stage.etcd)}"
     for relay in stage.relays[first_slow:]:
         relay.bytes_per_second = SLOW_BYTES_PER_SECOND
-    watches = [stage.start(url, "watch", "large", "--rev=1") for url in urls[:2]]
+    watches = [stage.start(url, *watch_large) for url in urls[:2]]
     direct = stage.cluster.endpoint(0)
-    stage.start(direct, "--command-timeout=2m", "make-mirror", "--prefix=large", "--dest-prefix=copy", urls[2])
+    stage.start(direct, *patient, "make-mirror", "--prefix=large", "--dest-prefix=copy", urls[2])
     stage.client.put("out/large", value[:500_000])
-    stage.start(direct, "migrate", "--prefix=out/", "--to", reverse)
-    migration = stage.start(direct, "migrate", "--prefix=in/", "--from", forward)
+    stage.start(direct, *patient, "migrate", "--prefix=out/", "--to", reverse)
+    migration = stage.start(direct, *patient, "migrate", "--prefix=in/", "--from", forward)
     stage.await_output(migration, "All keys are copied")
     stage.at_etcd("put", "in/large", value[:500_000])
     eventually(lambda: all(value in stage.output(watch) for watch in watches), 60)
