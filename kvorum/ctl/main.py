@@ -90,7 +90,7 @@ def cli() -> None:
 
     The global options can be given before or after the command. Each can also be set by an environment variable, such
     as KVORUMCTL_COMMAND_TIMEOUT for --command-timeout. etcdctl's ETCDCTL_ variables are read too, with lower
-    precedence.
+    precedence. Unlike etcdctl, kvorumctl ignores HTTPS_PROXY and always connects directly.
 
     \b
     Exit codes: 0 success, 1 error, 2 cannot connect, 3 invalid input, 4 unsupported, 5 interrupted, 6 I/O error,
