@@ -15,6 +15,7 @@ from dataclasses import dataclass
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._grpc import progress
 from kvorum._grpc.http2 import Call, Http2, Metadata
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
@@ -38,6 +39,8 @@ class Watches:
     def __init__(self, connection: Http2, tasks: asyncio.TaskGroup) -> None:
         self._connection, self._tasks = connection, tasks
         self._streams: dict[Metadata, _SharedStream] = {}
+        self._has_progress: bool | None = None  # of a server other than kvorum; None until it has told
+        self._inquiry: asyncio.Task[None] | None = None
 
     async def serve(
         self, metadata: Metadata, inbox: asyncio.Queue[bytes], deliver: Callable[[bytes], None], *, is_kvorum: bool
@@ -45,14 +48,16 @@ class Watches:
         """Serve one stream of the channel, whose requests are in `inbox`. Raises KvorumError.
 
         etcd ignores a progress request on a stream without a watch, so the channel's probes get their response here,
-        and HTTP/2's pings detect a silent server. For etcd, the response claims to cover all streams up to revision 0.
-        That stops the channel's own progress requests, whose responses can overtake events in older versions of etcd.
+        and HTTP/2's pings detect a silent server. After that response, the channel requests progress for each watch. If
+        it must not (kvorum._grpc.progress), the response claims to cover all streams, up to revision 0.
         """
-        probed = pb.WatchResponse(watch_id=_ALL)
-        if not is_kvorum:
-            probed.all_streams.SetInParent()
         while pb.WatchRequest.FromString(request := await inbox.get()).HasField("progress_request"):
+            probed = pb.WatchResponse(watch_id=_ALL)
+            if not (is_kvorum or self._has_progress):
+                probed.all_streams.SetInParent()
             deliver(probed.SerializeToString())
+            if not is_kvorum and self._has_progress is None and self._inquiry is None:
+                self._inquiry = self._tasks.create_task(self._inquire())
         key = tuple(metadata)
         stream = self._streams.get(key)
         if stream is None or stream.error is not None:
@@ -71,6 +76,14 @@ class Watches:
                 stream.task.cancel()
                 if self._streams.get(key) is stream:
                     del self._streams[key]
+
+    async def _inquire(self) -> None:
+        try:
+            self._has_progress = await progress.is_reliable(self._connection)
+        except errors.Refused:
+            self._has_progress = False
+        except KvorumError:
+            self._inquiry = None  # an outage: the next probe asks again
 
 
 class _SharedStream:
