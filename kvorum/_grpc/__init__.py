@@ -2,10 +2,11 @@
 
     channel ──batches──▶ GrpcSocket ──▶ Bridge ──gRPC calls──▶ Http2 ──▶ TCP or a Unix socket, with or without TLS
                          socket_thread  bridge, streams,       http2,    dialing
-                                        watches, snapshots     statuses
+                                        watches, renewals,     statuses
+                                        snapshots, progress
 
 The channels of kvorum.core see a node without sessions. So they retry reads and resume watches as always, send each
-write once, and report it as ambiguous if its response is lost. Nothing in this package sends a request again. It only
+write once, and report it as ambiguous if its response is lost. Nothing in this package sends a write again. It only
 tells the channel of one that the server has certainly not seen, which then goes out after the next Hello.
 
 It uses h2 and Python's ssl, and not grpcio, for three reasons. grpcio cannot skip the verification of a certificate, as

@@ -10,6 +10,7 @@ from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc import streams
 from kvorum._grpc.http2 import Http2, Metadata
+from kvorum._grpc.renewals import Renewals
 from kvorum._grpc.snapshots import Snapshots
 from kvorum._grpc.statuses import NOT_GRPC, Unprocessed
 from kvorum._grpc.watches import Watches
@@ -19,6 +20,7 @@ from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
+_NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
 _LEARNER = "rpc not supported for learner"
 
 
@@ -38,6 +40,7 @@ class Bridge:
         self._running: dict[int, _Running] = {}
         self._snapshots = Snapshots(connection, tasks, self._announce_remainder)
         self._watches = Watches(connection, tasks)
+        self._renewals = Renewals(connection, tasks)
         self._token = b""
         self._is_kvorum = True  # until Hello turns out to be unknown
         self._is_for_watches = False
@@ -110,7 +113,9 @@ class Bridge:
         except KvorumError as error:
             if isinstance(error, errors.ConnectionLost) and self.is_finished:
                 return  # the socket's end tells the channel, with the reason
-            status, payload = _status_of(error), error.text.encode()
+            # A program needs to know that a retry is useless. A command prints what etcdctl prints.
+            reported = errors.RequestTooLarge() if self._url.options.is_library and _is_too_large(error) else error
+            status, payload = _status_of(reported), reported.text.encode()
         finally:
             self._running.pop(record.id, None)
         self._respond(
@@ -125,7 +130,9 @@ class Bridge:
         if method is Method.SNAPSHOT:
             return await self._snapshots.respond(pb.SnapshotRequest.FromString(request), metadata)
         if method is Method.LEASE_KEEP_ALIVE:
-            return await streams.keep_alive(self._connection, request, metadata)
+            return await self._renewals.renew(request, metadata)
+        if method is Method.USER_ADD and not self._is_kvorum and pb.AuthUserAddRequest.FromString(request).is_hashed:
+            raise errors.Refused(_NO_HASHES, Code.UNIMPLEMENTED)  # etcd 3.5 would make the hash itself the password
         return await self._connection.unary(METHODS[method].path, request, metadata)
 
     def _stream(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> Coroutine[Any, Any, None]:
@@ -194,6 +201,11 @@ def _status_of(error: KvorumError) -> int:
     if error.text.endswith(_LEARNER):  # etcd 3.4 reports this refusal as an outage
         return Code.FAILED_PRECONDITION
     return error.code
+
+
+def _is_too_large(error: KvorumError) -> bool:
+    """The server's gRPC layer has a limit of its own, a little above --max-request-bytes."""
+    return error.code is Code.RESOURCE_EXHAUSTED and "received message larger than max" in error.text
 
 
 def _is_unknown_method(error: KvorumError) -> bool:

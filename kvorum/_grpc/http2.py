@@ -307,12 +307,15 @@ class Call:
     def has_response(self) -> bool:
         return bool(self._headers)
 
-    async def send(self, message: bytes, *, last: bool) -> None:
-        if 0 < (limit := self._limits.request_bytes_max) < len(message):
-            text = f"trying to send message larger than max ({len(message)} vs. {limit})"
-            raise errors.Refused(text, Code.INVALID_ARGUMENT)
-        self.unconfirmed_bytes += len(message)
-        await self._connection.write(self, _PREFIX.pack(0, len(message)) + message, last)
+    async def send(self, *messages: bytes, last: bool) -> None:
+        parts: list[bytes] = []
+        for message in messages:
+            if 0 < (limit := self._limits.request_bytes_max) < len(message):
+                text = f"trying to send message larger than max ({len(message)} vs. {limit})"
+                raise errors.Refused(text, Code.INVALID_ARGUMENT)
+            self.unconfirmed_bytes += len(message)
+            parts += _PREFIX.pack(0, len(message)), message
+        await self._connection.write(self, b"".join(parts), last)
 
     async def receive(self) -> bytes | None:
         """The next message, or None after the last. Raises the call's error after the messages that preceded it."""

@@ -1,4 +1,4 @@
-"""Lease renewals and streamed ranges, in the form that the native protocol gives them. Both raise KvorumError."""
+"""Streamed ranges, in the form that the native protocol gives them."""
 
 from __future__ import annotations
 
@@ -18,18 +18,10 @@ PAGE_KEYS = 1000
 Deliver = Callable[[bytes], None]
 
 
-async def keep_alive(connection: Http2, request: bytes, metadata: Metadata) -> bytes:
-    async with connection.call(METHODS[Method.LEASE_KEEP_ALIVE].path, metadata) as call:
-        await call.send(request, last=False)  # etcd's proxy drops the responses of a half-closed stream
-        if (response := await call.receive()) is None:
-            raise errors.Stopped
-        return response
-
-
 async def range_stream(
     connection: Http2, request: bytes, metadata: Metadata, grants: asyncio.Queue[bytes], deliver: Deliver
 ) -> None:
-    """Each of `grants` allows a number of further parts."""
+    """Each of `grants` allows a number of further parts. Raises KvorumError."""
     credit = 0
     async with aclosing(_parts(connection, request, metadata)) as parts:
         async for part in parts:
