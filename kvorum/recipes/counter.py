@@ -3,8 +3,8 @@
     Counter(client, "visits").add()
 
 The client's session makes each addition count once, across lost connections and leader changes. If add() still raises
-kvorum.Ambiguous, as after a timeout, the addition may have been made. The counter does not repeat it, because that
-could count twice.
+kvorum.Ambiguous, as after a timeout or through a client URL, which has no sessions, the addition may have been made.
+The counter does not repeat it, because that could count twice.
 """
 
 from __future__ import annotations

@@ -1,32 +1,71 @@
-"""The fixtures of the conformance suite. Its tests share a cluster and one driver for each language."""
+"""The fixtures of the conformance suite. Its tests share a cluster for each route and a driver for each language."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from typing import Any
 
 import pytest
 
 from tests.bindings.driver import Client, Connect, Driver
 from tests.bindings.programs import LANGUAGES
+from tests.bindings.routes import GRPC, NATIVE, ROUTES, Route
 from tests.system.harness.cluster import Cluster
-from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.system.harness.network import Network, NoNamespaces
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line(
+        "markers", "routes(*names): the only routes of tests/bindings/routes.py that have this case"
+    )
+
+
+def _parameters(item: object) -> dict[str, Any]:
+    return item.callspec.params if hasattr(item, "callspec") else {}
+
+
+def _exists(case: pytest.Item) -> bool:
+    parameters = _parameters(case)
+    route = parameters.get("route", NATIVE)
+    if any(route.name not in mark.args for mark in case.iter_markers("routes")):
+        return False
+    return "language" not in parameters or parameters["language"] in route.languages
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, object, object]:
+    made = yield
+    return list(filter(_exists, made)) if isinstance(made, list) else made
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    item.add_marker(pytest.mark.xdist_group("bindings"))
+    route = _parameters(item).get("route", NATIVE)
+    item.add_marker(pytest.mark.xdist_group(f"bindings-{route.name}"))
+
+
+def _case(route: Route) -> object:
+    if route.is_native:
+        return pytest.param(route, id=pytest.HIDDEN_PARAM)
+    return pytest.param(route, id=route.name, marks=pytest.mark.soak)
+
+
+@pytest.fixture(scope="package", params=[_case(route) for route in ROUTES])
+def route(request: pytest.FixtureRequest) -> Route:
+    assert isinstance(request.param, Route)
+    return request.param
 
 
 @pytest.fixture(scope="package")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def cluster(route: Route, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A cluster whose network can be cut, if that is possible here."""
     directory = tmp_path_factory.mktemp("bindings")
     try:
-        cluster: Cluster = PartitionedCluster(directory, Network(3), shared=True)
+        cluster: Cluster = route.partitioned_cluster(directory, Network(3), shared=True)
     except NoNamespaces:
-        cluster = Cluster(directory, shared=True)
+        cluster = route.cluster(directory, shared=True)
     with cluster:
         yield cluster
 
@@ -40,11 +79,13 @@ def driver_of(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[st
 
 
 @pytest.fixture
-def connect(driver_of: Callable[[str], Driver]) -> Iterator[Connect]:
+def connect(route: Route, driver_of: Callable[[str], Driver]) -> Iterator[Connect]:
     """Opens clients, which are closed after the test."""
     with contextlib.ExitStack() as stack:
 
         def opened(language: str, endpoints: list[str], **options: object) -> Client:
+            if route is GRPC:
+                options["grpc"] = True
             return stack.enter_context(Client(driver_of(language), endpoints, **options))
 
         yield opened

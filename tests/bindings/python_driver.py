@@ -15,6 +15,7 @@ from typing import Any
 from kvorum import aio, errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
+from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.recipes import Leader
 from kvorum.recipes import aio as aio_recipes
 from kvorum.results import DeleteEvent, Event
@@ -107,6 +108,11 @@ def put_arguments(command: Json) -> tuple[bytes, bytes, int, bool]:
     return key, value, int(command.get("lease", 0)), command.get("prev_kv", False)
 
 
+def grpc_only(endpoint: str) -> ClientUrl:
+    """What a client makes of a client port if the native port that it names is unreachable."""
+    return ClientUrl(f"http://{endpoint}", GrpcOptions(is_library=True))
+
+
 def timeout(command: Json) -> float | None:
     return command["timeout_ms"] / 1000 if "timeout_ms" in command else None
 
@@ -160,7 +166,10 @@ class Commands:
         if "timeout_ms" in command:
             options["timeout"] = timeout(command)
         options["spread"] = command.get("spread", False)
-        client = self._roots[command["client"]] = self.client_class(command["endpoints"], **options)
+        endpoints = command["endpoints"]
+        if command.get("grpc"):
+            endpoints = [grpc_only(endpoint) for endpoint in endpoints]
+        client = self._roots[command["client"]] = self.client_class(endpoints, **options)
         if "namespace" in command:
             client = client.namespace(bytes.fromhex(command["namespace"]))
         self.clients[command["client"]] = client

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import errors
 from tests.bindings.driver import Client, Connect, Failed, Handle, Json
-from tests.bindings.programs import LANGUAGES
+from tests.bindings.routes import Route
 from tests.conftest import PortBlock, slowness
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -139,9 +139,9 @@ def test_grant_and_revoke(client: Client, prefix: bytes) -> None:
     assert client("time_to_live", lease=lease)["ttl"] == -1
 
 
-def test_leases_are_kept_alive_until_they_end(connect: Connect, cluster: Cluster, prefix: bytes) -> None:
+def test_leases_are_kept_alive_until_they_end(route: Route, connect: Connect, cluster: Cluster, prefix: bytes) -> None:
     ttl = round(2 * slowness())
-    clients = [connect(language, cluster.endpoints) for language in LANGUAGES]
+    clients = [connect(language, cluster.endpoints) for language in route.languages]
     kept, revoked = ([client.create("lease", ttl=ttl) for client in clients] for _ in "12")
     for number, lease in enumerate(kept):
         lease.client("put", key=prefix + b"%d" % number, value=b"", lease=lease["lease"])

@@ -10,12 +10,14 @@ import contextlib
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from itertools import cycle, islice
 from random import Random
 from typing import NamedTuple
 
+import pytest
+
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.locks import await_queue
-from tests.bindings.programs import LANGUAGES
 from tests.seeds import fixed_or_new
 from tests.support.relay import Relay
 
@@ -142,13 +144,14 @@ class Contender:
 WAYS = ("cancel", "cancel", "time_out", "abandon", "outlast_the_ttl", "release_in_an_outage", "use_a_slow_link")
 
 
-def check_program(connect, cluster, prefix, seed):
-    """Two locks, each with two contenders of different languages."""
+def check_program(route, connect, cluster, prefix, seed):
+    """Two locks, each with two contenders. On the native route, all four have different languages."""
+    languages = list(islice(cycle(route.languages), 4))
     random, seen = Random(seed), Counter()
-    names = random.sample([prefix + b"a", prefix + b"b"] * 2, len(LANGUAGES))
-    with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(LANGUAGES)) as threads:
+    names = random.sample([prefix + b"a", prefix + b"b"] * 2, len(languages))
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(languages)) as threads:
         contenders = []
-        for language, name in zip(LANGUAGES, names, strict=True):
+        for language, name in zip(languages, names, strict=True):
             relay = stack.enter_context(Relay(random.choice(cluster.endpoints)))
             client = stack.enter_context(connect(language, [relay.address], discover=False, timeout_ms=2000))
             contenders.append(Contender(client, relay, name, Random(random.random())))
@@ -163,10 +166,10 @@ def check_program(connect, cluster, prefix, seed):
     return seen
 
 
-def test_at_most_one_holder_and_no_lock_without_an_owner(connect, cluster, prefix):
+def test_at_most_one_holder_and_no_lock_without_an_owner(route, connect, cluster, prefix):
     seen = Counter()
     for seed in range(5):
-        seen += check_program(connect, cluster, prefix + b"%d/" % seed, seed)
+        seen += check_program(route, connect, cluster, prefix + b"%d/" % seed, seed)
         if set(seen) == set(STATES):
             break
     assert set(seen) == set(STATES)
@@ -179,7 +182,8 @@ def test_the_checker_finds_two_holders():
 
 
 @fixed_or_new(range(100, 104))
-def test_further_seeds(connect, cluster, prefix, seeds):
+@pytest.mark.routes("native")
+def test_further_seeds(route, connect, cluster, prefix, seeds):
     for seed in seeds():
         print(f"seed {seed}")
-        check_program(connect, cluster, prefix + b"%d/" % seed, seed)
+        check_program(route, connect, cluster, prefix + b"%d/" % seed, seed)

@@ -17,7 +17,7 @@ import kvorum
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.faults import isolated, member
 from tests.bindings.locks import await_queue, is_held
-from tests.bindings.programs import LANGUAGES
+from tests.conftest import slowness
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -26,13 +26,13 @@ OPS = ("lock", "campaign")
 
 
 @pytest.fixture
-def each_language(connect, cluster, prefix):
+def each_language(route, connect, cluster, prefix):
     """Runs `case(client, relay, name)` for all languages. The client's only way to the cluster is the relay."""
 
     def run_case(case, target=None, variants=((),), **options):
-        with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(LANGUAGES) * len(variants)) as threads:
+        with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(route.languages) * len(variants)) as threads:
             runs = {}
-            for language in LANGUAGES:
+            for language in route.languages:
                 for number, variant in enumerate(variants):
                     relay = stack.enter_context(Relay(target or cluster.endpoint(0)))
                     client = stack.enter_context(connect(language, [relay.address], discover=False, **options))
@@ -59,10 +59,12 @@ def contend(client, op, name, **fields):
     return Handle(client, op, name=name, value=b"v", **fields)
 
 
-def test_c1_a_lease_that_is_granted_late_is_renewed(each_language):
+def test_c1_a_lease_that_is_granted_late_is_renewed(route, each_language):
     def case(client, relay, name, op):
         client("put", key=name, value=b"")
         with relay.outage():
+            if not route.is_native:  # a grant on the connection that has just ended would be ambiguous
+                client.start("get", key=name, timeout_ms=round(500 * slowness())).failure()
             holder = contend(client, op, name, ttl=TTL)
             time.sleep(TTL + 0.5)
         holder.created.answer()
@@ -178,9 +180,9 @@ def test_c8_an_abandoned_wait_does_not_keep_the_lock(each_language, witness):
 
 
 @pytest.mark.parametrize("token", ["the same cluster ID", "another cluster ID"])
-def test_c9_a_watch_fails_after_a_restore(each_language, tmp_path, token):
+def test_c9_a_watch_fails_after_a_restore(route, each_language, tmp_path, token):
     """A new cluster has the same ID or another one, and a lower revision: like one that is restored without a bump."""
-    with Cluster(tmp_path, nodes=1) as cluster:
+    with route.cluster(tmp_path, nodes=1) as cluster:
         watches = []
 
         def case(client, relay, name):
@@ -190,7 +192,7 @@ def test_c9_a_watch_fails_after_a_restore(each_language, tmp_path, token):
             watch.events(5)
             watches.append(watch)
             if watch is watches[0]:
-                eventually(lambda: len(watches) == len(LANGUAGES))
+                eventually(lambda: len(watches) == len(route.languages))
                 cluster.destroy(0)
                 shutil.rmtree(cluster.data_dir(0))
                 cluster.start(0, settings={"initial-cluster-token": "new"} if token.startswith("another") else {})
@@ -224,28 +226,31 @@ def test_c11_a_listener_that_raises_does_not_silence_a_watch(each_language):
 LISTENERS = ({"listener": "raise"}, {"listener": "fatal"}, {})
 
 
-def test_c12_an_idle_watch_survives_a_compaction(each_language, tmp_path):
-    with Cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoint(0), timeout=60) as direct:
+def test_c12_an_idle_watch_survives_a_compaction(route, each_language, tmp_path):
+    with route.cluster(tmp_path, nodes=1) as cluster, kvorum.client(cluster.endpoint(0), timeout=60) as direct:
         ready, compacted = [], []
 
         def case(client, relay, name):
             watch = client.create("watch", key=name)
             ready.append(watch)
             if watch is ready[0]:
-                eventually(lambda: len(ready) == len(LANGUAGES))
+                eventually(lambda: len(ready) == len(route.languages))
                 revision = [direct.put("other", "").header.revision for _ in range(3)][-1]
                 time.sleep(4)
                 compacted.append(direct.compact(revision))
             eventually(lambda: compacted)
             relay.reset()
+            if not route.is_native:  # a write on the connection that has just ended would be ambiguous
+                client("get", key=name)
             client("put", key=name, value=b"")
             watch.events(1)
 
         each_language(case, target=cluster.endpoint(0))
 
 
-def test_c13_one_forwarded_port_is_enough(each_language, tmp_path):
-    with Cluster(tmp_path, nodes=1, settings={"advertise-watch-url": "tcp://127.0.0.1:1"}) as cluster:
+def test_c13_one_forwarded_port_is_enough(route, each_language, tmp_path):
+    settings = {} if route.is_etcd else {"advertise-watch-url": "tcp://127.0.0.1:1"}
+    with route.cluster(tmp_path, nodes=1, settings=settings) as cluster:
 
         def case(client, relay, name):
             holder, watch = client.create("lock", name=name, ttl=LONG_TTL), client.create("watch", key=name)
@@ -259,16 +264,17 @@ def test_c13_one_forwarded_port_is_enough(each_language, tmp_path):
         each_language(case, target=cluster.endpoint(0))
 
 
-def test_c13_an_unreachable_watch_port_is_not_needed(connect, tmp_path):
+@pytest.mark.routes("native")
+def test_c13_an_unreachable_watch_port_is_not_needed(route, connect, tmp_path):
     with Cluster(tmp_path, nodes=1, settings={"advertise-watch-url": "tcp://127.0.0.1:1"}) as cluster:
-        for language in LANGUAGES:
+        for language in route.languages:
             with connect(language, cluster.endpoints) as client:
                 watch = client.create("watch", key=b"k")
                 client("put", key=b"k", value=b"")
                 watch.events(1)
 
 
-def test_c15_a_client_behind_a_balancer_leaves_a_member_without_leader(each_language, cluster):
+def test_c15_a_client_behind_a_balancer_leaves_a_member_without_leader(route, each_language, cluster):
     victim, ready = member(cluster, "follower"), []
     with contextlib.ExitStack() as fault:
         cut = []
@@ -279,13 +285,16 @@ def test_c15_a_client_behind_a_balancer_leaves_a_member_without_leader(each_lang
             relay.target = cluster.endpoint((victim + 1) % 3)
             ready.append(client)
             if client is ready[0]:
-                eventually(lambda: len(ready) == len(LANGUAGES))
+                eventually(lambda: len(ready) == len(route.languages))
                 cut.append(fault.enter_context(isolated(cluster, victim)))
             eventually(lambda: cut)
+            if not route.is_native:
+                assert client.start("put", key=name + b"once", value=b"").failure().kind in ("ambiguous", "unavailable")
             client("put", key=name, value=b"")
             watch.events(2)
 
         each_language(case, target=cluster.endpoint(victim))
+    cluster.await_ready()
 
 
 def test_c16_clients_spread_over_their_endpoints(connect, cluster, language):
@@ -316,9 +325,11 @@ def test_a_try_lock_does_not_wait_or_stay_in_the_queue(client, prefix):
         ({"key": b""}, [b""]),
     ],
 )
-def test_the_key_that_equals_a_namespaces_prefix_is_its_empty_key(connect, cluster, witness, prefix, selection, keys):
+def test_the_key_that_equals_a_namespaces_prefix_is_its_empty_key(
+    route, connect, cluster, witness, prefix, selection, keys
+):
     start = min(witness("put", key=prefix + key, value=b"")["revision"] for key in (b"", b"\0", b"a"))
-    for language in LANGUAGES:
+    for language in route.languages:
         view = connect(language, cluster.endpoints, namespace=prefix)
         events = view.create("watch", revision=start, **selection).events(len(keys))
         assert [event["pair"]["key"] for event in events] == keys, language

@@ -1,4 +1,6 @@
-"""All bindings at once while leaders and followers are killed and cut off. No call may fail, and none is applied twice.
+"""All bindings at once while leaders and followers are killed and cut off. No call is applied twice.
+
+On the native route, none may fail. Through a client URL, a write in doubt is ambiguous.
 
 Each fault makes sure that it hits writes in flight, and returns how many for each language.
 """
@@ -16,10 +18,11 @@ import pytest
 
 import kvorum
 from tests.bindings.driver import Connect, Handle
-from tests.bindings.faults import isolated, member, network_of
+from tests.bindings.faults import await_other_leader, isolated, member, network_of, unable_to_commit
 from tests.bindings.locks import await_queue
 from tests.bindings.programs import LANGUAGES
 from tests.bindings.random_programs import check_against_model
+from tests.bindings.routes import NATIVE, Route
 from tests.bindings.workload import Worker, Workload
 from tests.releases import trees
 from tests.seeds import fixed_or_new
@@ -41,12 +44,11 @@ def unanswered(workers: list[Worker]) -> Counter[str]:
 def kill(cluster: Cluster, workload: Workload, victim: int) -> Counter[str]:
     """Kill a member that has received writes and cannot commit them."""
     workers = workload.join(victim)
-    cluster.pause(victim, "raft")
-    for worker in workers:
-        worker.increment()
-        worker.client("get", key=worker.counter, serializable=True)  # the put has arrived too
-    hit = unanswered(workers)
-    cluster.destroy(victim)
+    with unable_to_commit(workload.route, cluster, victim):
+        for worker in workers:
+            worker.increment()
+            worker.client("get", key=worker.counter, serializable=True)  # the put has arrived too
+        hit = unanswered(workers)
     try:
         workload.await_progress()
     finally:
@@ -92,7 +94,7 @@ def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int
     hit: Counter[str] = Counter()
     for _ in range(ATTEMPTS):
         hit += fault(cluster, workload, member(cluster, role))
-        if hit.keys() == set(LANGUAGES):
+        if hit.keys() == set(workload.route.languages):
             return hit.total()
     raise AssertionError(f"{fault.__name__} hit only these writes: {hit}")
 
@@ -101,10 +103,16 @@ def strike(cluster: Cluster, workload: Workload, fault: Fault, role: str) -> int
 @pytest.mark.parametrize("role", ["leader", "follower"])
 @pytest.mark.parametrize("fault", [kill, kill_after_commit, partition])
 def test_calls_watches_and_locks_survive(
-    cluster: Cluster, connect: Connect, prefix: bytes, fault: Fault, role: str, request: pytest.FixtureRequest
+    route: Route,
+    cluster: Cluster,
+    connect: Connect,
+    prefix: bytes,
+    fault: Fault,
+    role: str,
+    request: pytest.FixtureRequest,
 ) -> None:
     bystander = (member(cluster, role) + 1) % 3
-    with Workload(cluster, connect, prefix, seed=1) as workload:
+    with Workload(route, cluster, connect, prefix, seed=1) as workload:
         workload.join(bystander)
         hit = strike(cluster, workload, fault, role)
     workload.check()
@@ -115,21 +123,24 @@ def test_calls_watches_and_locks_survive(
 @pytest.mark.soak(except_for=["follower"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
-    cluster: Cluster, connect: Connect, prefix: bytes, role: str
+    route: Route, cluster: Cluster, connect: Connect, prefix: bytes, role: str
 ) -> None:
     """These clients make no call that could reveal the partition."""
     victim = member(cluster, role)
     other = connect("python", [cluster.endpoint((victim + 1) % 3)])
     watches, holders, waiters = [], [], []
-    for language in LANGUAGES:
+    endpoints = route.starting_at(cluster, victim)
+    for language in route.languages:
         name = prefix + language.encode()
-        watches.append(connect(language, [cluster.endpoint(victim)]).create("watch", key=prefix))
+        watches.append(connect(language, endpoints).create("watch", key=prefix))
         holders.append(other.create("lock", name=name, ttl=3600))
-        waiters.append(Handle(connect(language, [cluster.endpoint(victim)]), "lock", name=name, ttl=3600))
+        waiters.append(Handle(connect(language, endpoints), "lock", name=name, ttl=3600))
         await_queue(other, name, 2)
     watchers = "etcd_debugging_mvcc_watcher_total"
-    eventually(lambda: cluster.metric(victim, watchers) >= 2 * len(LANGUAGES), what="all watches at the victim")
+    eventually(lambda: cluster.metric(victim, watchers) >= 2 * len(watches), what="all watches at the victim")
     with isolated(cluster, victim):
+        if not route.is_native:
+            await_other_leader(cluster, victim)
         revisions = [other("put", key=prefix, value=b"")["revision"] for _ in range(3)]
         for holder in holders:
             holder.end()
@@ -141,32 +152,39 @@ def test_idle_watches_and_lock_waiters_leave_a_member_that_is_cut_off(
             )
         for watch in watches:
             assert [event["pair"]["mod"] for event in watch.events(3)] == revisions
+    cluster.await_ready()
 
 
-def test_without_exactly_once_a_write_in_doubt_is_ambiguous(cluster: Cluster, connect: Connect, prefix: bytes) -> None:
+def test_without_exactly_once_a_write_in_doubt_is_ambiguous(
+    route: Route, cluster: Cluster, connect: Connect, prefix: bytes
+) -> None:
+    """Through a client URL, `exactly_once` does not change that."""
     victim = member(cluster, "follower")
-    clients = [connect(language, [cluster.endpoint(victim)], exactly_once=False) for language in LANGUAGES]
+    endpoints = route.starting_at(cluster, victim)
+    clients = [connect(language, endpoints, exactly_once=not route.is_native) for language in route.languages]
     for client in clients:
         client("put", key=prefix, value=b"")
-    cluster.pause(victim, "raft")
     try:
-        puts = [client.start("put", key=prefix, value=b"") for client in clients]
-        for client in clients:
-            client("get", key=prefix, serializable=True)  # the put has arrived too
+        with unable_to_commit(route, cluster, victim):
+            puts = [client.start("put", key=prefix, value=b"") for client in clients]
+            for client in clients:
+                client("get", key=prefix, serializable=True)  # the put has arrived too
     finally:
-        cluster.destroy(victim)
         cluster.start(victim)
     assert [put.failure().kind for put in puts] == ["ambiguous"] * len(clients)
-    assert [client("get", key=prefix)["pairs"][0]["version"] for client in clients] == [len(clients)] * len(clients)
+    forwarded = len(puts) if route.is_etcd else 0  # the kernel of a member that was cut off may still deliver them
+    for client in clients:
+        assert len(clients) <= client("get", key=prefix)["pairs"][0]["version"] <= len(clients) + forwarded
 
 
 @fixed_or_new(range(3))
-def test_random_faults(cluster: Cluster, connect: Connect, prefix: bytes, seeds) -> None:
+@pytest.mark.routes("native")
+def test_random_faults(route: Route, cluster: Cluster, connect: Connect, prefix: bytes, seeds) -> None:
     faults = [kill, kill_after_commit, partition] if isinstance(cluster, PartitionedCluster) else [kill]
     for seed in seeds():
         print(f"seed {seed}")
         random = Random(seed)
-        with Workload(cluster, connect, prefix + b"%d/" % seed, seed) as workload:
+        with Workload(route, cluster, connect, prefix + b"%d/" % seed, seed) as workload:
             for _ in range(3):
                 strike(cluster, workload, random.choice(faults), random.choice(("leader", "follower")))
         workload.check()
@@ -175,6 +193,7 @@ def test_random_faults(cluster: Cluster, connect: Connect, prefix: bytes, seeds)
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_a_cluster_of_the_earlier_release(tmp_path: Path, connect: Connect, prefix: bytes) -> None:
     """It has no sessions, so writes may be ambiguous. None may be applied twice."""
     cluster = trees.Versions(tmp_path)
@@ -184,7 +203,7 @@ def test_a_cluster_of_the_earlier_release(tmp_path: Path, connect: Connect, pref
             client = connect(language, cluster.endpoints)
             check_against_model(client, prefix, seed=3)
             client.create("lock", name=prefix + b"earlier", ttl=60).end()
-        with Workload(cluster, connect, prefix, seed=3, exactly_once=False) as workload:
+        with Workload(NATIVE, cluster, connect, prefix, seed=3, is_current=False) as workload:
             for role in "leader", "follower":
                 strike(cluster, workload, kill, role)
         workload.check()

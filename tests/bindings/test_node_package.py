@@ -49,6 +49,7 @@ def test_the_package_has_the_license(project: Path) -> None:
     assert (project / "node_modules/kvorum/LICENSE").read_bytes() == (ROOT / "LICENSE").read_bytes()
 
 
+@pytest.mark.routes("native")
 def test_the_examples_run(project: Path, cluster: Cluster) -> None:
     def output(name: str) -> str:
         (project / name).write_text((project / "node_modules/kvorum/examples" / name).read_text())
@@ -62,6 +63,7 @@ def test_the_examples_run(project: Path, cluster: Cluster) -> None:
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_the_programs_of_the_manual_print_what_their_comments_say(project: Path, cluster: Cluster) -> None:
     assert PROGRAMS
     for program in PROGRAMS:

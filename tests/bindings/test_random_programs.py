@@ -8,8 +8,8 @@ import pytest
 
 from tests.bindings.driver import Client, Connect, Failed
 from tests.bindings.messages import command_of, response_of
-from tests.bindings.programs import LANGUAGES
 from tests.bindings.random_programs import STEPS, Program, check_against_model
+from tests.bindings.routes import Route
 from tests.checkers.history import wrote
 from tests.seeds import fixed_or_new
 from tests.system.harness.cluster import Cluster
@@ -54,14 +54,19 @@ def test_a_random_program_agrees_with_the_model(client: Client, prefix: bytes) -
     check_against_model(client, prefix, seed=1)
 
 
-def test_all_bindings_give_the_same_results_and_errors(connect: Connect, cluster: Cluster, prefix: bytes) -> None:
-    results = check_against_each_other([connect(language, cluster.endpoints) for language in LANGUAGES], prefix, 2)
+def test_all_bindings_give_the_same_results_and_errors(
+    route: Route, connect: Connect, cluster: Cluster, prefix: bytes
+) -> None:
+    results = check_against_each_other(
+        [connect(language, cluster.endpoints) for language in route.languages], prefix, 2
+    )
     assert len({result for result in results if isinstance(result, tuple)}) >= 3, "too few kinds of errors"
 
 
 @fixed_or_new(range(100, 110))
-def test_further_seeds(connect: Connect, cluster: Cluster, prefix: bytes, seeds) -> None:
-    clients = [connect(language, cluster.endpoints) for language in LANGUAGES]
+@pytest.mark.routes("native")
+def test_further_seeds(route: Route, connect: Connect, cluster: Cluster, prefix: bytes, seeds) -> None:
+    clients = [connect(language, cluster.endpoints) for language in route.languages]
     for seed in seeds():
         print(f"seed {seed}")
         for client in clients:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.bindings.driver import Client, Connect, Handle
 from tests.bindings.locks import await_queue, is_held
-from tests.bindings.programs import LANGUAGES
+from tests.bindings.routes import Route
 from tests.bindings.workload import LockedCounter
 from tests.system.harness.cluster import Cluster, eventually
 
@@ -16,9 +16,9 @@ TTL = 600
 
 
 @pytest.fixture
-def clients(connect: Connect, cluster: Cluster) -> list[Client]:
+def clients(route: Route, connect: Connect, cluster: Cluster) -> list[Client]:
     """One for each language, spread over the members."""
-    return [connect(language, [cluster.endpoint(node % 3)]) for node, language in enumerate(LANGUAGES)]
+    return [connect(language, [cluster.endpoint(node % 3)]) for node, language in enumerate(route.languages)]
 
 
 def test_a_lock_has_etcds_key_and_a_fencing_token(client: Client, prefix: bytes) -> None:

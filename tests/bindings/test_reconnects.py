@@ -15,7 +15,7 @@ from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 from tests.timing import upper_bound
 
-SILENCE_SECONDS = 3
+SILENCE_SECONDS, GRPC_SILENCE_SECONDS = 3, 8
 
 
 @contextlib.contextmanager
@@ -41,10 +41,11 @@ def dropping_packets(cluster, victim):
 
 @pytest.mark.alone
 @pytest.mark.parametrize("fault", [frozen, dropping_packets])
-def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(cluster, connect, prefix, fault):
+def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(route, cluster, connect, prefix, fault):
+    silence = SILENCE_SECONDS if route.is_native else GRPC_SILENCE_SECONDS
     victim = member(cluster, "follower")
     other = connect("python", [cluster.endpoint((victim + 1) % 3)], discover=False)
-    clients = [connect(language, [cluster.endpoint(victim)]) for language in LANGUAGES]
+    clients = [connect(language, route.starting_at(cluster, victim)) for language in route.languages]
     watches = [client.create("watch", key=prefix) for client in clients]
     holders = [client.create("lock", name=prefix + b"held" + client.language.encode(), ttl=10) for client in clients]
     rivals, waiters = [], []
@@ -60,10 +61,16 @@ def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(cluster, co
         for rival in rivals:
             rival.end()
         for client, put, watch, waiter in zip(clients, puts, watches, waiters, strict=True):
-            put.answer(), watch.events(1), waiter.created.answer()
-            assert time.monotonic() - began < upper_bound((SILENCE_SECONDS + 1) * slowness()), client.language
+            if route.is_native:
+                put.answer()
+            else:
+                assert put.failure().kind == "ambiguous"
+                client("put", key=prefix + b"put", value=b"")
+            watch.events(1), waiter.created.answer()
+            assert time.monotonic() - began < upper_bound((silence + 1) * slowness()), client.language
     cluster.await_ready()
-    assert other("get", key=prefix + b"put")["pairs"][0]["version"] == len(clients)
+    in_doubt = 0 if route.is_native else len(puts)
+    assert len(clients) <= other("get", key=prefix + b"put")["pairs"][0]["version"] <= len(clients) + in_doubt
     assert all(is_held(holder) for holder in (*holders, *waiters))
 
 
@@ -95,6 +102,7 @@ class HiddenCluster(Cluster):
 
 
 @pytest.mark.alone
+@pytest.mark.routes("native")
 def test_c22_a_client_behind_a_balancer_reconnects_to_it_first(connect, tmp_path):
     with contextlib.ExitStack() as stack:
         cluster = HiddenCluster(tmp_path)

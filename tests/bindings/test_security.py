@@ -15,7 +15,7 @@ import pytest
 import kvorum
 from kvorum import errors, txn
 from tests.bindings.driver import Connect, Handle
-from tests.bindings.programs import LANGUAGES
+from tests.bindings.routes import Route
 from tests.support.curve_cluster import CurveCluster
 from tests.support.rotating_cluster import Rotating
 from tests.system.harness.cluster import Cluster, eventually
@@ -25,10 +25,10 @@ ADA = {"user": "ada", "password": "pässword"}
 
 
 @pytest.fixture(scope="package")
-def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def guarded(route: Route, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """One node with authentication. ada may use the keys under `ada/`."""
     settings = {"auth-token-ttl": str(TOKEN_SECONDS)}
-    with Cluster(tmp_path_factory.mktemp("users"), nodes=1, settings=settings, shared=True) as cluster:
+    with route.cluster(tmp_path_factory.mktemp("users"), nodes=1, settings=settings, shared=True) as cluster:
         with kvorum.client(cluster.endpoints, timeout=60) as admin:
             for user, password in ("root", "root"), ADA.values():
                 admin.add_user(user, password)
@@ -87,10 +87,14 @@ def new_token_expires(cluster: Cluster) -> bool:
     return False
 
 
-def test_clients_log_in_again_when_their_token_ends(connect: Connect, guarded: Cluster, prefix: bytes) -> None:
+def test_clients_log_in_again_when_their_token_ends(
+    route: Route, connect: Connect, guarded: Cluster, prefix: bytes
+) -> None:
     """The first call after the end of a token is a write for some clients, and a watch or a stream for others."""
     key, ops = b"ada/" + prefix, ("put", "stream", "watch")
-    clients = {(language, op): connect(language, guarded.endpoints, **ADA) for language in LANGUAGES for op in ops}
+    clients = {
+        (language, op): connect(language, guarded.endpoints, **ADA) for language in route.languages for op in ops
+    }
 
     def use_all() -> None:
         for (_, op), client in clients.items():
@@ -105,13 +109,14 @@ def test_clients_log_in_again_when_their_token_ends(connect: Connect, guarded: C
     with kvorum.client(guarded.endpoints, user="root", password="root", timeout=60) as admin:
         admin.change_password(*ADA.values())
         use_all()
-        assert admin.get_response(key).kvs[0].version == 3 * len(LANGUAGES)
+        assert admin.get_response(key).kvs[0].version == 3 * len(route.languages)
 
 
 def curve_options(cluster: CurveCluster, client_key: Path) -> dict[str, str]:
     return {"curve_server_key": str(cluster.server), "curve_client_key": f"{client_key}_secret"}
 
 
+@pytest.mark.routes("native")
 def test_curve_hides_calls_and_watches(connect: Connect, encrypted: CurveCluster, language: str) -> None:
     endpoints = [encrypted.address("native").removeprefix("tcp://")]
     client = connect(language, endpoints, **curve_options(encrypted, encrypted.keys / "client.key"))
@@ -126,6 +131,7 @@ def test_curve_hides_calls_and_watches(connect: Connect, encrypted: CurveCluster
         assert b"visible" not in seen, name
 
 
+@pytest.mark.routes("native")
 def test_curve_admits_only_allowed_keys(connect: Connect, encrypted: CurveCluster, language: str) -> None:
     unlisted = curve_options(encrypted, encrypted.key(f"{language}-unlisted", allowed=False))
     clients = [connect(language, encrypted.endpoints, timeout_ms=300, **options) for options in (unlisted, {})]
@@ -133,11 +139,13 @@ def test_curve_admits_only_allowed_keys(connect: Connect, encrypted: CurveCluste
         assert put.failure().kind in ("refused", "unavailable")
 
 
+@pytest.mark.routes("native")
 def test_client_without_keys_is_told_why_at_once(connect: Connect, encrypted: CurveCluster, language: str) -> None:
     failed = connect(language, encrypted.endpoints).start("put", key=b"k", value=b"").failure()
     assert (failed.kind, "needs CURVE keys" in failed.text) == ("refused", True)
 
 
+@pytest.mark.routes("native")
 def test_one_file_can_hold_both_keys(connect: Connect, encrypted: CurveCluster, language: str) -> None:
     """As the node key does."""
     keys = dict.fromkeys(("curve_server_key", "curve_client_key"), f"{encrypted.server}_secret")
@@ -145,6 +153,7 @@ def test_one_file_can_hold_both_keys(connect: Connect, encrypted: CurveCluster, 
 
 
 @pytest.mark.soak
+@pytest.mark.routes("native")
 def test_changed_key_files_are_read_again(connect: Connect, language: str, tmp_path: Path) -> None:
     """Each restart of the node makes the client connect again. Its watch and its lease go on."""
     with Rotating(tmp_path, 1) as cluster:

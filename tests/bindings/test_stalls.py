@@ -14,7 +14,7 @@ from tests.support.stalling_relay import DIRECTIONS, StallingRelay
 from tests.system.harness.cluster import Cluster
 from tests.timing import upper_bound
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.routes("native")]
 
 PORTS = {"native": local.STEP_NATIVE, "watch": local.STEP_WATCH, "broadcast": local.STEP_BROADCAST}
 TTL_SECONDS = 12

@@ -1,6 +1,6 @@
 """Clients of all languages that read, write, watch and lock at the same time, and the checks of what they saw.
 
-with Workload(cluster, connect, prefix, seed) as workload:
+with Workload(route, cluster, connect, prefix, seed) as workload:
     workers = workload.join(member)     one client for each language, which starts at this member
     ... faults ...
 workload.check()
@@ -15,9 +15,11 @@ from collections.abc import Callable
 from random import Random
 
 from kvorum import errors, results
-from tests.bindings.driver import Client, Connect, Failed, Json, Pending
+from kvorum import etcd_pb2 as pb
+from tests.bindings.driver import Client, Connect, Failed, Handle, Json, Pending
+from tests.bindings.locks import await_queue
 from tests.bindings.messages import command_of, event_of, response_of
-from tests.bindings.programs import LANGUAGES
+from tests.bindings.routes import Route
 from tests.checkers.history import Operation
 from tests.checkers.linearizability import check_linearizable
 from tests.checkers.model import pair
@@ -34,30 +36,53 @@ _ERRORS = {"unavailable": errors.Unavailable, "ambiguous": errors.Ambiguous}
 
 
 class LockedCounter:
-    """A counter that is read and then written under a lock, so it is only right if the lock is."""
+    """A counter that is read and then written under a lock, so it is only right if the lock is.
 
-    def __init__(self, prefix: bytes) -> None:
+    Without `exactly_once`, an outage may fail each write of an increment, also those of the lock.
+    """
+
+    def __init__(self, prefix: bytes, *, exactly_once: bool = True) -> None:
+        self._exactly_once = exactly_once
+        self._unconfirmed = 0
         self._name, self._key = prefix + b"lock", prefix + b"locked"
         self._inside = threading.Lock()
         self.tokens: list[int] = []
 
-    def increment(self, client: Client) -> None:
-        lock = client.create("lock", name=self._name, ttl=600)
+    def increment(self, client: Client) -> bool:
+        """Returns whether the client has held the lock."""
+        lock = Handle(client, "lock", name=self._name, ttl=600)
+        if self._result(lock.created) is None:
+            return False
         try:
             assert self._inside.acquire(blocking=False), f"{client.language} got a lock that is held"
             self.tokens.append(lock["token"])
             put = {"op": "put", "key": self._key, "value": b"%d" % (self._read(client) + 1)}
-            assert client("txn", **{"if": [{"held": lock.name}], "then": [put]})["succeeded"]
+            result = self._result(client.start("txn", **{"if": [{"held": lock.name}], "then": [put]}))
+            if result is None:
+                self._unconfirmed += 1
+            else:
+                assert result["succeeded"]
             self._inside.release()
         finally:
-            lock.end()
+            self._result(client.start("end", handle=lock.name))
+        return True
+
+    def _result(self, write: Pending) -> Json | None:
+        try:
+            return write.answer()
+        except Failed as failed:
+            if self._exactly_once or failed.kind not in _ERRORS:
+                raise
+            return None
 
     def _read(self, client: Client) -> int:
         return sum(int(found["value"]) for found in client("get", key=self._key)["pairs"])
 
     def check(self, client: Client) -> None:
         assert self.tokens == sorted(set(self.tokens)), "the fencing tokens must increase"
-        assert self._read(client) == len(self.tokens)
+        assert len(self.tokens) - self._unconfirmed <= self._read(client) <= len(self.tokens)
+        if not self._exactly_once:
+            await_queue(client, self._name, 0)  # a failed release is finished in the background
         assert client("get", key=self._name + b"/", prefix=True)["pairs"] == [], "a waiter was left in the queue"
 
 
@@ -83,16 +108,22 @@ class Worker:
 
 
 class Workload:
-    """With `exactly_once`, no call may fail. Without it, writes may be ambiguous, and no lock is used."""
+    """On the native route, no call may fail. On the others, writes may.
+
+    Args:
+      is_current: False for a release without sessions. Any call may then fail, and no lock is used.
+    """
 
     def __init__(
-        self, cluster: Cluster, connect: Connect, prefix: bytes, seed: int, *, exactly_once: bool = True
+        self, route: Route, cluster: Cluster, connect: Connect, prefix: bytes, seed: int, *, is_current: bool = True
     ) -> None:
         self._cluster, self._connect, self._prefix, self._seed = cluster, connect, prefix, seed
-        self._exactly_once = exactly_once
+        self.route = route
+        self._is_current = is_current
+        self._exactly_once = is_current and route.is_native
         self._first = head(cluster) + 1
         self._before = {kv.key: kv for kv in contents_of(cluster.endpoint(0), self._first - 1)}
-        self._locked = LockedCounter(prefix)
+        self._locked = LockedCounter(prefix, exactly_once=self._exactly_once)
         self._ids = itertools.count()
         self._over = threading.Event()
         self._threads: list[threading.Thread] = []
@@ -114,10 +145,10 @@ class Workload:
             raise self._broken[0]
 
     def join(self, member: int) -> list[Worker]:
-        """Add a worker for each language. It knows only this member, and must discover the others."""
-        for language in LANGUAGES:
-            self._add(self._connect(language, [self._cluster.endpoint(member)]), member)
-        return self.workers[-len(LANGUAGES) :]
+        """Add a worker for each language. It starts at this member. A native client must discover the others."""
+        for language in self.route.languages:
+            self._add(self._connect(language, self.route.starting_at(self._cluster, member)), member)
+        return self.workers[-len(self.route.languages) :]
 
     def _add(self, client: Client, member: int) -> None:
         number = len(self.workers)
@@ -131,18 +162,19 @@ class Workload:
             outcome = self._outcome(client.start(**command_of(op.request)))
             op.returned = time.monotonic()
             if isinstance(outcome, errors.KvorumError):
+                assert not (self._is_current and isinstance(op.request, pb.RangeRequest)), f"a read failed: {outcome}"
                 op.error = outcome
             else:
                 op.answer = response_of(op.request, outcome)
                 habits.saw(op.answer)
 
         def lock() -> None:
-            self._locked.increment(client)
-            worker.locked += 1
+            if self._locked.increment(client):
+                worker.locked += 1
 
         self._repeat(call, PAUSE_SECONDS)
         self._repeat(lambda: self._outcome(worker.increment()), PAUSE_SECONDS)
-        if self._exactly_once:
+        if self._is_current:
             self._repeat(lock, 4 * PAUSE_SECONDS)
 
     def _outcome(self, pending: Pending) -> Json | errors.KvorumError:
@@ -173,7 +205,7 @@ class Workload:
 
             def has_progressed(worker: Worker = worker, before: int = before) -> bool:
                 self._raise_if_broken()
-                return worker.watched_revision() > revision and (worker.locked > before or not self._exactly_once)
+                return worker.watched_revision() > revision and (worker.locked > before or not self._is_current)
 
             eventually(has_progressed, what=f"an event and a lock in {worker.client.language}")
 
