@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from tests.bindings.programs import LANGUAGES
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.network import PartitionedCluster
-from tests.system.member_states.etcd_states import EtcdCluster, _Etcd
+from tests.system.member_states.etcd_states import EtcdCluster, EtcdMembers
 
 PYTHONS = ("python", "sync")
 
@@ -28,7 +28,7 @@ class _PartitionedClientPorts(PartitionedCluster, _ClientPorts):
     pass
 
 
-class _EtcdPorts(_ClientPorts, _Etcd):
+class _EtcdPorts(_ClientPorts, EtcdMembers):
     def pause(self, node: int, process: str) -> None:
         """A member is one process."""
         super().pause(node, "supervisor")

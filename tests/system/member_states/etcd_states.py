@@ -21,7 +21,7 @@ from tests.system.member_states import routes, states
 ONLY_KVORUM = ("node", "--listen-native-url", "--listen-watch-url", "--listen-broadcast-url", "--insecure")
 
 
-class _Etcd(Cluster):
+class EtcdMembers(Cluster):
     def command(self, node, arguments):
         flags = [argument for argument in arguments if argument.partition("=")[0] not in ONLY_KVORUM]
         return [etcd_build.program("etcd"), *flags, f"--advertise-client-urls=http://{self.gateway(node)}"]
@@ -39,7 +39,7 @@ class _Etcd(Cluster):
         return shape.response.FromString(response)
 
 
-class EtcdCluster(PartitionedCluster, _Etcd):
+class EtcdCluster(PartitionedCluster, EtcdMembers):
     """The only process of a member goes by the name "supervisor"."""
 
 
