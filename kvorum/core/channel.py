@@ -48,7 +48,7 @@ from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import is_direct, read_hello
+from kvorum.core.hello import is_direct, read_hello, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
@@ -540,7 +540,8 @@ class Channel:
     def _login_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         assert self.login is not None
         try:
-            self.login.answered(status, payload, now, self._rng)
+            if status or self._accept_cluster(connection, pb.AuthenticateResponse.FromString(payload).header, now):
+                self.login.answered(status, payload, now, self._rng)
         except DecodeError:
             self.lost(connection, now, "sent a malformed answer to the login")
             return
@@ -552,6 +553,17 @@ class Channel:
         except KvorumError as error:
             self._suspect(connection, now, error.text)
         self._set_wake()
+
+    def _accept_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
+        """With authentication, etcd first tells its ID in the response to a login. Drops a connection to another."""
+        try:
+            require_cluster(self.cluster, header)
+        except errors.Refused as refusal:
+            self._drop(connection, now, refusal.text, refusal)
+            self._fail_if_refused_everywhere()
+            return False
+        self.cluster = self.cluster or header.cluster_id
+        return True
 
     # ---- the session
 

@@ -24,6 +24,12 @@ def is_other_cluster(cluster: int, header: pb.ResponseHeader) -> bool:
     return bool(cluster) and header.cluster_id not in (0, cluster)
 
 
+def require_cluster(cluster: int, header: pb.ResponseHeader) -> None:
+    """Raises Refused if the header is from another cluster."""
+    if is_other_cluster(cluster, header):
+        raise errors.Refused(f"kvorum: the node belongs to cluster {header.cluster_id:x}, not {cluster:x}")
+
+
 def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
     """The instance ID matters because two clusters with equal settings have equal cluster and member IDs."""
     if expected is None:
@@ -50,6 +56,5 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
     if is_other_node(connection.expected, hello):
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
-    if is_other_cluster(cluster, hello.header):
-        raise errors.Refused(f"kvorum: the node belongs to cluster {hello.header.cluster_id:x}, not {cluster:x}")
+    require_cluster(cluster, hello.header)
     return hello

@@ -339,6 +339,34 @@ def test_an_outage_does_not_hide_the_cluster_of_an_etcd(peer, client):
     assert [request.link.number for request in peer.requests if request.method == "Put"] == [0]
 
 
+def test_authentication_does_not_hide_the_cluster_of_an_etcd(peer):
+    """The second connection leads to another cluster, which has the same user but does not know the token."""
+    logins, applied = set(), []
+
+    def serve(request):
+        link = request.link.number
+        if request.method == "Authenticate":
+            logins.add(link)
+            request.finish(pb.AuthenticateResponse(header={"cluster_id": 1 + link}, token="t"))
+        elif link not in logins:
+            request.headers(GRPC | {"grpc-status": "16", "grpc-message": errors.InvalidAuthToken.text}, last=True)
+        elif link == 0:
+            request.link.goaway(request.stream - 2)
+        else:
+            applied.append(request)
+            request.finish()
+
+    peer.script = serve
+    peer.on_hello = lambda request: request.headers(GRPC | {"grpc-status": "12"}, last=True)
+    endpoints = [ClientUrl(peer.url, OPTIONS)]
+    with (
+        Client(endpoints, timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS, user="a", password="b") as client,
+        pytest.raises(errors.Refused, match="belongs to cluster 2, not 1"),
+    ):
+        client.put("a", "b")
+    assert not applied
+
+
 def test_a_forward_proxy_in_the_environment_is_not_used(peer, client, monkeypatch):
     with closing(Peer()) as forward:
         for name in ("HTTPS_PROXY", "https_proxy", "http_proxy"):
