@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from kvorum._lookup import CallTransport, NoHttp, NoNativePort, look_up
+from kvorum._lookup import CallTransport, NoHttp, NoNativePort, ProxyOutage, look_up
 from kvorum._resolver import Lookup, NotFound
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl, NativeFirst, with_argument_names
@@ -54,6 +54,8 @@ class _Attempt:
     """The URL is known to be something else than the native port that is being dialed."""
     has_native_port: bool = False
     """A lookup has named one."""
+    is_outage: bool = False
+    """A lookup has failed because the server behind a proxy is down."""
     probe: Lookup[object] | None = None
 
 
@@ -66,6 +68,7 @@ class FallbackTransport(CallTransport):
         self._misses = 0  # consecutive dials through a balancer that have led to another member
         self._refused: set[str] = set()  # undecided endpoints whose URL has refused this client
         self._left_native: Connection | None = None  # the last one that has turned away from a named native port
+        self._turned_in_outage: Connection | None = None  # the last one that has turned after a ProxyOutage
 
     def pump(self, now: float) -> None:
         super().pump(now)
@@ -96,6 +99,7 @@ class FallbackTransport(CallTransport):
             return False
         self._end_probe(attempt)
         if isinstance(result, NotFound):
+            attempt.is_outage = isinstance(result, ProxyOutage)
             return is_dialing and isinstance(result, NoNativePort)
         return is_dialing and not attempt.endpoint.may_look_up
 
@@ -126,6 +130,7 @@ class FallbackTransport(CallTransport):
     def _not_found(self, connection: Connection, now: float, reason: str, failure: NotFound) -> None:
         if (attempt := self._attempt_of(connection)) and isinstance(failure, NoHttp | NoNativePort):
             attempt.may_turn = True
+            attempt.is_outage = isinstance(failure, ProxyOutage)
             reason = reason.partition("; ")[0]  # without the advice to name a native port
         self._lost(connection, now, reason)
 
@@ -163,18 +168,19 @@ class FallbackTransport(CallTransport):
         super()._hello_received(connection, socket, batch, now)
 
     def _decide(self, connection: Connection, endpoint: NativeFirst) -> None:
-        """A program tries a named native port again for its next connection, because that may only have been slow."""
+        """A program tries the native port again for its next connection, if that may only have been slow or down."""
         self._refused.discard(endpoint)
         if not isinstance(connection.found, ClientUrl):
             endpoint.is_native = True
-        elif not (endpoint.url.options.is_library and connection is self._left_native):
+        elif not (endpoint.url.options.is_library and connection in (self._left_native, self._turned_in_outage)):
             endpoint.is_native = False
 
     def _reason_to_go_on(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
         """Empty if this failure of Hello is the endpoint's result.
 
         The first refusal by a URL is not: behind a forwarded port, a native port may have come up between the two
-        dials. An etcd at the default client port never is, because kvorum may be restarting beside it.
+        dials. An etcd at the default client port never is, because kvorum may be restarting beside it. Nor is a
+        refusal during an outage, because a proxy for HTTP/1.1 never speaks gRPC.
         """
         if not isinstance(connection.found, ClientUrl):
             attempt = self._attempt_of(connection)
@@ -182,6 +188,8 @@ class FallbackTransport(CallTransport):
                 return ""
             return _error_text(failure) or "another node is there"
         text = _error_text(failure)
+        if connection is self._turned_in_outage:
+            return text
         if endpoint in self._refused and not text.endswith(_NAME_IT):
             return ""
         self._refused.add(endpoint)
@@ -190,6 +198,7 @@ class FallbackTransport(CallTransport):
     def _turn(self, attempt: _Attempt, now: float, reason: str) -> None:
         connection = attempt.connection
         self._left_native = connection if attempt.has_native_port else None
+        self._turned_in_outage = connection if attempt.is_outage else None
         self._channel.endpoints.note(attempt.endpoint, reason)
         self._end_attempt()
         if socket := self._sockets.pop(connection, None):

@@ -38,6 +38,7 @@ ANSWER_BYTES_MAX = 1 << 20
 _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _EMPTY_SETTINGS = bytes.fromhex("000000 04 00 00000000")
 _ZEROMQ_SIGNATURE = b"\xff"
+_OUTAGE_STATUSES = (502, 503, 504)
 _OTHER_NODE = "is another node than the lookup has named"
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
 
@@ -48,6 +49,10 @@ class NoHttp(NotFound):
 
 class NoNativePort(NotFound):
     """The endpoint is a server of HTTP/1.1 or HTTP/2, but names no native port."""
+
+
+class ProxyOutage(NoNativePort):
+    """A reverse proxy reports that its server is down. That server may name a native port later."""
 
 
 def look_up(endpoint: str) -> tuple[str, Identity]:
@@ -80,7 +85,8 @@ def look_up(endpoint: str) -> tuple[str, Identity]:
             return address, Identity(int(header["member_id"]), int(header["cluster_id"]), hello.get("instance_id", ""))
     except (ValueError, LookupError, TypeError, AttributeError, StopIteration, RecursionError):
         pass  # reported below, like any other response without an address
-    raise NoNativePort(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
+    kind = ProxyOutage if answer.status in _OUTAGE_STATUSES else NoNativePort
+    raise kind(f"an HTTP server that names no port for kvorum clients (status {answer.status}); {_ADVICE}")
 
 
 def _greeting(host: str, port: int) -> bytes:

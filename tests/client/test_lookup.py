@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator
 
 import pytest
@@ -10,7 +11,7 @@ from kvorum import Client, errors
 from kvorum._fallback import FallbackTransport
 from kvorum._lookup import NotFound, look_up
 from kvorum.core.channel import Channel
-from tests.client.client_port import EtcdPort, client_port
+from tests.client.client_port import EtcdPort, Handler, client_port
 from tests.client.fake import FakeNode
 from tests.conftest import slowness
 from tests.timing import HANG_SECONDS
@@ -35,6 +36,27 @@ def test_another_member_at_the_named_address_is_not_used(port: EtcdPort, node: F
     with Client(port.authority, timeout=slowness()) as client, pytest.raises(errors.Unreachable, match="another node"):
         client.put("k", "v")
     assert not node.batches
+
+
+def test_a_client_waits_for_the_node_behind_a_proxy_for_http_1(port: EtcdPort, node: FakeNode) -> None:
+    outage = itertools.chain([True] * 3, itertools.repeat(False))
+
+    class Proxy(Handler):
+        def handle(self) -> None:
+            if self.rfile.peek().startswith(b"PRI"):
+                self.wfile.write(b"HTTP/1.0 400 Bad Request\r\n\r\n")
+                self.rfile.read()
+            elif next(outage):
+                while self.rfile.read(1) not in (b"}", b""):
+                    pass
+                self.wfile.write(b"HTTP/1.0 502 Bad Gateway\r\n\r\n")
+            else:
+                super().handle()
+
+    port.RequestHandlerClass = Proxy
+    port.names(node.endpoint.native)
+    with Client(f"http://{port.authority}", timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client:
+        assert client.put("k", "v").header.revision == 2
 
 
 def test_a_restart_after_the_lookup_only_repeats_it(port: EtcdPort, node: FakeNode, monkeypatch) -> None:
