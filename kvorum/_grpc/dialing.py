@@ -57,6 +57,8 @@ def _context_for(options: GrpcOptions) -> ssl.SSLContext:
 async def dial(url: ClientUrl) -> Http2:
     """Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal."""
     tls = url.options.tls
+    if not (url.startswith("unix") or _is_host_and_port(url)):
+        raise Misconfigured("expected HOST:PORT without a user, and an IPv6 address in brackets, as in [::1]:2379")
     try:
         context = _context_for(url.options) if url.startswith(TLS_SCHEMES) else None
     except ValueError as error:
@@ -81,6 +83,14 @@ async def dial(url: ClientUrl) -> Http2:
         if isinstance(error, NotHttp2) or getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Misconfigured("the server does not speak gRPC: use one of its --listen-client-urls") from None
         raise
+
+
+def _is_host_and_port(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        return parts.port is not None and parts.username is None
+    except ValueError:
+        return False
 
 
 async def _connect(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:

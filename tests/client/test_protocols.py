@@ -153,6 +153,16 @@ def test_a_malformed_endpoint_is_refused_at_once(text):
         kvorum.client(text)
 
 
+@pytest.mark.parametrize("form", ["https://::1:{}", "https://[::1:{}", "https://ada:secret@127.0.0.1:{}"])
+def test_a_url_that_cannot_be_dialed_is_named(closed_port, form):
+    url = form.format(closed_port.partition(":")[2])
+    with (
+        kvorum.client(url, timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client,
+        pytest.raises(errors.Refused, match="expected HOST:PORT"),
+    ):
+        client.put("a", "b")
+
+
 @pytest.mark.parametrize("text", ["h:1", "https://h:1"])
 def test_the_name_of_an_endpoint_can_be_copied(text):
     via = kvorum.client(text).via
