@@ -604,6 +604,7 @@ def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
 
 _BY_WIRE = _table(KvorumError)
 _WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
+_TOO_LARGE_FOR_GRPC = "grpc: received message larger than max"
 _NEEDS_KVORUM = "this call needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
 
 
@@ -620,6 +621,8 @@ def from_wire(code: int, text: str) -> KvorumError:
         known = Code.UNKNOWN
     if known in _DEFINITE:
         return Refused(text, known)
+    if known is Code.RESOURCE_EXHAUSTED and text.startswith(_TOO_LARGE_FOR_GRPC):
+        return RequestTooLarge(text, known)
     if known is Code.RESOURCE_EXHAUSTED:
         return Unavailable(text, known)
     return Ambiguous(text, known)

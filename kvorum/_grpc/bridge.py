@@ -113,8 +113,9 @@ class Bridge:
         except KvorumError as error:
             if isinstance(error, errors.ConnectionLost) and self.is_finished:
                 return  # the socket's end tells the channel, with the reason
-            # A program needs to know that a retry is useless. A command prints what etcdctl prints.
-            reported = errors.RequestTooLarge() if self._url.options.is_library and _is_too_large(error) else error
+            reported = error
+            if self._url.options.is_library and isinstance(error, errors.RequestTooLarge):
+                reported = errors.RequestTooLarge()  # as over the native protocol; a command prints what etcdctl prints
             status, payload = _status_of(reported), reported.text.encode()
         finally:
             self._running.pop(record.id, None)
@@ -201,11 +202,6 @@ def _status_of(error: KvorumError) -> int:
     if error.text.endswith(_LEARNER):  # etcd 3.4 reports this refusal as an outage
         return Code.FAILED_PRECONDITION
     return error.code
-
-
-def _is_too_large(error: KvorumError) -> bool:
-    """The server's gRPC layer has a limit of its own, a little above --max-request-bytes."""
-    return error.code is Code.RESOURCE_EXHAUSTED and "received message larger than max" in error.text
 
 
 def _is_unknown_method(error: KvorumError) -> bool:

@@ -312,7 +312,7 @@ class Call:
         for message in messages:
             if 0 < (limit := self._limits.request_bytes_max) < len(message):
                 text = f"trying to send message larger than max ({len(message)} vs. {limit})"
-                raise errors.Refused(text, Code.INVALID_ARGUMENT)
+                raise errors.RequestTooLarge(text)
             self.unconfirmed_bytes += len(message)
             parts += _PREFIX.pack(0, len(message)), message
         await self._connection.write(self, b"".join(parts), last)

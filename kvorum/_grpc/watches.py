@@ -68,7 +68,7 @@ class Watches:
             while True:
                 await inbox.get()
                 if stream.error is not None:
-                    raise stream.error
+                    raise stream.error_of(watch)
                 stream.request_progress(watch)  # the channel has no other request for an existing watch
         finally:
             stream.remove(watch)
@@ -109,6 +109,14 @@ class _SharedStream:
             del self._by_id[watch.id]
             self._cancel(watch.id)
 
+    def error_of(self, watch: _Watch) -> KvorumError:
+        """A request that is too large ends only its own watch. The others resume."""
+        assert self.error is not None
+        is_creating = bool(self._uncreated) and self._uncreated[0] is watch
+        if isinstance(self.error, errors.RequestTooLarge) and not is_creating:
+            return errors.Stopped()
+        return self.error
+
     def request_progress(self, watch: _Watch) -> None:
         watch.wants_progress = True
         if not self._is_progress_queued:
@@ -129,7 +137,7 @@ class _SharedStream:
         except KvorumError as error:
             is_too_large = error.code is Code.INTERNAL and "larger than max" in error.text  # also after resuming
             self.error = errors.Refused(error.text, Code.OUT_OF_RANGE) if is_too_large else error
-        for watch in self.watches:
+        for watch in (*self._uncreated, *self.watches):  # the channel reads nothing after the first that resumes
             watch.inbox.put_nowait(b"")
 
     async def _send_all(self, call: Call) -> None:

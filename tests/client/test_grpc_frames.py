@@ -28,6 +28,7 @@ from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS
 
 OPTIONS = GrpcOptions(keepalive_timeout_seconds=HANG_SECONDS)
+TOO_LARGE = GRPC | {"grpc-status": "8", "grpc-message": "grpc: received message larger than max (3 vs. 2)"}
 
 
 @pytest.fixture
@@ -295,6 +296,7 @@ def test_a_reset_after_the_trailers_changes_nothing(peer, client):
         (GRPC | {"grpc-status": "x"}, errors.Ambiguous, Code.UNKNOWN, "gRPC status"),
         (GRPC | {"grpc-status": "256"}, errors.Ambiguous, Code.UNKNOWN, "gRPC status 256"),
         (GRPC | {"grpc-status": "9" * 5000}, errors.Ambiguous, Code.UNKNOWN, "gRPC status"),
+        (TOO_LARGE, errors.RequestTooLarge, Code.RESOURCE_EXHAUSTED, "larger than max"),
         ({":status": "204", "grpc-status": "7"}, errors.Refused, Code.PERMISSION_DENIED, "gRPC status 7"),
         (GRPC | {"grpc-status": "3", "grpc-message": "%C3%BC 5% %ff"}, errors.Refused, 3, "ü 5% \ufffd"),
     ],
@@ -391,6 +393,8 @@ class Watching:
             del self.keys[message.cancel_request.watch_id]
         elif message.HasField("progress_request"):
             self.progress_requests += 1
+        elif message.create_request.key == b"huge":
+            request.headers({name: value for name, value in TOO_LARGE.items() if name not in GRPC}, last=True)
         elif message.create_request.key == b"denied":
             request.send(pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="denied"))
         else:
@@ -414,6 +418,16 @@ def test_more_watches_than_the_limit_on_streams(peer, client):
     changes = {id: {"kv": {"key": key, "mod_revision": 2}} for id, key in server.keys.items()}
     server.send(*(pb.WatchResponse(watch_id=id, events=[event]) for id, event in changes.items()))
     assert [next(events).key for events, _ in watches.values()] == [b"a", b"c"]
+
+
+def test_a_watch_that_is_too_large_ends_no_other(peer, client):
+    server = Watching(peer)
+    events, _ = client.watch("a")
+    with pytest.raises(errors.RequestTooLarge):
+        client.watch("huge")
+    eventually(lambda: 1 in server.keys, HANG_SECONDS, "the resumed watch")
+    server.send(pb.WatchResponse(watch_id=1, events=[{"kv": {"key": b"a", "mod_revision": 2}}]))
+    assert next(events).key == b"a"
 
 
 def exchange(socket, *records):
