@@ -61,7 +61,9 @@ class Watches:
         key = tuple(metadata)
         stream = self._streams.get(key)
         if stream is None or stream.error is not None:
-            stream = self._streams[key] = _SharedStream(self._connection, metadata, self._tasks)
+            stream = self._streams[key] = _SharedStream(
+                self._connection, metadata, self._tasks, lambda: is_kvorum or bool(self._has_progress)
+            )
         watch = _Watch(request, inbox, deliver)
         stream.add(watch)
         try:
@@ -87,7 +89,10 @@ class Watches:
 
 
 class _SharedStream:
-    def __init__(self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup) -> None:
+    def __init__(
+        self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup, orders_progress: Callable[[], bool]
+    ) -> None:
+        self._orders_progress = orders_progress
         self.watches: set[_Watch] = set()
         self.error: KvorumError | None = None
         self._uncreated: deque[_Watch] = deque()  # the request of the first one is in flight
@@ -165,7 +170,7 @@ class _SharedStream:
             for watch in self.watches:
                 watch.deliver(encoded)
         else:
-            self._progressed(encoded)
+            self._progressed(response)
 
     def _created(self, response: pb.WatchResponse, encoded: bytes) -> None:
         watch = self._uncreated.popleft()
@@ -182,7 +187,10 @@ class _SharedStream:
         if self._uncreated:
             self._outbox.put_nowait(self._uncreated[0].create)
 
-    def _progressed(self, encoded: bytes) -> None:
+    def _progressed(self, response: pb.WatchResponse) -> None:
+        if not self._orders_progress():
+            response.all_streams.SetInParent()  # the program has asked for it, but no watch may resume from it
+        encoded = response.SerializeToString()
         self._unanswered = max(self._unanswered - 1, 0)
         for watch in self._by_id.values():
             if watch.stale_responses:

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 
 import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc import progress
+from kvorum.core.client_urls import ClientUrl, GrpcOptions
+from kvorum.sync.client import Client
+from tests.client.http2_peer import GRPC, Peer
+from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS
 
 
 class Server:
@@ -32,3 +38,42 @@ def test_a_current_etcd_is_reliable_but_not_through_its_proxy(version):
 @pytest.mark.parametrize("version", ["3.3.27", "3.4.30", "3.5.0", "3.5.12", "", "unknown"])
 def test_an_old_or_unknown_version_is_not(version):
     assert not asyncio.run(progress.is_reliable(Server(version)))
+
+
+@pytest.fixture
+def peer():
+    with closing(Peer()) as running:
+        yield running
+
+
+@pytest.fixture
+def client(peer):
+    url = ClientUrl(peer.url, GrpcOptions(keepalive_timeout_seconds=HANG_SECONDS))
+    with Client([url], timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as connected:
+        yield connected
+
+
+def test_progress_that_overtakes_events_on_an_old_etcd_makes_no_watch_skip_them(peer, client):
+    starts, responses = [], []
+
+    def serve(request):
+        if request.method == "MemberList":
+            request.finish(pb.MemberListResponse(header={"cluster_id": 1, "member_id": 1}))
+            return
+        message = pb.WatchRequest.FromString(request.message)
+        if message.HasField("create_request"):
+            starts.append(message.create_request.start_revision)
+            request.send(pb.WatchResponse(created=True, header={"revision": 6}))
+        elif message.HasField("progress_request"):
+            request.send(pb.WatchResponse(watch_id=-1, header={"revision": 6}))
+
+    peer.script = serve
+    peer.on_hello = lambda request: request.headers(GRPC | {"grpc-status": "12"}, last=True)
+    client.add_watch_callback("a", responses.append, start_revision=2)
+    client.request_progress()
+    assert eventually(lambda: responses, HANG_SECONDS, "the progress")[0].revision == 6
+    link = next(request.link for request in peer.requests if request.method == "Watch")
+    with link.acting():
+        link.hang_up()
+    eventually(lambda: len(starts) == 2, HANG_SECONDS, "the resumed watch")
+    assert starts == [2, 2]
