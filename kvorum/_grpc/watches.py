@@ -33,6 +33,8 @@ class _Watch:
     wants_progress: bool = False
     stale_responses: int = 0
     """So many progress responses may date from before its creation, and would make it skip history."""
+    safe_revision: int = 0
+    """Progress from this revision on is newer than its creation, or covers nothing that it has yet to get."""
 
 
 class Watches:
@@ -179,6 +181,9 @@ class _SharedStream:
             if not response.canceled:
                 watch.id = response.watch_id
                 watch.stale_responses = self._unanswered
+                start = pb.WatchRequest.FromString(watch.create).create_request.start_revision
+                head = response.header.revision
+                watch.safe_revision = head + 1 if 0 < start <= head else head
                 self._by_id[watch.id] = watch
         elif not response.canceled:
             self._cancel(response.watch_id)
@@ -193,7 +198,7 @@ class _SharedStream:
         encoded = response.SerializeToString()
         self._unanswered = max(self._unanswered - 1, 0)
         for watch in self._by_id.values():
-            if watch.stale_responses:
+            if watch.stale_responses and response.header.revision < watch.safe_revision:
                 watch.stale_responses -= 1
                 if watch.wants_progress:
                     self.request_progress(watch)

@@ -441,7 +441,7 @@ def exchange(socket, *records):
 
 def test_a_new_watch_gets_no_progress_that_was_requested_before_it(peer):
     def create(id):
-        request = pb.WatchRequest(create_request={"key": b"a"}).SerializeToString()
+        request = pb.WatchRequest(create_request={"key": b"a", "start_revision": 1}).SerializeToString()
         return (Method.WATCH, Kind.STREAM_OPEN, 0, id, b""), (Method.WATCH, Kind.STREAM_MESSAGE, 0, id, request)
 
     def progress(id):
@@ -453,10 +453,10 @@ def test_a_new_watch_gets_no_progress_that_was_requested_before_it(peer):
         exchange(socket, progress(1), *create(2))
         socket.send(wire.encode(*progress(2)))
         eventually(lambda: server.progress_requests == 2, HANG_SECONDS, "both requests")
-        server.send(*(pb.WatchResponse(watch_id=-1, header={"revision": revision}) for revision in (5, 6)))
+        server.send(*(pb.WatchResponse(watch_id=-1, header={"revision": revision}) for revision in (1, 2)))
         records = exchange(socket), exchange(socket)
     revisions = {record.id: pb.WatchResponse.FromString(record.payload).header.revision for record in records}
-    assert revisions == {1: 5, 2: 6}
+    assert revisions == {1: 1, 2: 2}
 
 
 # ---- the life of a socket

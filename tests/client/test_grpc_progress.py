@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from contextlib import closing
 
 import pytest
@@ -77,3 +78,32 @@ def test_progress_that_overtakes_events_on_an_old_etcd_makes_no_watch_skip_them(
         link.hang_up()
     eventually(lambda: len(starts) == 2, HANG_SECONDS, "the resumed watch")
     assert starts == [2, 2]
+
+
+@pytest.mark.parametrize(("start_revision", "revision"), [(0, 6), (7, 6), (2, 7)])
+def test_dropped_requests_do_not_delay_the_progress_of_a_later_watch(peer, client, start_revision, revision):
+    """A server drops them while a watch is behind."""
+    ids, requests, cancelled, responses = itertools.count(), [], [], []
+
+    def serve(request):
+        message = pb.WatchRequest.FromString(request.message)
+        if message.HasField("create_request"):
+            request.send(pb.WatchResponse(watch_id=next(ids), created=True, header={"revision": 6}))
+        elif message.HasField("progress_request"):
+            requests.append(request)
+        else:
+            cancelled.append(request)
+
+    peer.script = serve
+    behind = client.add_watch_callback("behind", lambda _: None)
+    client.request_progress()
+    eventually(lambda: requests, HANG_SECONDS, "the dropped request")
+    client.add_watch_callback("later", responses.append, start_revision=start_revision)
+    client.cancel_watch(behind)
+    eventually(lambda: cancelled, HANG_SECONDS, "the cancellation")
+    count = len(requests)
+    client.request_progress()
+    eventually(lambda: len(requests) > count + 1, HANG_SECONDS, "the program's request and a routine one")
+    with requests[-1].link.acting():
+        requests[-1].send(pb.WatchResponse(watch_id=-1, header={"revision": revision}))
+    assert eventually(lambda: responses, HANG_SECONDS, "the progress")[0].revision == revision
