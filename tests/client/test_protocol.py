@@ -11,6 +11,7 @@ import pytest
 
 from kvorum import errors, transport, wire
 from kvorum import etcd_pb2 as pb
+from kvorum._grpc import statuses
 from kvorum.core import backlog
 from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
@@ -72,6 +73,10 @@ def families() -> list[tuple[type[KvorumError], str]]:
 def test_every_error_is_on_the_page_with_its_class(cls: type[KvorumError], family: str) -> None:
     row = rf"\| {cls.code.value}( {cls.code.name})? \| `{re.escape(cls.text)}`( …)? \| {family} \|"
     assert re.search(row, PAGE)
+
+
+def test_the_errors_of_client_urls_are_checked_too() -> None:
+    assert {statuses.Unprocessed, statuses.RefusedStream} <= dict(families()).keys()
 
 
 def test_unknown_errors_are_classified_as_the_page_says() -> None:
