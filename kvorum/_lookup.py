@@ -14,6 +14,7 @@ to the native port. The transport then dials again, once, and the channel never 
 
 from __future__ import annotations
 
+import importlib
 import json
 from collections.abc import Callable
 from socket import create_connection
@@ -60,6 +61,16 @@ def look_up(endpoint: str) -> tuple[str, Identity]:
 
     Raises NotFound.
     """
+    try:
+        return _ask_over_http(endpoint)
+    except (NoHttp, NoNativePort):
+        # gRPC may be next. In the caller's thread, this slow import would block an event loop, and Python's importer
+        # would swallow the TimeoutError of a signal handler, because that is an OSError.
+        importlib.import_module("kvorum._grpc.socket_thread")
+        raise
+
+
+def _ask_over_http(endpoint: str) -> tuple[str, Identity]:
     import http.client  # imported lazily: few programs need it
 
     authority = endpoint.partition("://")[2]
@@ -234,6 +245,7 @@ class CallTransport(Transport[Connection]):
             reason = f"is a port for etcd's clients; the node's port for kvorum clients, {connection.found}: {reason}"
         elif foreign and connection is self._channel.current and connection.endpoint.startswith("tcp://"):
             self._close_socket(self._sockets.pop(connection))
+            self._channel.endpoints.observe(connection.endpoint, reason)
             self._look_up(connection, f"{reason}: ")
             return
         super()._ended(connection, now, reason, foreign=foreign)

@@ -113,14 +113,14 @@ def of_same_host(address: str, via: str) -> str:
 
 
 class _Endpoint:
-    __slots__ = ("address", "failed_at", "failures", "note", "proven", "reason", "refusal", "retry_at")
+    __slots__ = ("address", "failed_at", "failures", "note", "proven", "reason", "refusal", "retry_at", "symptom")
 
     def __init__(self, address: str, *, proven: bool = False) -> None:
         self.address, self.proven = address, proven
         self.failures = 0
         self.failed_at = -math.inf
         self.retry_at = 0.0
-        self.reason = self.note = ""
+        self.reason = self.note = self.symptom = ""
         self.refusal: KvorumError | None = None
 
 
@@ -192,7 +192,7 @@ class Endpoints:
     def succeeded(self, address: str) -> None:
         e = self._find(address)
         e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
-        e.note = ""
+        e.note = e.symptom = ""
         e.proven = self._has_worked = True
         self._dialed_at = -math.inf
 
@@ -217,6 +217,10 @@ class Endpoints:
     def note(self, address: str, text: str) -> None:
         """Why the endpoint's first protocol has failed, while the second is tried. reasons() includes it."""
         self._find(address).note = text
+
+    def observe(self, address: str, symptom: str) -> None:
+        """What is wrong with a dial that goes on. reasons() includes it as long as nothing else is known."""
+        self._find(address).symptom = symptom
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
         proven = [] if failed.proven else [one for one in self._list if one.proven and one.retry_at <= now]
@@ -243,7 +247,7 @@ class Endpoints:
 
     def reasons(self) -> str:
         """The last failure of each endpoint, in one line."""
-        texts = {e.address: "; over gRPC: ".join(filter(None, (e.note, e.reason))) for e in self._list}
+        texts = {e.address: "; over gRPC: ".join(filter(None, (e.note, e.reason))) or e.symptom for e in self._list}
         return "; ".join(f"{address}: {text}" for address, text in texts.items() if text)
 
     def draw(self) -> None:

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import itertools
+import subprocess
+import sys
+import threading
 from collections.abc import Iterator
 
 import pytest
@@ -14,6 +17,7 @@ from kvorum.core.channel import Channel
 from tests.client.client_port import EtcdPort, Handler, client_port
 from tests.client.fake import FakeNode
 from tests.conftest import slowness
+from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS
 
 
@@ -89,3 +93,34 @@ def test_a_failed_lookup_says_why(body: bytes | None, reason: str, port: EtcdPor
     port.body = body
     with pytest.raises(NotFound, match=reason):
         look_up(f"http://{port.authority}")
+
+
+def test_a_lookup_that_leads_to_grpc_loads_that_transport_in_its_own_thread(port: EtcdPort) -> None:
+    port.body = b"{}"
+    program = """
+import contextlib, sys
+from kvorum._lookup import NoNativePort, look_up
+assert "h2" not in sys.modules
+with contextlib.suppress(NoNativePort):
+    look_up(sys.argv[1])
+assert "h2" in sys.modules
+"""
+    subprocess.run([sys.executable, "-c", program, f"http://{port.authority}"], check=True, timeout=HANG_SECONDS)
+
+
+def test_a_lookup_that_hangs_does_not_hide_why_it_began(port: EtcdPort, monkeypatch) -> None:
+    released = threading.Event()
+
+    def hang(endpoint: str) -> None:
+        released.wait(HANG_SECONDS)
+        raise NotFound("too late")
+
+    def failure() -> str:
+        with pytest.raises(errors.Unreachable) as caught:
+            client.get("k", timeout=0.2)
+        return str(caught.value)
+
+    monkeypatch.setattr("kvorum._lookup.look_up", hang)
+    with Client(f"tcp://{port.authority}", dial_timeout=HANG_SECONDS) as client:
+        eventually(lambda: "does not speak ZeroMQ" in failure())
+        released.set()
