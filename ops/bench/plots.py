@@ -42,7 +42,9 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
         ratio = median("ratio", section, table, row)
         return ratio if rows(section, table)[row].more_is_better else 1 / ratio
 
-    version = recorded[-1]["setup"].partition(",")[0]
+    shown_sections = {section for section, _, _ in page.HEADLINES.values()}
+    shown_runs = [run for run in recorded if run["section"] in shown_sections]
+    version = shown_runs[-1]["setup"].partition(",")[0]
     headlines = sorted(page.HEADLINES, key=lambda label: -advantage(*page.HEADLINES[label]))
     three, noisy = ("throughput", "three members"), ("noisy", "the well-behaved client's p99")
     rates = [row for row, figure in rows(*three).items() if figure.unit == "/s" and "events" not in row]
