@@ -124,8 +124,10 @@ STYLES: dict[str, Callable[[str, str, str, Meter], None]] = {
 
 def compare(cluster: Cluster, style: str, operation: str, quick: bool) -> list[Row]:
     turns: dict[str, list[Turn]] = {name: [] for name in CLIENTS}
-    for number in range(1 if quick else ROUNDS):
-        for name in CLIENTS[:: -1 if number % 2 else 1]:
+    rounds = 1 if quick else ROUNDS
+    orders = itertools.cycle((CLIENTS, CLIENTS[::-1]))
+    for order in itertools.islice(orders, rounds):
+        for name in order:
             cluster.wait_quiet()
             meter = Meter(QUICK_SECONDS if quick else SECONDS)
             STYLES[style](name, cluster.leader().endpoint, operation, meter)
