@@ -1,5 +1,5 @@
 # What cffi makes of scanner.h, key_cache.h, row_encoder.h and fast_path.h: `lib` has the functions and constants, `ffi`
-# the types. fast_path_python.c adds the two functions.
+# the types. fast_path_python.c adds the three functions.
 from collections.abc import Callable
 from typing import Any
 
@@ -18,3 +18,6 @@ def cache_functions(
 def put_rows(
     key: bytes, value: bytes, lease: int, version: int, create: int, main: int, sub: int, /
 ) -> tuple[bytes, bytes, bytes, bytes, bytes]: ...
+
+# The square of the CRC-32C of `first + second`, modulo `modulus`.
+def squared_crc(first: bytes, second: bytes, modulus: int, /) -> int: ...

@@ -87,7 +87,8 @@ def fast_path_ffi() -> FFI:
     return _module(
         "fast_path",
         [f"{part}.h" for part in parts],
-        ["fast_path_python.c", *(f"{part}.c" for part in parts)],
+        ["fast_path_python.c", "crc32c.c", *(f"{part}.c" for part in parts)],
+        inside=["crc32c.h"],
         prelude="#define PyInit__fast_path fast_path_cffi_module\n",  # fast_path_python.c adds to the module
     )
 

@@ -15,8 +15,8 @@ swapped values would change both in the same bits, which can cancel in a sum. Be
 hash of the earlier releases: one CRC of the keys in their order, and then of the changes.
 
 Both run in slices (storage.mvcc.reads). A compaction between slices deletes what HashKV is reading, so HashKV restarts
-from the new compaction revision, and the result always belongs to a single (C, R). The checksum is zlib's CRC-32: it
-detects faults, not tampering.
+from the new compaction revision, and the result always belongs to a single (C, R). The sum uses CRC-32C, and the
+other checksums zlib's CRC-32. They detect faults, not tampering.
 
 Reads of the latest state use different rows than HashKV. `state_hashes` covers those rows for the corruption check
 (cluster/apply/corruption.py). Its result depends on the applied index, but not on background work. Pure.
@@ -30,6 +30,7 @@ from zlib import crc32
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from native._fast_path import squared_crc
 from storage import key_values, protobuf, row_keys
 from storage.engine.base import Engine
 from storage.mvcc import kept_changes
@@ -233,12 +234,10 @@ def _sum(rows: Iterator[tuple[bytes, bytes] | None], floor: int, meter: Meter) -
         if row is not None:
             position, event = row
             cost = KEY_COST + len(event)
-            crc = 0
             if position >= after_floor:
-                crc = crc32(event, crc32(position))
+                total += squared_crc(position, event, _SUM_MODULUS)
             elif not protobuf.is_deletion(event):
-                crc = crc32(event, crc32(position[:_MAIN_END]))
-            total += crc * crc
+                total += squared_crc(position[:_MAIN_END], event, _SUM_MODULUS)
         if meter.charge(cost):
             yield
     return total

@@ -5,10 +5,11 @@ from __future__ import annotations
 import random
 import struct
 
+import google_crc32c
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from native._fast_path import ffi, lib, put_rows
+from native._fast_path import ffi, lib, put_rows, squared_crc
 from native.fast_path import ENDS, KEY_BYTES, PUTS_MAX, ROWS_BYTES, FastPath, FastPathResult
 from native.key_cache import KeyCache
 from storage.row_keys import AGE_MAX
@@ -186,3 +187,27 @@ def test_the_cache_is_never_wrong(size: int) -> None:
             if size == 1 << 20 and len(key) <= 4096:
                 assert found == true.get(key)
     assert (hits > 0) == (size > 8)
+
+
+def test_squared_crc_agrees_with_another_implementation():
+    rng = random.Random(0)
+    for size in [*range(40), 5000, 100_000]:
+        first, second = rng.randbytes(rng.randrange(14)), rng.randbytes(size)
+        assert squared_crc(first, second, 2**32 - 5) == google_crc32c.value(first + second) ** 2 % (2**32 - 5)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ((b"", b""), TypeError),
+        (("a", b"", 7), TypeError),
+        ((b"", None, 7), TypeError),
+        ((b"", b"", "7"), TypeError),
+        ((b"", b"", 0), ValueError),
+        ((b"", b"", -1), ValueError),
+        ((b"", b"", 2**64), OverflowError),
+    ],
+)
+def test_squared_crc_refuses_wrong_arguments(arguments, error):
+    with pytest.raises(error):
+        squared_crc(*arguments)

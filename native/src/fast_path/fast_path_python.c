@@ -1,12 +1,14 @@
-/* key_cache_get, key_cache_set and encode_put as functions of Python. native/_fast_path.pyi says what they take and
- * return.
+/* key_cache_get, key_cache_set, encode_put and a term of HashKV as functions of Python. native/_fast_path.pyi says what
+ * they take and return.
  *
- * A put in a transaction calls them up to eight times. Through cffi, each call converts every argument in several steps,
- * and releases and takes the GIL, which took a fifth of apply's time. Everything else goes through cffi. */
+ * They are called for each row, by a put in a transaction up to eight times. Through cffi, each call converts every
+ * argument in several steps, and releases and takes the GIL, which took a fifth of apply's time. Everything else goes
+ * through cffi. */
 #define PY_SSIZE_T_CLEAN
 #define Py_LIMITED_API 0x030b0000
 #include <Python.h>
 
+#include "crc32c.h"
 #include "key_cache.h"
 #include "row_encoder.h"
 
@@ -90,6 +92,18 @@ static PyObject *python_put_rows(PyObject *Py_UNUSED(module), PyObject *const *a
     return parts;
 }
 
+static PyObject *python_squared_crc(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count) {
+    char *first, *second;
+    Py_ssize_t first_size, second_size;
+    if (!has_arguments(count, 3) || PyBytes_AsStringAndSize(arguments[0], &first, &first_size) ||
+        PyBytes_AsStringAndSize(arguments[1], &second, &second_size))
+        return NULL;
+    long long modulus = PyLong_AsLongLong(arguments[2]);
+    if (modulus <= 0) return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "the modulus must be positive");
+    uint64_t crc = crc32c(crc32c(0, first, (size_t)first_size), second, (size_t)second_size);
+    return PyLong_FromUnsignedLongLong(crc * crc % (uint64_t)modulus);
+}
+
 static PyObject *python_cache_functions(PyObject *Py_UNUSED(module), PyObject *self) {
     static PyMethodDef get = {"get", python_get, METH_O, NULL},
                        set = {"set", (PyCFunction)(void (*)(void))python_set, METH_FASTCALL, NULL};
@@ -103,6 +117,7 @@ PyObject *fast_path_cffi_module(void); /* cffi's PyInit__fast_path: native/build
 PyMODINIT_FUNC PyInit__fast_path(void) {
     static PyMethodDef more[] = {{"cache_functions", python_cache_functions, METH_VARARGS, NULL},
                                  {"put_rows", (PyCFunction)(void (*)(void))python_put_rows, METH_FASTCALL, NULL},
+                                 {"squared_crc", (PyCFunction)(void (*)(void))python_squared_crc, METH_FASTCALL, NULL},
                                  {0}};
     PyObject *module = fast_path_cffi_module();
     if (module && PyModule_AddFunctions(module, more)) Py_CLEAR(module);

@@ -7,6 +7,7 @@ from collections import Counter
 from contextlib import closing
 from zlib import crc32
 
+import google_crc32c
 import pytest
 
 from kvorum import etcd_pb2 as pb
@@ -47,9 +48,9 @@ def summed_hash(keyspace: Keyspace) -> int:
     for row, event in keyspace.engine.scan(row_keys.REVISIONS, row_keys.REVISIONS_END):
         main = row_keys.revision_position(row)[0]
         if main > floor:
-            total += crc32(row + event) ** 2
+            total += google_crc32c.value(row + event) ** 2
         elif row in alive or (main == floor and not protobuf.is_deletion(event)):
-            total += crc32(row[:-4] + event) ** 2
+            total += google_crc32c.value(row[:-4] + event) ** 2
     return total % (2**32 - 5)
 
 
