@@ -386,7 +386,7 @@ def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
 
 def make(build: Path, made_from: str) -> int:
     """Compile everything, and record `made_from` with it. Returns the exit code."""
-    duration = "for the tests, about a minute" if build.suffix else "a few minutes"
+    duration = "for the tests, about a minute" if build.suffix else "about 7 minutes of CPU time"
     print(f"kvorum: compiling the modules on the path of a request ({duration})", file=sys.stderr)
     kept = intermediate_dir(build.suffix)
     groups = json.dumps([[name, [source(module) for module in modules]] for name, modules in MODULES.items()])

@@ -128,7 +128,7 @@ def up(base_port: int | None) -> int:
     print(f"  .venv/bin/kvorumctl --endpoints={nodes[0].url(local.STEP_NATIVE)} watch --prefix ''")
     print("To stop the cluster and keep its data:\n  make down")
     if not is_compiled(nodes[0]):
-        print("The nodes run interpreted. For full speed, compile them once, which takes a few minutes:")
+        print("The nodes run interpreted. For full speed, compile them once (about 7 minutes of CPU time):")
         print("  make compile")
     return 0
 
