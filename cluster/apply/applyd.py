@@ -545,6 +545,7 @@ class Applyd:
         self._tend_clients()
         self._change_feed.tick()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
+        raft.upgrade_format()
         raft.proposals.resend(raft.ticks, all=False)
         self._maintenance.tick()
         self._reporter.tick()

@@ -316,9 +316,9 @@ class RocksEngine:
     def share_values(self, format: int) -> None:
         """Begin to write references and blob files. The flush comes first, so that after any crash a store that has
         either also has the format that says so. Descriptions need no flush: they are in later batches than their
-        format. Compression gets none, because all members would stall at once and a full disk would fail it. A crash
-        can thus leave a compressed file in format 6, which only a release that may no longer be started would take
-        for damage. Raises OSError."""
+        format. Compression does not wait for one, because all members would stall at once and a full disk would fail
+        it. A crash before the next flush can thus leave a compressed file in format 6, which only a release that may no
+        longer be started would take for damage. Raises OSError."""
         if not self._shares:
             self.flush()
         self._use_format(format, is_writable=True)

@@ -32,6 +32,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage import formats
 from storage.keyspace import Keyspace
+from storage.proposal_format import COMPRESSION
 from storage.log.configuration import members
 from storage.log.entry import RESTORED
 from storage.sizes.memory import SIZES
@@ -200,6 +201,15 @@ class RaftClient:
         record = wire.encode(method, Kind.CALL, 0, 0, request.SerializeToString())
         batch = [_FOR_THIS_NODE, record] if self._keyspace.auth.on else [record]
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
+
+    def upgrade_format(self) -> None:
+        """The store changes its format at the first entry of a level. In a cluster without writes, propose an empty
+        one, so that a defragmentation compresses the values, and the format does not change at a surprising time."""
+        keyspace = self._keyspace
+        if keyspace.state.format >= formats.STORE_COMPRESSED or not keyspace.state.size or len(self.proposals):
+            return
+        if self.status.leader and self.features.level() >= COMPRESSION and self.features.all_published():
+            self.proposals.add([], [], self.ticks)
 
     def now_ms(self) -> int:
         """The cluster's clock in Unix milliseconds. It is never 0, which means no time."""

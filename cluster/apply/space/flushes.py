@@ -4,7 +4,10 @@
 
 After a crash the store is in the state of its last flush, and the log is replayed from there. So flushes bound the
 length of the replay, and the logs can release entries that no store needs any more (cluster/replica/raftd.py). A failed
-flush ends the process. So no flush begins while the disk has little free space. Pure.
+flush ends the process. So no flush begins while the disk has little free space.
+
+A new format is flushed at once, because `kvorum formats` reads the disk, and decides whether a member may go back to
+the previous release. Pure.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ class Flushes:
         self._flushed = self._opened_at  # the applied index of the last flush that has begun
         self._flushed_at = self._now = 0
         self._bytes = 0  # of the entries since then
+        self._flushed_format = keyspace.state.format
 
     @property
     def durable(self) -> int:
@@ -51,6 +55,7 @@ class Flushes:
         self._now = tick
         entries = self._keyspace.applied[0] - self._flushed
         due = entries >= (self._entries_max or FLUSH_ENTRIES) or self._bytes >= self._quota.disk.flush_bytes
+        due = due or self._keyspace.state.format != self._flushed_format
         if (due or (entries and tick - self._flushed_at >= FLUSH_TICKS)) and self.possible:
             self._begin()
 
@@ -64,5 +69,6 @@ class Flushes:
 
     def _begin(self) -> None:
         self._flushed, self._flushed_at, self._bytes = self._keyspace.applied[0], self._now, 0
+        self._flushed_format = self._keyspace.state.format
         self._keyspace.save_counts()
         self._keyspace.engine.begin_flush(self._flushed)

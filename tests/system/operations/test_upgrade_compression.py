@@ -1,5 +1,7 @@
 """The upgrade from 0.5.0 changes the store's format and HashKV, but only with its last member."""
 
+import json
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -72,3 +74,20 @@ def test_snapshots_pass_in_both_directions_and_compression_begins_with_the_last_
         cluster.source = ROOT
         cluster.start(1)
         catch_up.expect_same_contents(cluster)
+
+
+def test_an_idle_cluster_changes_its_format_with_the_last_member(tmp_path: Path) -> None:
+    cluster = trees.Versions(tmp_path / "cluster", 1)
+    cluster.source = trees.built(trees.BEFORE_COMPRESSION)
+
+    def format_on_disk():
+        return json.loads(subprocess.check_output(cluster.command(0, ["formats", str(cluster.data_dir(0))])))["store"]
+
+    with cluster:
+        cluster.request(0, Method.PUT, pb.PutRequest(key=b"a", value=bytes(VALUE_BYTES)))
+        assert cluster.stop(0) == 0
+        cluster.source = ROOT
+        assert format_on_disk() == 6
+        cluster.start(0)
+        eventually(lambda: format_on_disk() == 7, 20)  # before the flush that is due after 30 s
+        assert compressed(cluster, 0) == {True}
