@@ -33,7 +33,7 @@ class BlobSizes:
         return self._job is None or self._job.done()
 
     def update(self, on_disk: BlobBytes) -> None:
-        """Begin to measure if the files have changed. Raises the OSError of the last measurement."""
+        """Begin to measure if the files have changed. Raises OSError if the last measurement could not list them."""
         if not self.idle:
             return
         job, self._job = self._job, None
@@ -61,12 +61,13 @@ class BlobSizes:
         for file in files:
             if self._closing:
                 return
-            saved = self._saved_by_file.get(file.number)
-            if saved is None:
-                saved = 0
-                with suppress(OSError):  # it is deleted, or the read of a live value will report the error
-                    saved = blob_files.saved_bytes(self._store / file.name)
-            saved_by_file[file.number] = saved
+            if file.number in self._saved_by_file:
+                saved_by_file[file.number] = self._saved_by_file[file.number]
+            else:
+                # The next measurement tries again. If the error lasts, the read of a live value reports it.
+                with suppress(OSError):
+                    saved_by_file[file.number] = blob_files.saved_bytes(self._store / file.name)
+            saved = saved_by_file.get(file.number, 0)
             total += file.size + saved
             live += (file.size + saved) * (file.size - file.garbage) // file.size
         self._saved_by_file = saved_by_file

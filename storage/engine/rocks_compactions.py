@@ -150,16 +150,17 @@ class Compactions:
         self._interrupted = False
         self._compact_all()
         last = self._last_to_collect((self.blob_bytes().live + self.table_bytes()) // DEFRAGMENTED_SHARE)
-        has_space = _files.free_bytes(self._db.path()) > blob_garbage.STEP_BYTES + self._reserve_bytes
-        if compresses and has_space:  # the recovery from a full disk does no extra work
+        if compresses:
             last = max(last, self._last_uncompressed())
         self._collect_upto(last)
         self._blob_sizes.wait()
 
     def _last_uncompressed(self) -> int:
-        store = Path(self._db.path())
-        numbers = [file.number for file in self.listing().files if blob_files.is_uncompressed(store / file.name)]
-        return max(numbers, default=0)
+        """0 without space for a step of the largest file, so that the recovery from a full disk does no extra work."""
+        store, files = Path(self._db.path()), self.listing().files
+        if _files.free_bytes(store) - self._reserve_bytes < 2 * max((file.size for file in files), default=0):
+            return 0
+        return max((file.number for file in files if blob_files.is_uncompressed(store / file.name)), default=0)
 
     def collect_garbage(self, data_bytes: int) -> bool:
         """See Engine.collect_garbage."""

@@ -1,11 +1,14 @@
 """Compressed blob files, alone and beside uncompressed ones: their sizes, their collection and their damage."""
 
+import errno
 import random
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
 from cluster.apply.space.defragmenter import sizes
+from kvorum import _files
 from kvorum import etcd_pb2 as pb
 from storage import formats, row_keys, store_state
 from storage.engine import blob_files, blob_garbage
@@ -73,6 +76,31 @@ def test_the_uncompressed_size_is_that_of_the_same_data_in_the_earlier_format(tm
         assert compressed.blob_bytes().total < 0.6 * plain.blob_bytes().total
         assert compressed.uncompressed_blob_bytes() == plain.blob_bytes()
     assert all(map(blob_files.is_uncompressed, tmp_path.glob("6/*.blob")))
+
+
+def test_a_failed_measurement_is_repeated(tmp_path, monkeypatch):
+    with closing(RocksEngine(tmp_path)) as engine:
+        fill(store_of(engine, formats.STORE_COMPRESSED), engine, 1, 20)
+    with monkeypatch.context() as patch:
+        patch.setattr(blob_files, "saved_bytes", Mock(side_effect=OSError(errno.EMFILE, "too many open files")))
+        engine = RocksEngine(tmp_path)
+        defragment(engine)
+    with closing(engine):
+        assert engine.uncompressed_blob_bytes() == engine.blob_bytes()
+        defragment(engine)
+        assert engine.uncompressed_blob_bytes().total > engine.blob_bytes().total
+
+
+@pytest.mark.parametrize(("spare_files", "compresses"), [(1, False), (3, True)])
+def test_a_defragmentation_compresses_if_a_step_fits_on_the_disk(tmp_path, monkeypatch, spare_files, compresses):
+    with closing(RocksEngine(tmp_path)) as engine:
+        fill(store_of(engine, formats.STORE_DESCRIBED), engine, 1)
+        engine.share_values(formats.STORE_COMPRESSED)
+        free = engine._compactions._reserve_bytes + spare_files * engine.blob_bytes().total
+        monkeypatch.setattr(_files, "free_bytes", lambda path: free)
+        defragment(engine)
+        [file] = engine._compactions.listing().files
+        assert blob_files.is_uncompressed(tmp_path / file.name) != compresses
 
 
 def test_a_reopened_store_keeps_compressing(tmp_path):
