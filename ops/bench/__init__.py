@@ -9,6 +9,7 @@
 
     systems      starts, calls and stops the members of either system, and finds their processes
     workloads    the description of a workload
+    pods         generates values like those of Kubernetes
     loads        runs a load generator against a cluster and adds CPU times from /proc
     etcdload/    the load generator for gRPC: Go, etcd's official client
     nativeload   the load generator for the native protocol; `watchers` has its watchers

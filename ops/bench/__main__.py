@@ -29,7 +29,7 @@ from ops.bench.programs import program
 from ops.bench.systems import ROOT
 
 SECTIONS = (
-    "everyday", "values", "transactions", "sustained", "keyspace", "bulk", "throughput", "slow", "large",
+    "everyday", "values", "transactions", "sustained", "keyspace", "disk", "bulk", "throughput", "slow", "large",
     "kubernetes", "clients", "python", "maintenance", "noisy", "coordination", "failover", "age",
 )  # fmt: skip
 REPORTS = ROOT / "build" / "bench"

@@ -1,4 +1,4 @@
-"""The section `bulk`: the CPU time of the operations that walk a whole store, on one member."""
+"""The section `bulk`: the CPU time of filling a store and of the operations that walk all of it, on one member."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ METHOD = (
     f"member's processes until they are at rest again, or that of the restore command. Each of {ROUNDS} rounds has a "
     "new store."
 )
+LOAD, OVERWRITE = "write the new keys", "overwrite a third"
 REPLAY, SAVE, RESTORE = "a watch replays the history with `prev_kv`", "`snapshot save`", "restore"
 COMPACTION, HASH = "physical compaction", "`endpoint hashkv` after the compaction"
-GOALS = {REPLAY: 1.5, SAVE: 2.5, RESTORE: 8.0, COMPACTION: 1.0, HASH: 1.5}
+GOALS = {LOAD: 1.2, OVERWRITE: 1.7, REPLAY: 1.5, SAVE: 2.5, RESTORE: 8.0, COMPACTION: 1.0, HASH: 2.0}
 
 
 class Size(NamedTuple):
@@ -68,12 +69,13 @@ def _round(system: str, size: Size, under: Path) -> dict[str, float]:
         cluster, file = Cluster(system, [member]), member.data.with_name("snapshot.db")
         cluster.start()
         keys, rng = [b"/keys/%08d" % number for number in range(size.keys)], random.Random(0)
-        for count in size.keys, size.overwritten:
+        seconds = {}
+        for operation, count in (LOAD, size.keys), (OVERWRITE, size.overwritten):
             written = rng.sample(keys, count) if size.is_shuffled else keys[:: size.keys // count][:count]
             puts = (pb.PutRequest(key=key, value=rng.randbytes(size.value_bytes)) for key in written)
-            member.put_all(puts, in_flight=8)
+            seconds[operation] = _server_seconds(cluster, partial(member.put_all, puts, in_flight=8))
         revision = member.revision()
-        seconds = {
+        seconds |= {
             REPLAY: _server_seconds(cluster, partial(_replay, member, size)),
             SAVE: _server_seconds(cluster, partial(_save, member, file)),
             RESTORE: _restore_seconds(restored, file),

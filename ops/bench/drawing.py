@@ -9,6 +9,7 @@ from typing import Any
 from matplotlib import pyplot, rc_context
 
 from ops.bench import page, runs
+from ops.bench.figures import is_tie
 from ops.bench.plots import Plot, plots
 
 GREY, BLUE, DARK_BLUE, ORANGE = "#999999", "#3b8bc4", "#17456b", "#d9622b"
@@ -32,16 +33,23 @@ def _ratios(axes: Any, plot: Plot) -> None:
     """The scale is logarithmic, so that twice as good and twice as bad have the same length."""
     ratios = plot.series[""]
     lengths = [math.log(ratio) for ratio in ratios]
-    bars = axes.barh(range(len(ratios)), lengths, color=[BLUE if ratio >= 1 else ORANGE for ratio in ratios])
+    bars = axes.barh(range(len(ratios)), lengths, color=[_color(ratio) for ratio in ratios])
     axes.bar_label(bars, [_verdict(ratio) for ratio in ratios], padding=4)
     axes.axvline(0, color="black", linewidth=0.8)
     axes.set_xticks([0], ["etcd"])
     axes.margins(x=0.33)
 
 
+def _color(ratio: float) -> str:
+    if is_tie(ratio):
+        return GREY
+    return BLUE if ratio > 1 else ORANGE
+
+
 def _verdict(ratio: float) -> str:
-    factor = round(max(ratio, 1 / ratio), 1)
-    return "a tie" if factor == 1 else f"{factor}x {'better' if ratio > 1 else 'worse'}"
+    if is_tie(ratio):
+        return "a tie"
+    return f"{ratio:.1f}x better" if ratio > 1 else f"{1 / ratio:.1f}x worse"
 
 
 def _bars(axes: Any, plot: Plot) -> None:

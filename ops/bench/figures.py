@@ -16,6 +16,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+NOISE = 1.1
+"""Ratios vary by about this factor between runs of the same code."""
+
+
+def is_tie(ratio: float) -> bool:
+    """Decided on the ratio as it is printed."""
+    return 1 / NOISE < round(ratio, 2) < NOISE
+
 
 @dataclass(frozen=True)
 class Options:

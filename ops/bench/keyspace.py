@@ -1,4 +1,4 @@
-"""The section `keyspace`: one member with many keys. Loading, lists, memory, a restart and disk space.
+"""The section `keyspace`: one member with many keys. Loading, lists, memory and a restart.
 
 Both systems get the same requests over gRPC from the same client, which reads the answers without parsing them. They
 run at the same time and are asked in turn, so that a slow moment of the machine affects both.
@@ -18,21 +18,19 @@ from pathlib import Path
 
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
-from ops.bench.systems import PUTS_IN_TXN, QUIET_SECONDS, Cluster, Member, allocated_bytes, running, stop
+from ops.bench.systems import PUTS_IN_TXN, QUIET_SECONDS, Cluster, Member, running, stop
 
 METHOD = (
     "One member, gRPC, values of 256 bytes, pages of 500 keys; 1,000,000 keys unless stated. The systems take turns at "
-    "loading a million keys, and a turn lasts until the member is at rest; disk space is allocated bytes after a "
-    "restart, without a defragmentation."
+    "loading a million keys, and a turn lasts until the member is at rest."
 )
 KEYS, SLICES = 1_000_000, 10
-GROUP, PAGE, VALUE_BYTES, DISK_VALUE_BYTES = 10_000, 500, 256, 192
+GROUP, PAGE, VALUE_BYTES = 10_000, 500, 256
 IN_FLIGHT, QUOTA_GIB = 16, 16
 TURNS, TURN_SECONDS = 5, 0.3
 """In each turn a read is repeated for so long."""
 SETTLE_SECONDS = 3.0
 """For what a system still does in the background after a start."""
-STORES = {"etcd": "member/snap/db", "kvorum": "store"}
 clock = time.perf_counter
 
 Ask = Callable[[pb.RangeRequest], int]
@@ -57,10 +55,10 @@ def by_stream(member: Member) -> Ask:
     return lambda request: sum(map(len, call(request, timeout=120)))
 
 
-def load(cluster: Cluster, numbers: range, value_bytes: int = VALUE_BYTES) -> float:
+def load(cluster: Cluster, numbers: range) -> float:
     """Put the keys that follow the present ones. Returns the seconds until the member is at rest."""
     [member], began = cluster.members, clock()
-    member.put_all((pb.PutRequest(key=key(n), value=random.randbytes(value_bytes)) for n in numbers), IN_FLIGHT)
+    member.put_all((pb.PutRequest(key=key(n), value=random.randbytes(VALUE_BYTES)) for n in numbers), IN_FLIGHT)
     answered = clock() - began
     cluster.wait_quiet()
     seconds = clock() - began - QUIET_SECONDS
@@ -163,25 +161,6 @@ def _grow(nodes: list[Cluster], keys: int, slices: range, seconds: dict[str, lis
     return {name: [one] for name, one in total.items()}
 
 
-def disk(under: Path, keys: int) -> list[Row]:
-    """The disk space of new members with so many keys."""
-    stores, directories = {}, {}
-    with started(under) as nodes:
-        for node in nodes:
-            [member] = node.members
-            load(node, range(keys), DISK_VALUE_BYTES)
-            restart(member)  # until then, kvorum's newest rows are only in memory and in the log
-            node.wait_quiet()
-            [store] = member.data.glob(STORES[node.system])
-            stores[node.system] = [allocated_bytes(store) / 1e6]
-            directories[node.system] = [allocated_bytes(member.data) / 1e6]
-    title = f"disk space, values of {DISK_VALUE_BYTES} bytes"
-    return [
-        _row(f"{title}: the store (etcd: `db`)", "MB", stores, Goal(1.0)),
-        _row(f"{title}: the data directory", "MB", directories, Goal(1.0)),
-    ]
-
-
 def run(options: Options) -> list[Table]:
     keys, slices, turns = (GROUP, 2, 1) if options.quick else (KEYS, SLICES, TURNS)
     with started(options.directory) as nodes:
@@ -199,4 +178,4 @@ def run(options: Options) -> list[Table]:
             restarts[node.system] = [restart(node.members[0])]
             stop(*node.members)  # what it does after its start must not delay the next one
         largest.append(_row(f"{most}: restart until a get succeeds", "s", restarts))
-    return [Table("many keys", METHOD, [*rows, *disk(options.directory, keys), *largest])]
+    return [Table("many keys", METHOD, [*rows, *largest])]

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from ops.bench import runs
-from ops.bench.figures import Figure, Table
+from ops.bench.figures import Figure, Table, is_tie
 from ops.bench.runs import Run, Summary
 from ops.bench.systems import ROOT
 
@@ -21,6 +21,7 @@ PAGE, RUNS = ROOT / "docs/performance.md", ROOT / "ops/bench/runs.jsonl"
 WIDTH = 120
 _THREE, _ONE = ("throughput", "three members"), ("throughput", "one member")
 _EVERYDAY, _KEYS = ("everyday", "everyday load"), ("keyspace", "many keys")
+_DISK = ("disk", "disk space")
 HEADLINES = {
     "Puts per second, 256 in flight": (*_THREE, "puts/s"),
     "Transactions per second, 256 in flight": (*_THREE, "transactions/s (compare, put, get)"),
@@ -33,7 +34,9 @@ HEADLINES = {
     "Memory with 100,000 keys": (*_THREE, "memory per member after the run (PSS)"),
     "Memory with 1,000,000 keys, one member": (*_KEYS, "memory (PSS)"),
     "Time to load 1,000,000 keys, one member": (*_KEYS, "load all keys"),
-    "Disk space for small values, one member": (*_KEYS, "disk space, values of 192 bytes: the store (etcd: `db`)"),
+    "Disk space for small random values, one member": (*_DISK, "1,000,000 random values of 192 bytes: the store"),
+    "Disk space for Kubernetes-like Pods, one member": (*_DISK, "12,000 Pods: the store"),
+    "Objects created per second by one Kubernetes client": ("kubernetes", "three members", "objects created/s"),
     "Delay from a put's response to its watch event, one member": (
         *_ONE,
         "response to event, p50 (1,000 puts/s, 100 watchers)",
@@ -76,7 +79,8 @@ def _cells(figures: Sequence[Figure], beside_etcd: bool) -> list[str]:
         return f"**{text}**" if worse and beside_etcd else text
 
     def ratio(value: float) -> str:
-        return bold(_ratio(value), round(value, 2) < 1 if more_is_better else round(value, 2) > 1)
+        is_worse = value < 1 if more_is_better else value > 1
+        return bold(_ratio(value), is_worse and not is_tie(value))
 
     cells = [median(etcd)]
     for numbers, ratios in (kvorum, kvorum_ratios), (native, native_ratios):

@@ -29,6 +29,7 @@ class Load(NamedTuple):
     """The title of the row for each field of loads.Measured that is shown."""
     on_one_member: bool = False
     goal: Goal | None = None
+    columns: tuple[str, ...] = COLUMNS
 
     @property
     def turns(self) -> int:
@@ -50,14 +51,21 @@ LOADS = (
     Load(Workload("put", 1, ""), SEQUENTIAL_SECONDS, {P50: "sequential put, p50", P99: "sequential put, p99"}, True),
     Load(Workload("get", 1, ""), SEQUENTIAL_SECONDS, {P50: "sequential linearizable get, p50"}),
     Load(
+        Workload("put", 16, "", watchers=3, rate=200.0),
+        2.0,
+        {P50: "response to event, p50 (200 puts/s, 3 watchers)", P99: "response to event, p99 (3 watchers)"},
+        True,
+    ),
+    Load(
         Workload("put", 16, "", watchers=100, rate=1000.0),
         1.0,
         {
             P50: "response to event, p50 (1,000 puts/s, 100 watchers)",
-            P99: "response to event, p99",
+            P99: "response to event, p99 (100 watchers)",
             RATE: "events/s meanwhile (100,000 if the puts keep up)",
         },
         True,
+        columns=("etcd", "gRPC"),  # 100 Python clients saturate their process, whose queue would be measured
     ),
 )
 METHOD = (
@@ -91,7 +99,7 @@ def measure(members: int, options: Options) -> list[Row]:
                 turns = 1 if options.quick else load.turns
                 for turn in range(round_ * turns, (round_ + 1) * turns):
                     seeded = replace(timed, seed=2 + 100 * turn + number)
-                    for column in COLUMNS[:: -1 if turn % 2 else 1]:
+                    for column in load.columns[:: -1 if turn % 2 else 1]:
                         cluster = etcd if column == "etcd" else kvorum
                         measured = loads.measure(seeded, load.workload, cluster, native=column == "native")
                         found.setdefault((number, column), []).append(measured)
@@ -100,7 +108,8 @@ def measure(members: int, options: Options) -> list[Row]:
         memory = [etcd.member_memory_mb()], [kvorum.member_memory_mb()]
     rows = []
     for number, load in enumerate(chosen):
+        series = [found.get((number, column), []) for column in COLUMNS]
         for field, title in load.rows.items():
-            theirs, grpc, native = ([getattr(each, field) for each in found[number, column]] for column in COLUMNS)
+            theirs, grpc, native = ([getattr(each, field) for each in measurements] for measurements in series)
             rows.append(Row(title, UNITS[field], theirs, grpc, native, more_is_better=field == RATE, goal=load.goal))
     return [*rows, Row("memory per member after the run (PSS)", "MB", memory[0], memory[1])]

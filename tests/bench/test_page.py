@@ -63,6 +63,13 @@ def test_only_what_is_worse_than_etcd_is_bold() -> None:
     assert line(Row("a", "", [0], [0])) == "| a | 0 | 0 |"
 
 
+def test_a_difference_within_the_noise_is_not_bold() -> None:
+    assert line(Row("a", "", [100], [109])) == "| a | 100 | 109 | 1.09 |"
+    assert line(Row("a", "", [100], [110])) == "| a | 100 | 110 | **1.10** |"
+    assert line(Row("a", "", [100], [91], more_is_better=True)) == "| a | 100 | 91 | 0.91 |"
+    assert line(Row("a", "", [100], [90], more_is_better=True)) == "| a | 100 | 90 | **0.90** |"
+
+
 def test_a_goal_without_numbers_is_missed() -> None:
     assert Row("a", "", goal=Goal(1, absolute=True)).missed
     assert Row("a", "", kvorum=[1], goal=Goal(1)).missed
