@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import islice, takewhile
 from time import monotonic
+from typing import NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -28,7 +29,6 @@ from kvorum.undo.plan_file import UNWRITTEN, Head, PlanFile, Row
 from kvorum.undo.planning import warn
 from kvorum.undo.reading import Merge, Stream, newest
 from kvorum.undo.results import Conflict, UndoError, name
-from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -38,12 +38,20 @@ HISTORY_SECONDS = 2.0
 Progress = Callable[[int, int], object]
 
 
+class Guarded(NamedTuple):
+    """The keys whose change is a conflict: all of [start, end), or only those that the plan has."""
+
+    start: bytes
+    end: bytes
+    only_planned: bool = False
+
+
 class Applier:
     """One run of a plan."""
 
-    def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool) -> None:
+    def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool, guarded: Guarded) -> None:
         self._file, self._limits, self._skip_conflicts = file, limits, skip_conflicts
-        self._start, self._end = Selection.decode(self._head.prefix).range
+        self._start, self._end, self._only_planned = guarded
         self._checked = self._head.base_revision  # up to this revision, nobody else has changed the range
         self._ends = leases.Ends(file.leases(), self._head.revision, self._head.base_revision - 1)
         self._seen = 0  # the newest revision that is known to exist
@@ -95,10 +103,8 @@ class Applier:
                 return False
         if not repeated:
             file.update(pending=(batch[0].id, batch[-1].id, self._seen))
-        operations = [batches.operation(row, file.value(row)) for row in batch]
-        request = api.transaction(map(batches.guard, batch), operations)
         try:
-            response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+            response: pb.TxnResponse = yield batches.transaction(batch, file.values(batch))
         except errors.LeaseNotFound:
             if repeated and (yield from self._settle()):
                 return True
@@ -133,8 +139,7 @@ class Applier:
         return False
 
     def _record(self, batch: list[Row], revision: int) -> None:
-        rows = [row._replace(done=True, mod_revision=0 if row.action == "delete" else revision) for row in batch]
-        self._file.update(rows, pending=None, last_revision=revision)
+        self._file.record(batch[0].id, batch[-1].id, revision)
         if revision == self._checked + 1:
             self._checked = revision
 
@@ -185,6 +190,8 @@ class Applier:
         absent, expired = pb.KeyValue(), 0
         while pairs := (yield from merge.page()):
             for key, planned, found in pairs:
+                if planned is None and self._only_planned:
+                    continue
                 old, new = planned or absent, found or absent
                 if old.mod_revision == new.mod_revision or old.version:
                     continue

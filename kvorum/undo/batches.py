@@ -14,6 +14,7 @@ from kvorum.core import api, auth
 from kvorum.recipes.steps import Steps
 from kvorum.undo.plan_file import Row
 from kvorum.undo.results import name
+from kvorum.wire import Method
 
 __all__: list[str] = []
 
@@ -27,17 +28,43 @@ class Limits(NamedTuple):
     request_bytes: int
 
 
-def guard(row: Row) -> pb.Compare:
-    return txn.mod(row.key) == row.mod_revision
-
-
 def operation(row: Row, value: bytes) -> pb.RequestOp:
     return txn.delete(row.key) if row.action == "delete" else txn.put(row.key, value, row.attached)
 
 
-def request_bytes(row: Row, value: bytes) -> int:
-    """The sizes of rows add up to the size of their transaction."""
-    return pb.TxnRequest(compare=[guard(row)], success=[operation(row, value)]).ByteSize()
+def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnResponse]:
+    """Writes the rows if none of their keys has changed. Its messages are built in place, which saves copies."""
+    request = pb.TxnRequest()
+    add_compare, add_operation = request.compare.add, request.success.add
+    for row, value in zip(rows, values, strict=True):
+        add_compare(key=row.key, target=pb.Compare.MOD, mod_revision=row.mod_revision)
+        if row.action == "delete":
+            add_operation().request_delete_range.key = row.key
+        else:
+            put = add_operation().request_put
+            put.key, put.value, put.lease = row.key, value, row.attached
+    return api.Request(Method.TXN, request.SerializeToString(), pb.TxnResponse.FromString, False, None)
+
+
+def request_bytes(key: bytes, value: bytes | None, mod_revision: int, lease: int) -> int:
+    """The share of a put, or without a value of a deletion, in the size of its transaction."""
+    key_field = _field_bytes(len(key))
+    compare = 2 + key_field + 1 + _varint_bytes(mod_revision)
+    operation = key_field
+    if value:
+        operation += _field_bytes(len(value))
+    if lease and value is not None:
+        operation += 1 + _varint_bytes(lease % 2**64)
+    return _field_bytes(compare) + _field_bytes(_field_bytes(operation))
+
+
+def _field_bytes(size: int) -> int:
+    """Of a protobuf field with `size` bytes of content."""
+    return size + 2 if size < 128 else size + 1 + _varint_bytes(size)
+
+
+def _varint_bytes(number: int) -> int:
+    return (number.bit_length() + 6) // 7 or 1
 
 
 def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:

@@ -27,13 +27,16 @@ class UnknownTime(UndoError):
     """The cluster has no record of the time, but an archive may."""
 
 
-def revision_at(seconds: float, flag: str, warn: Callable[[str], None]) -> Steps[int]:
-    """The last revision at or before a time. `flag` is how the user gives a revision instead.
+def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_archive: bool = True) -> Steps[int]:
+    """The last revision at or before a time. `flag` is how the user gives a revision instead, and `has_archive`
+    whether the command could read an archive.
 
     Raises:
       UnknownTime, or UndoError if a wrong clock has made the revision uncertain.
     """
-    advice = f"give a revision ({flag}), or an archive that covers the time (--archive)"
+    advice = f"give a revision ({flag})"
+    if has_archive:
+        advice += ", or an archive that covers the time (--archive)"
     sent = time.time()
     try:
         found: pb.RevisionTimeResponse = yield changes.locate_time(seconds)

@@ -9,14 +9,16 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import datetime
+from itertools import islice
 from typing import Literal, Self, TypedDict
 
 from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
 from kvorum._iterators import guarded
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, planning
-from kvorum.undo.applying import Applier, Progress
+from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
 from kvorum.undo.plan_file import UNCHANGED, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
@@ -107,6 +109,7 @@ class BasePlan:
     def __init__(self, state_file: Path | None) -> None:
         self._file = PlanFile(state_file)
         self._limits = batches.Limits(1, 0)
+        self._guarded = Guarded(b"", b"")
         self._finished = self._closed = False
         self.resumed = False
         """Whether the plan comes from the state file of an earlier run."""
@@ -117,25 +120,38 @@ class BasePlan:
         try:
             file = self._file
             revision, use_backup = yield from planning.revision_of(target)
-            request_bytes = (yield api.hello()).request_bytes_max or _REQUEST_BYTES_DEFAULT
+            self._guarded = Guarded(*target.keys.range)
+            request_bytes = yield from self._request_bytes()
             if file.head is not None and file.head.started and not restart:
                 yield from self._check_resumable(target, revision)
                 self.resumed = True
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
-            operations = yield from batches.operations_max(target.keys.start, self.remaining)
-            self._limits = batches.Limits(operations, request_bytes)
+            yield from self._find_limits(target.keys.start, request_bytes)
             if self._head.overwrite_live is None and not target.overwrite_live:
                 yield from planning.spare_owners(file, self._limits)
-            with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
-                yield from batches.check_permissions(batches.pack(file.unwritten(), self._limits))
-            self.transactions = sum(1 for _ in batches.pack(file.unwritten(), self._limits))
+            yield from self._check_transactions()
         except BaseException:
             self.close()
             raise
 
+    def _request_bytes(self) -> Steps[int]:
+        hello: pb.HelloResponse = yield api.hello()
+        return hello.request_bytes_max or _REQUEST_BYTES_DEFAULT
+
+    def _find_limits(self, readable_key: bytes, request_bytes: int) -> Steps[None]:
+        operations = yield from batches.operations_max(readable_key, self.remaining)
+        self._limits = batches.Limits(operations, request_bytes)
+
+    def _check_transactions(self) -> Steps[None]:
+        with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
+            yield from batches.check_permissions(batches.pack(self._file.unwritten(), self._limits))
+        self.transactions = sum(1 for _ in batches.pack(self._file.unwritten(), self._limits))
+
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
         head = self._head
+        if not head.revision:
+            raise UndoError(f"{self._file.path} has an unfinished import. To discard it, give --restart")
         header = yield from newest(target.keys.start)
         overwrite = target.overwrite_live if head.overwrite_live is None else head.overwrite_live
         if (head.cluster_id, head.prefix) != (header.cluster_id, target.keys.encode()):
@@ -158,7 +174,7 @@ class BasePlan:
         if not self._finished and self.remaining:
             if not self._head.started:
                 self._file.update(started=True)
-            yield from Applier(self._file, self._limits, skip_conflicts).run(progress)
+            yield from Applier(self._file, self._limits, skip_conflicts, self._guarded).run(progress)
         self._finished = True
 
     @property
@@ -209,7 +225,16 @@ class BasePlan:
     @guarded
     def changes(self) -> Iterator[Change]:
         """Every key that differs from the target, in key order."""
-        for row in self._file.rows(f"action != '{UNCHANGED}'"):
+        yield from self._changes(f"action != '{UNCHANGED}'")
+
+    def _first_changes(self, count: int) -> list[Change]:
+        """Up to `count` of each action, in key order."""
+        return sorted(
+            change for action in self.counts for change in islice(self._changes(f"action = '{action}'"), count)
+        )
+
+    def _changes(self, condition: str) -> Iterator[Change]:
+        for row in self._file.rows(f"({condition})"):
             value = self._file.value(row)
             yield Change(row.key, row.action, value, row.lease, bool(row.lease_ended), bool(row.done))  # type: ignore[arg-type]
 

@@ -1,8 +1,8 @@
 """The plan of an undo and its progress, in an SQLite file that one process at a time can open.
 
 The file has a row for every key that the range held at the target revision or when the plan was made, and the values to
-write. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is atomic and
-durable.
+write. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is atomic, and
+durable unless it says otherwise.
 
 Private (docs/python.md).
 """
@@ -15,7 +15,7 @@ import sqlite3
 import stat
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from kvorum.undo.results import UndoError
@@ -27,7 +27,8 @@ FORMAT = 1
 WRITES = ("create", "update", "delete")
 UNCHANGED = "unchanged"
 UNWRITTEN = f"NOT done AND action IN {WRITES}"
-_PAGE_ROWS = 200
+_PAGE_ROWS = 130
+"""Just more than a transaction has by default, because each one reads a new page."""
 
 _SCHEMA = f"""
 BEGIN;
@@ -125,7 +126,7 @@ class PlanFile:
             yield
         except (sqlite3.Error, OSError) as error:
             busy = getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY"
-            reason = "another undo is using it" if busy else error
+            reason = "another undo is using it, or an import" if busy else error
             raise UndoError(f"cannot use the state file {self.path or 'in $TMPDIR'}: {reason}") from error
 
     def _query(self, sql: str, *arguments: object) -> list[Any]:
@@ -147,7 +148,7 @@ class PlanFile:
     def save(self, head: Head, rows: Iterable[Row] = ()) -> None:
         """Replace the head and these rows."""
         with self._errors(), self._db:
-            self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(asdict(head)),))
+            self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
             self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
         self.head = head
 
@@ -155,6 +156,19 @@ class PlanFile:
         """Replace these rows and these fields of the head."""
         assert self.head is not None
         self.save(replace(self.head, **fields), rows)
+
+    def record(self, first: int, last: int, revision: int) -> None:
+        """The pending transaction has written the unwritten rows from `first` to `last`. The next save() makes that
+        durable. Until then a crash leaves it pending, like one just before this call."""
+        assert self.head is not None
+        self._query(
+            "UPDATE keys SET done = 1, mod_revision = CASE action WHEN 'delete' THEN 0 ELSE ? END "
+            f"WHERE id BETWEEN ? AND ? AND {UNWRITTEN}",
+            revision,
+            first,
+            last,
+        )
+        self.head = replace(self.head, pending=None, last_revision=revision)
 
     def rows(self, condition: str = "1", after: int = 0) -> Iterator[Row]:
         """The rows that meet an SQL condition, in key order. The file may be changed during the iteration."""
@@ -177,6 +191,12 @@ class PlanFile:
         found = self._query("SELECT value FROM contents WHERE id = ?", row.id)
         return found[0][0] if found else b""
 
+    def values(self, rows: list[Row]) -> list[bytes]:
+        """Like value(), for rows in key order."""
+        ids = ", ".join(str(row.id) for row in rows)
+        by_id = dict(self._query(f"SELECT id, value FROM contents WHERE id IN ({ids})"))
+        return [by_id.get(row.id, b"") for row in rows]
+
     def counts(self) -> dict[str, int]:
         return dict(self._query("SELECT action, count(*) FROM keys WHERE action != ? GROUP BY action", UNCHANGED))
 
@@ -192,5 +212,7 @@ class PlanFile:
                     self._db.execute("PRAGMA locking_mode = NORMAL")
                     self._db.execute("PRAGMA user_version")  # SQLite deletes its journal with the next read
                     os.unlink(self.path)
+            elif self.path and self.head is not None and self._db.in_transaction:
+                self.update()
         finally:
             self._db.close()

@@ -186,7 +186,7 @@ class _Planner:
             row = leases.sparing_owner(row, new)
         if row.action not in WRITES:
             return row
-        size = batches.request_bytes(row, old.value if old else b"")
+        size = batches.request_bytes(key, old.value if old else None, row.mod_revision, row.attached)
         return row._replace(request_bytes=size, action="too-large" if size > self._request_bytes_max else row.action)
 
     def _has_ended(self, lease: int) -> Steps[bool]:

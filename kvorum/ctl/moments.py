@@ -1,0 +1,54 @@
+"""Flags that take a revision or a time."""
+
+from __future__ import annotations
+
+import re
+import time
+from typing import Any, NamedTuple
+
+import click
+
+from kvorum._cli import times
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.options import Revision
+from kvorum.overview.addresses import is_etcd
+from kvorum.recipes.steps import run
+from kvorum.sync.client import Client
+from kvorum.undo import moments
+
+
+class Moment(NamedTuple):
+    """By default, the newest state."""
+
+    revision: int | None = None
+    time: float | None = None
+
+
+class RevisionOrTime(click.ParamType[Moment]):
+    name = "rev|time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Moment:
+        if isinstance(value, Moment):
+            return value
+        if re.fullmatch(r"[+-]?(0[xob][0-9a-f_]+|[0-9_]+)", text := str(value).strip(), re.IGNORECASE):
+            return Moment(revision=Revision().convert(text, param, ctx))
+        return Moment(time=times.Time().convert(value, param, ctx))
+
+
+def announce(flag: str, seconds: float) -> None:
+    """Say which instant the flag stands for. Raises Failure if that is in the future."""
+    times.announce(flag, seconds)
+    if seconds > time.time():
+        raise Failure(Exit.BAD_ARGS, f"the time of {flag} is in the future")
+
+
+def revision_of(client: Client, moment: Moment | None, flag: str) -> int:
+    """0 for the newest revision."""
+    if moment is None:
+        return 0
+    if moment.time is None:
+        return moment.revision or 0
+    announce(flag, moment.time)
+    if is_etcd(client.hello()):
+        raise Failure(Exit.BAD_FEATURE, f"etcd does not record the times of revisions: give {flag} a revision")
+    return run(client, moments.revision_at(moment.time, flag, warn, has_archive=False))

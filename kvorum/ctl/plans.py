@@ -1,0 +1,210 @@
+"""What undo and import share at the terminal: they show a plan, ask, apply it, and report."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import sys
+from collections.abc import Iterator, Mapping
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import click
+
+from kvorum import errors
+from kvorum._cli import progress
+from kvorum._printable import printable
+from kvorum.ctl import go_format
+from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.options import Settings
+from kvorum.undo import Change, Conflict, Plan
+from kvorum.undo.plan_file import WRITES
+from kvorum.undo.selection import Selection
+
+SHOWN_KEYS = 20
+"""How many keys of each action a plan lists, except with --dry-run."""
+SHOWN_VALUE_BYTES = 60
+
+yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
+dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
+skip_conflicts_option = click.option(
+    "--skip-conflicts", is_flag=True, help="Continue after keys that others change, and leave those alone."
+)
+state_file_option = click.option(
+    "--state-file",
+    metavar="FILE",
+    help="Keep the plan and the progress here.  [default: a file in ~/.local/state/kvorum/]",
+)
+
+
+class Wording(NamedTuple):
+    """`reasons` says for each action why the command leaves such keys alone."""
+
+    command: str
+    activity: str
+    reasons: Mapping[str, str]
+
+
+class Output:
+    """Lines of text, or one JSON object a line with keys and values in base64."""
+
+    def __init__(self, settings: Settings) -> None:
+        settings.printer().refuse("fields", "protobuf", "table")
+        self.json, self._hex = settings.write_out == "json", settings.hex
+
+    def line(self, text: str) -> None:
+        sys.stdout.buffer.write(text.encode(errors="backslashreplace") + b"\n")
+
+    def record(self, **fields: Any) -> None:
+        self.line(json.dumps(fields, separators=(",", ":"), default=lambda raw: base64.b64encode(raw).decode()))
+
+    def text(self, raw: bytes, limit: int | None = None) -> str:
+        if self._hex:
+            return go_format.hexed(raw[:limit]) + ("\\..." if raw[:limit] != raw else "")
+        return printable(raw, limit)
+
+
+def lease_name(id: int) -> str:
+    return f"lease {id % 2**64:016x}" if id else "no lease"
+
+
+def key_count(count: int) -> str:
+    return "1 key" if count == 1 else f"{count} keys"
+
+
+def state_directory() -> Path:
+    return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "kvorum")
+
+
+def state_file(command: str, cluster_id: int, keys: Selection) -> Path:
+    """The target is not part of the name, so that a repeated `--to-time 10m` finds the unfinished undo."""
+    digest = hashlib.sha256(keys.key).hexdigest()[:16]
+    kind = "key-" if keys.exact else ""
+    return state_directory() / f"{command}-{cluster_id:x}-{kind}{digest}.db"
+
+
+def make_directory(path: Path) -> None:
+    try:
+        path.mkdir(mode=0o700, parents=True, exist_ok=True)
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot create {path}: {error.strerror}. Choose a file with --state-file") from None
+
+
+def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: bool) -> None:
+    counts = plan.counts
+    if out.json:
+        for change in plan.changes():
+            out.record(type="change", **change._asdict())
+        _record_summary(out, plan, "plan", transactions=plan.transactions)
+    else:
+        out.line(title)
+        listed = plan.changes() if whole else plan._first_changes(SHOWN_KEYS)
+        for change in listed:
+            out.line(_describe(out, change))
+        if not whole and (hidden := sum(max(count - SHOWN_KEYS, 0) for count in counts.values())):
+            out.line(f"  ... and {hidden} more, which --dry-run lists")
+        _print_totals(out, plan, wording)
+    sys.stdout.flush()
+
+
+def _describe(out: Output, change: Change) -> str:
+    text = f"  {change.action if change.action in WRITES else 'skip':6} {out.text(change.key)}"
+    if change.action in ("create", "update"):
+        text += f" = {out.text(change.value, SHOWN_VALUE_BYTES)}"
+    if change.action in ("too-large", "conflict"):
+        text += f" ({change.action.replace('-', ' ')})"
+    elif change.action == "lease-live":
+        text += f" ({lease_name(change.lease)} is live)"
+    elif change.lease_ended:
+        text += f" ({lease_name(change.lease)} has ended{'' if change.action == 'lease-ended' else ': never expires'})"
+    elif change.lease:
+        text += f" ({lease_name(change.lease)})"
+    return f"{text} (done)" if change.done else text
+
+
+def _print_totals(out: Output, plan: Plan, wording: Wording) -> None:
+    counts = plan.counts
+    if plan.remaining:
+        writes = ", ".join(f"{counts.get(action, 0)} to {action}" for action in WRITES)
+        transactions = "one transaction" if plan.transactions == 1 else f"{plan.transactions} transactions"
+        remaining = f"{plan.remaining} remaining, " if plan.resumed else ""
+        out.line(f"{writes}; {remaining}in {transactions}.")
+    else:
+        out.line("Nothing to write.")
+    for action, reason in wording.reasons.items():
+        if action in counts:
+            out.line(f"Skipping {key_count(counts[action])}: {reason}.")
+
+
+def _record_summary(out: Output, plan: Plan, type: str, **more: object) -> None:
+    names = ("revision", "base_revision", "last_revision", "source", "verified", "resumed", "counts", "remaining")
+    out.record(type=type, **{name: getattr(plan, name) for name in names}, **more)
+
+
+def confirm(*, has_read_stdin: bool = False) -> None:
+    """If standard input has supplied the data, the answer comes from the terminal that shows the question."""
+    if has_read_stdin and sys.stderr.isatty():
+        terminal = os.ttyname(sys.stderr.fileno())
+        print("Apply this plan? [y/N] ", end="", file=sys.stderr, flush=True)
+        try:
+            with open(terminal, "rb") as keyboard:
+                answer = keyboard.readline()
+        except OSError as error:
+            raise Failure(Exit.ERROR, f"nothing was changed: {terminal}: {error.strerror}. Give --yes") from None
+    elif sys.stdin is not None and sys.stdin.isatty():
+        print("Apply this plan? [y/N] ", end="", file=sys.stderr, flush=True)
+        answer = sys.stdin.buffer.readline()
+    else:
+        raise Failure(Exit.ERROR, "nothing was changed: there is no terminal to ask at. Give --yes to apply the plan")
+    if answer.strip().lower() not in (b"y", b"yes"):
+        raise Failure(Exit.ERROR, "nothing was changed: the plan was not confirmed")
+
+
+def _writes(plan: Plan) -> int:
+    counts = plan.counts
+    return sum(counts.get(action, 0) for action in WRITES)
+
+
+def apply(plan: Plan, wording: Wording, skip_conflicts: bool, *, resume: str, after_conflict: str) -> None:
+    """`resume` and `after_conflict` tell the user how to go on."""
+
+    def status() -> str:
+        total = _writes(plan)
+        doubt = ", and perhaps one more transaction" if plan.in_doubt is True else ""
+        return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
+
+    try:
+        with progress.bar(wording.activity) as update:
+            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
+    except Conflict as conflict:
+        raise Failure(Exit.ERROR, f"{conflict.text}\n{status()}. {after_conflict}") from None
+    except errors.KvorumError as error:
+        raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {resume}.") from None
+    except KeyboardInterrupt:
+        print(f"\nInterrupted. {resume}.", file=sys.stderr)
+        raise
+
+
+def _exceptions(plan: Plan) -> Iterator[Change]:
+    return plan._changes("action = 'conflict' OR lease_ended")
+
+
+def print_result(out: Output, plan: Plan, revert: str, **more: object) -> None:
+    """Also names the keys whose action has changed since the plan was shown. `more` are fields for JSON."""
+    if out.json:
+        for change in _exceptions(plan):
+            out.record(type="exception", **change._asdict())
+        _record_summary(out, plan, "result", **more)
+    elif plan.last_revision or "conflict" in plan.counts or plan.transactions:
+        written = _writes(plan)
+        skipped = sum(plan.counts.values()) - written
+        text = f"Wrote {key_count(written)} and skipped {skipped}." if skipped else f"Wrote {key_count(written)}."
+        out.line(f"{text} {revert}" if written else text)
+        exceptions = _exceptions(plan)
+        for change in islice(exceptions, SHOWN_KEYS):
+            out.line(_describe(out, change._replace(done=False)))
+        if hidden := sum(1 for _ in exceptions):
+            out.line(f"  ... and {hidden} more")
