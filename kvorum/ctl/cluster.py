@@ -18,7 +18,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.ctl import environment, go_format, long_calls
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Group, Revision, Settings, hexadecimal, with_settings
+from kvorum.ctl.member_names import member_id
+from kvorum.ctl.options import Command, Group, Revision, Settings, with_settings
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health
 from kvorum.ctl.targets import Target, addresses_of, member_client, targets
 from kvorum.sync.client import Client
@@ -160,17 +161,17 @@ def defrag(settings: Settings, cluster: bool | None) -> None:
 
 
 @click.command("move-leader", cls=Command, short_help="Transfers leadership to another member")
-@click.argument("words", nargs=-1, metavar="MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @with_settings
 def move_leader(settings: Settings, words: tuple[str, ...]) -> None:
-    """Transfers leadership to the member MEMBERID (hexadecimal, as `member list` prints it). The endpoint does not have
-    to be the current leader."""
+    """Transfers leadership to MEMBER: a name, or an ID as `member list` prints it. The endpoint does not have to
+    be the current leader."""
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "move-leader command needs 1 argument")
-    target = hexadecimal(words[0])
     printer = settings.printer()
     printer.refuse("fields", "table")
     with settings.connected() as client:
+        target = member_id(client, words[0])
         own = client.status_response()
         leader = own.leader
         found = [client.via] if leader == own.header.member_id else []

@@ -16,7 +16,8 @@ from kvorum._cli import progress
 from kvorum.ctl import go_format, statefulset
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Group, Settings, hexadecimal, with_settings
+from kvorum.ctl.member_names import as_id, member_id
+from kvorum.ctl.options import Command, Group, Settings, with_settings
 from kvorum.ctl.printer import Printer
 from kvorum.ctl.targets import addresses_of, member_client
 from kvorum.overview import quorum
@@ -36,18 +37,11 @@ REMOVAL_SECONDS = 20.0
 _URL = re.compile(r"(https?|tcp)://[^/?#@ ]+:[0-9]+/?")
 
 
-def _member_id(words: tuple[str, ...]) -> int:
-    """Parse the only argument, an ID in hexadecimal, as `member list` prints it.
-
-    Raises:
-      Failure: the ID is missing or malformed. The error texts are etcdctl's.
-    """
+def _member_word(words: tuple[str, ...]) -> str:
+    """The only argument. The error text is etcdctl's."""
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "member ID is not provided")
-    try:
-        return hexadecimal(words[0])
-    except Failure as failure:
-        raise Failure(Exit.BAD_ARGS, f"bad member ID arg ({failure.text}), expecting ID in Hex") from None
+    return words[0]
 
 
 def _urls(text: str) -> list[str]:
@@ -69,7 +63,8 @@ def _printer(settings: Settings) -> Printer:
 
 @click.group("member", cls=Group, short_help="Lists, adds, removes and replaces members")
 def member() -> None:
-    """Shows and changes the members of the cluster. Member IDs are hexadecimal, as `member list` prints them."""
+    """Shows and changes the members of the cluster. A MEMBER is a name, or an ID in hexadecimal as `member list`
+    prints it."""
 
 
 @member.command("list", cls=Command, short_help="Lists all members in the cluster")
@@ -130,45 +125,48 @@ def _settings_for(name: str, id: int, members: Collection[pb.Member], prefix: st
 
 
 @member.command("remove", cls=Command, short_help="Removes a member from the cluster")
-@click.argument("words", nargs=-1, metavar="MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @with_settings
 def remove(settings: Settings, words: tuple[str, ...]) -> None:
-    """Removes the member MEMBERID from the cluster. The removed member shuts itself down."""
-    id = _member_id(words)
+    """Removes MEMBER from the cluster. The removed member shuts itself down."""
+    word = _member_word(words)
     printer = _printer(settings)
     with settings.connected() as client:
+        id = member_id(client, word)
         answer = client.remove_member(id)
         printer.changed_members(answer, f"Member {id:16x} removed from cluster {answer.header.cluster_id:16x}")
 
 
 @member.command("update", cls=Command, short_help="Updates a member in the cluster")
-@click.argument("words", nargs=-1, metavar="MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @urls_flag
 @with_settings
 def update(settings: Settings, words: tuple[str, ...], peer_urls: str) -> None:
-    """Changes the peer URL of the member MEMBERID to --peer-urls."""
-    id = _member_id(words)
+    """Changes the peer URL of MEMBER to --peer-urls."""
+    word = _member_word(words)
     printer = _printer(settings)
     urls = _urls(peer_urls)
     with settings.connected() as client:
+        id = member_id(client, word)
         answer = client.update_member(id, urls)
         printer.changed_members(answer, f"Member {id:16x} updated in cluster {answer.header.cluster_id:16x}")
 
 
 @member.command("promote", cls=Command, short_help="Promotes a non-voting member in the cluster")
-@click.argument("words", nargs=-1, metavar="MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @with_settings
 def promote(settings: Settings, words: tuple[str, ...]) -> None:
-    """Promotes the learner MEMBERID to a voting member. Fails if it has not caught up with the leader."""
-    id = _member_id(words)
+    """Promotes the learner MEMBER to a voting member. Fails if it has not caught up with the leader."""
+    word = _member_word(words)
     printer = _printer(settings)
     with settings.connected() as client:
+        id = member_id(client, word)
         answer = client.promote_member(id)
         printer.changed_members(answer, f"Member {id:16x} promoted in cluster {answer.header.cluster_id:16x}")
 
 
 @member.command("can-stop", cls=Command, short_help="Checks whether a member can stop without costing the quorum")
-@click.argument("words", nargs=-1, metavar="NAME|MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @with_settings
 def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
     """Checks whether a member can stop now: the other voters that are healthy and caught up must be a quorum.
@@ -182,7 +180,8 @@ def can_stop(settings: Settings, words: tuple[str, ...]) -> None:
     with Connections(settings, settings.command_timeout) as connections:
         survey = Surveyor(connections.ask, settings.endpoints).survey()
     (word,) = words
-    found = [one for one in survey.members if word == one.name or word.lower().lstrip("0") == f"{one.id:x}"]
+    found = [one for one in survey.members if one.id == as_id(word)]
+    found = found or [one for one in survey.members if one.name == word]
     if len(found) != 1:
         known = ", ".join(f"{one.name} ({one.id:x})" for one in survey.members)
         raise Failure(Exit.ERROR, f"{word!r} names {len(found)} of the members {known}")
@@ -195,22 +194,23 @@ member.add_command(statefulset.can_scale)
 
 
 @member.command("replace", cls=Command, short_help="Replaces a member with a new one")
-@click.argument("words", nargs=-1, metavar="MEMBERID")
+@click.argument("words", nargs=-1, metavar="MEMBER")
 @urls_flag
 @click.option("--name", required=True, help="The name of the new member.")
 @with_settings
 def replace(settings: Settings, words: tuple[str, ...], peer_urls: str, name: str) -> None:
-    """Adds a learner at --peer-urls, waits until it has started and caught up, promotes it, and removes the member
-    MEMBERID.
+    """Adds a learner at --peer-urls, waits until it has started and caught up, promotes it, and removes
+    MEMBER.
 
     The command is safe to interrupt: run it again to resume. With an output format other than simple, progress goes to
     standard error, and the new member list is printed at the end.
     """
-    old, urls = _member_id(words), _urls(peer_urls)
+    word, urls = _member_word(words), _urls(peer_urls)
     printer = settings.printer()
     simple = printer.format == "simple"
     with settings.connected() as client, redirect_stdout(sys.stdout if simple else sys.stderr):
         new = _find(client.members, urls)
+        old = member_id(client, word, unless=new.id if new else None)
         if new is None:
             if old not in {one.id for one in client.members}:
                 raise Failure(Exit.ERROR, errors.MemberNotFound.text)

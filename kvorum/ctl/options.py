@@ -229,20 +229,6 @@ class Endpoints(click.ParamType[list[str]]):
         return value if isinstance(value, list) else [e.strip() for e in str(value).split(",") if e.strip()]
 
 
-def hexadecimal(word: str) -> int:
-    """Parse a hexadecimal ID as `member list` prints it.
-
-    Raises:
-      Failure: `word` is not an unsigned 64-bit hexadecimal number. The error text is Go's.
-    """
-    wrong = "" if re.fullmatch("[0-9a-fA-F]+", word) else "invalid syntax"
-    if not wrong and int(word, 16) >= 1 << 64:
-        wrong = "value out of range"
-    if wrong:
-        raise Failure(Exit.BAD_ARGS, f'strconv.ParseUint: parsing "{word}": {wrong}')
-    return int(word, 16)
-
-
 class Command(GoFlags):
     """A command that also accepts the global flags, unless it has a flag of the same name."""
 
@@ -473,6 +459,11 @@ def _print_settings(values: dict[str, Any]) -> None:
     shown |= {"user": values["user"].partition(":")[0], "endpoints": ",".join(values["endpoints"])}
     for name, value in sorted(shown.items()):
         print(f"{environment.variables(name)[0]}={value}", file=sys.stderr)
+
+
+def given_flags(ctx: click.Context) -> dict[str, Any]:
+    """The global flags that are on the command line, with their values."""
+    return {name: ctx.find_root().obj[name] for name in ctx.meta.get(_FLAGS_GIVEN, ())}
 
 
 def is_given(name: str) -> bool:

@@ -11,10 +11,12 @@ import sys
 import textwrap
 import time
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import click
 
 from kvorum import errors
+from kvorum.ctl import keyboard
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Duration, Settings, is_given, with_settings
@@ -25,6 +27,7 @@ from kvorum.overview.tables import Table, View, view
 HOME, REST_OF_LINE, REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
 ONCE_SECONDS = 1.0
 """Rates need two surveys. This is the time between them for --once, unless --interval is given."""
+NAME_COLUMNS_MIN = 8
 ANSWER_SECONDS_MAX = 1.0
 """A member that takes longer to respond is shown as unreachable."""
 
@@ -36,7 +39,7 @@ ANSWER_SECONDS_MAX = 1.0
 @click.option("--interval", default="2s", type=Duration(), help="Time between two refreshes.  [default: 2s]")
 @with_settings
 def top(settings: Settings, once: bool, interval: float) -> None:
-    """Shows the members, their load, and the busiest users, addresses and key prefixes until interrupted. With
+    """Shows the members, their load, and the busiest users, addresses and key prefixes. Press q to quit. With
     authentication, only root sees the users, addresses and prefixes. Problems are listed first; `check health` prints
     their remedies. With `-w json` it prints once. When it prints only once, it exits with 1 if a member is unreachable
     or belongs to another cluster.
@@ -60,7 +63,8 @@ def top(settings: Settings, once: bool, interval: float) -> None:
     settings.printer().refuse("fields", "protobuf", "table")
     as_json = settings.write_out == "json"
     refresh = sys.stdout.isatty() and not once and not as_json
-    with Connections(settings, min(ANSWER_SECONDS_MAX, settings.command_timeout)) as connections:
+    with ExitStack() as stack:
+        connections = stack.enter_context(Connections(settings, min(ANSWER_SECONDS_MAX, settings.command_timeout)))
         surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES, callers=True)
         before = _survey(surveyor)
         pause = interval if is_given("interval") else ONCE_SECONDS
@@ -72,8 +76,8 @@ def top(settings: Settings, once: bool, interval: float) -> None:
         if refresh:
             pause = min(ONCE_SECONDS, interval)
             _draw(["asking the members ..."])
-        while True:
-            time.sleep(pause)
+        typed = stack.enter_context(keyboard.keys(refresh))  # after any prompt for a password
+        while b"q" not in typed(pause).lower():
             now, shown = _next(surveyor, before, settings.hex)
             if not refresh:
                 print("\n".join(shown), flush=True)
@@ -125,9 +129,12 @@ def lines(view: View, width: int, time: str) -> Iterator[str]:
 
 
 def layout(table: Table, width: int) -> Iterator[str]:
-    """Lay out a table. If it is too wide, the gaps shrink first, and then the first column is truncated."""
+    """Lay out a table. If it is too wide, the gaps and the first column shrink, and then the last ones go."""
     rows = [table.header, *table.rows]
     widths = [max(len(row[at]) for row in rows) for at in range(len(table.header))]
+    while len(widths) > 1 and min(widths[0], NAME_COLUMNS_MIN) + sum(widths[1:]) + len(widths) - 1 > width:
+        widths.pop()
+    rows = [row[: len(widths)] for row in rows]
     gap = "  " if sum(widths) + 2 * (len(widths) - 1) <= width else " "
     first = max(min(widths[0], width - sum(widths[1:]) - len(gap) * (len(widths) - 1)), 1)
     for row in rows:

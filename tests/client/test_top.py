@@ -5,9 +5,11 @@ from __future__ import annotations
 import json
 import os
 import pty
+import select
 import signal
 import subprocess
 import sys
+import termios
 
 import pytest
 
@@ -174,3 +176,27 @@ def test_on_a_terminal_it_refreshes_in_place_until_it_is_interrupted(node: FakeN
         finally:
             process.kill()
             os.close(master)
+
+
+@pytest.mark.parametrize("width", [5, 20, 40, 60])
+def test_a_narrow_terminal_loses_columns_and_wraps_no_line(width: int) -> None:
+    lines = list(top.lines(example(), width, "12:00:00"))
+    assert max(map(len, lines)) <= width
+    assert width < 20 or any(line.split()[:2] == ["n1", "leader"] for line in lines)
+
+
+def test_q_quits_and_restores_the_terminal(node: FakeNode) -> None:
+    master, slave = pty.openpty()
+    mode = termios.tcgetattr(slave)
+    command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={node.address}", "top", "--interval=50ms"]
+    with Child(command, stdin=slave, stdout=slave) as process:
+        out = b""
+        while b"Cluster c1" not in out:
+            out += os.read(master, 4096)
+        os.write(master, b"q")
+        while process.poll() is None:
+            if select.select([master], [], [], 0.05)[0]:
+                os.read(master, 4096)
+        assert (process.returncode, termios.tcgetattr(slave)) == (0, mode)
+    os.close(master)
+    os.close(slave)

@@ -11,6 +11,13 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 FAILING = (
     Excepted(
         ("0.5.0",),
+        "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
+        Reason.CORRECTED,
+        "A member's name got the error of a parser of numbers. An unknown name now lists the members.",
+        "no member has the name or ID",
+    ),
+    Excepted(
+        ("0.5.0",),
         "client/test_grpc_dialing.py::test_the_default_endpoint_is_shown_with_the_port_that_responded",
         Reason.CORRECTED,
         "The default endpoint led to an etcd while kvorum was stopped. Now the command waits for kvorum.",
