@@ -25,10 +25,12 @@ from kvorum.core import browse
 from kvorum.core.browse import DiskUsage, Usage, Version
 from kvorum.ctl import archives, go_format
 from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
 from kvorum.ctl.options import Bytes, Command, Revision, Settings, with_settings
 from kvorum.sync.browse import pages
 from kvorum.undo.backups import ArchiveBackup
 from kvorum.undo.moments import SKEW_SECONDS
+from kvorum.undo.timeline import Timeline
 
 if TYPE_CHECKING:
     from kvorum.sync.client import Client
@@ -100,8 +102,9 @@ def _check_separator(separator: bytes) -> None:
 # ---- history
 
 
-@click.command("history", cls=Command, short_help="Lists the versions of a key")
-@click.argument("name", type=Bytes(), metavar="KEY")
+@click.command("history", cls=SelectingCommand, short_help="Lists the versions of a key, or the changes below a prefix")
+@key_argument
+@prefix_option
 @click.option(
     "--limit",
     default=browse.VERSIONS,
@@ -112,11 +115,22 @@ def _check_separator(separator: bytes) -> None:
 @click.option("--full", is_flag=True, help=f"Print whole values instead of their first {VALUE_BYTES} bytes.")
 @archives.options
 @with_settings
-def history(settings: Settings, name: bytes, limit: int, rev: int, full: bool, **archive: Any) -> None:
-    """Lists the puts and deletions of KEY, newest first, with their revisions and approximate times. The list ends at
-    the last compaction, unless --archive continues it. With --archive, it also works without the cluster."""
-    if not name:
-        raise errors.EmptyKey
+def history(
+    settings: Settings, one_key: bytes | None, prefix: bytes | None, limit: int, rev: int, full: bool, **archive: Any
+) -> None:
+    """Lists the puts and deletions of KEY, or of the keys under --prefix, newest first, with their revisions and
+    approximate times. The list ends at the last compaction. For one KEY, --archive continues it, and also works
+    without the cluster."""
+    try:
+        keys = selection(one_key, prefix)
+    except Failure:
+        raise errors.EmptyKey from None
+    if not keys.exact:
+        if any(archive.values()):
+            raise Failure(Exit.BAD_ARGS, "an archive's history is read for one KEY. For a prefix, use `diff --archive`")
+        _prefix_history(settings, keys.key, limit, rev, full)
+        return
+    name = keys.key
     listing = _Versions(_Output(settings, "versions"), limit, full)
     with archives.sources(settings, name, **archive) as (client, backup, live):
         if client is not None:
@@ -124,6 +138,37 @@ def history(settings: Settings, name: bytes, limit: int, rev: int, full: bool, *
         if backup is not None and not listing.more and (client is None or listing.compact_revision > 1):
             listing.add_archive(backup, name, rev, live)
     listing.end(name, rev, has_archive=backup is not None)
+
+
+def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int, full: bool) -> None:
+    out = _Output(settings, "changes")
+    header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "KEY = VALUE")
+    more = False
+    with settings.connected() as client:
+        timeline = Timeline(client, prefix, revision, None if full or out.json else VALUE_BYTES + 1)
+        for key, one in timeline:
+            if limit and out.items == limit:
+                more = True
+                break
+            if out.json:
+                out.item({"key": _base64(key), **_version_json(one)})
+            elif one.value is None:
+                out.row(header, _history_line(one.revision, _when(one), "DELETE", "-", out.text(key)))
+            else:
+                text = f"{out.text(key)} = {out.text(one.value, None if full else VALUE_BYTES)}"
+                out.row(header, _history_line(one.revision, _when(one), "PUT", one.version, text))
+    if out.json:
+        out.end(prefix=_base64(prefix), more=more, compact_revision=timeline.compact_revision)
+    elif more:
+        out.note("there are more changes; --limit 0 lists all")
+    elif timeline.compact_revision > 1:
+        out.note(f"the history before revision {timeline.compact_revision} is compacted")
+    elif not out.items:
+        out.note("no key with this prefix has been written")
+
+
+def _when(one: Version) -> str:
+    return "-" if one.time is None else times.show(one.time)
 
 
 class _Versions:
@@ -177,7 +222,7 @@ class _Versions:
             out.item(_version_json(one))
             return
         header = _history_line("REVISION", "TIME", "CHANGE", "VERSION", "VALUE")
-        when = "-" if one.time is None else times.show(one.time)
+        when = _when(one)
         if one.value is None:
             out.row(header, _history_line(one.revision, when, "DELETE", "-", ""))
         else:

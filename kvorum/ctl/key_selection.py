@@ -1,4 +1,4 @@
-"""How diff and undo name their keys: `KEY`, `--prefix PREFIX`, or `PREFIX --prefix` as for get and del."""
+"""How history, diff and undo name their keys: `KEY`, `--prefix PREFIX`, or `PREFIX --prefix` as for get and del."""
 
 from __future__ import annotations
 

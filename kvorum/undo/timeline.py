@@ -1,0 +1,135 @@
+"""The changes below a prefix, newest first.
+
+Only a watch can read them, and it goes forward. So windows of revisions are replayed from the newest to the oldest.
+They grow while they have few changes, and only their newest revisions are kept if they have too many.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from itertools import groupby
+from typing import NamedTuple, Protocol
+
+from kvorum import errors, txn
+from kvorum.core import changes
+from kvorum.core.browse import Version
+from kvorum.core.interfaces import SyncClient
+from kvorum.recipes.steps import run
+from kvorum.results import Event, PutEvent
+from kvorum.undo.reading import newest
+
+__all__: list[str] = []
+
+FIRST_WINDOW = 128
+KEPT_BYTES = 8 << 20
+"""Of a window, apart from its newest revision."""
+CHANGE_BYTES = 300
+"""What a change takes in memory beside its key and value."""
+TIMES_MAX = 1000
+PROGRESS_SECONDS = 0.25
+
+
+class WatchingClient(SyncClient, Protocol):
+    def request_progress(self) -> None: ...
+
+
+class KeyChange(NamedTuple):
+    key: bytes
+    version: Version
+
+
+class _Revision(NamedTuple):
+    number: int
+    changes: list[KeyChange]
+    size: int
+
+
+class Timeline:
+    """Iterate over it once. `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`.
+
+    Raises:
+      FutureRevision, PermissionDenied.
+    """
+
+    def __init__(self, client: WatchingClient, prefix: bytes, revision: int, value_bytes: int | None) -> None:
+        self._client = client
+        self._start, self._end = txn.prefix_range(prefix)
+        self._revision = revision
+        self._value_bytes = value_bytes
+        self.compact_revision = 0
+        """Once the iteration has ended: the changes before this revision are gone."""
+
+    def __iter__(self) -> Iterator[KeyChange]:
+        header = run(self._client, newest(self._start, self._revision))
+        last = self._revision or header.revision
+        width = FIRST_WINDOW
+        while last >= max(self.compact_revision, 1):
+            first = max(last - width + 1, self.compact_revision, 1)
+            try:
+                kept, is_whole = self._replay(first, last)
+            except errors.Compacted as error:
+                if error.compact_revision <= first:
+                    raise
+                self.compact_revision = error.compact_revision
+                continue
+            yield from self._with_times(kept[::-1])
+            if not is_whole:
+                first = kept[0].number
+                width = last - first + 1
+            elif 4 * sum(revision.size for revision in kept) < KEPT_BYTES:
+                width *= 4
+            last = first - 1
+
+    def _replay(self, first: int, last: int) -> tuple[list[_Revision], bool]:
+        """The newest revisions of the window that fit into memory, and whether those are all."""
+        kept: deque[_Revision] = deque()
+        size = 0
+        is_whole = True
+        for revision in self._revisions(first, last):
+            kept.append(revision)
+            size += revision.size
+            while size > KEPT_BYTES and len(kept) > 1:
+                size -= kept.popleft().size
+                is_whole = False
+        return list(kept), is_whole
+
+    def _revisions(self, first: int, last: int) -> Iterator[_Revision]:
+        client = self._client
+        responses = client._start_watch(self._start, {"range_end": self._end, "start_revision": first}, client.timeout)
+        try:
+            reached = 0
+            client.request_progress()
+            while reached < last:
+                try:
+                    response = responses.get(PROGRESS_SECONDS)
+                except errors.WatchTimedOut:
+                    run(client, newest(self._start))  # raises in an outage, which a watch would outwait
+                    client.request_progress()
+                    continue
+                for number, events in groupby(response.events, lambda event: event.kv.mod_revision):
+                    if number <= last:
+                        yield self._revision_of(number, list(events))
+                reached = response.revision
+        finally:
+            responses.cancel()
+
+    def _revision_of(self, number: int, events: list[Event]) -> _Revision:
+        listed = []
+        size = 0
+        for event in events:
+            kv = event.kv
+            value = kv.value[: self._value_bytes] if isinstance(event, PutEvent) else None
+            listed.append(KeyChange(kv.key, Version(number, None, value, kv.version, kv.create_revision, kv.lease)))
+            size += CHANGE_BYTES + len(kv.key) + len(value or b"")
+        return _Revision(number, listed, size)
+
+    def _with_times(self, revisions: list[_Revision]) -> Iterator[KeyChange]:
+        for start in range(0, len(revisions), TIMES_MAX):
+            some = revisions[start : start + TIMES_MAX]
+            times = self._client.call(changes.revision_times([revision.number for revision in some]))
+            for revision, time in zip(some, times, strict=True):
+                for key, version in revision.changes:
+                    yield KeyChange(key, version._replace(time=time))
