@@ -45,6 +45,7 @@ CLIENT_NEEDS = [
     "h2>=4.1",
     "prometheus-client>=0.20",
     "protobuf>=5.29",
+    "pyyaml>=6.0",
     "pyzmq>=26.0",
     "setproctitle>=1.3.2",
 ]

@@ -13,7 +13,8 @@ docs/python.md is the guide, and says what is public. The docstrings are the ref
 The package has five layers. Imports go only down, and the server uses only the lowest two (tests/test_layout.py).
 
     tools                 ctl/ (kvorumctl), migration/, backup_agent/, examples/
-    clients and recipes   sync/ and aio/, above undo/ and recipes/, which see a client through core/interfaces.py
+    clients and recipes   sync/ and aio/, above keyfiles/, undo/ and recipes/, which see a client through
+                          core/interfaces.py
     client core           core/ (logic without I/O), txn, results, transport, _grpc/
     shared libraries      backup/ (archives), overview/ (cluster health), _cli/, _http, _bbolt and small helpers
     protocol              etcd_pb2, errors, wire, json_codec, keys

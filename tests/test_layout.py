@@ -31,7 +31,7 @@ CLIENT_LAYERS = {
         "_fallback"
     ),
     "clients and recipes": (
-        "recipes undo sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
+        "recipes undo keyfiles sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
     ),
     "tools": "backup_agent migration ctl testing examples",
 }

@@ -31,39 +31,47 @@ _CHANGES |= {"delete", "passwd", "grant-role", "revoke-role", "grant-permission"
 _CHANGES |= {"enable", "disable", "grant", "revoke", "disarm", "move-leader", "make-mirror"}
 
 
-_COMMANDS = {
-    "put": "kv.put",
-    "get": "kv.get",
-    "del": "kv.delete",
-    "txn": "kv.txn_command",
-    "compaction": "kv.compaction",
-    "compact": "kv.compaction",
-    "watch": "watch.watch",
-    "lock": "lease.lock",
-    "elect": "lease.elect",
-    "top": "top.top",
-    "defrag": "cluster.defrag",
-    "move-leader": "cluster.move_leader",
-    "ls": "browse.ls",
-    "du": "browse.du",
-    "history": "browse.history",
-    "diff": "undo.diff",
-    "undo": "undo.undo",
-    "make-mirror": "mirror.make_mirror",
-    "migrate": "migrate.migrate",
-    "lease": "lease.lease",
-    "endpoint": "cluster.endpoint",
-    "member": "member.member",
-    "alarm": "cluster.alarm",
-    "downgrade": "cluster.downgrade",
-    "snapshot": "snapshot.snapshot",
-    "backup": "backup.backup",
-    "check": "check.check",
-    "auth": "users.auth",
-    "user": "users.user",
-    "role": "users.role",
+_SECTIONS = {
+    "Keys": {
+        "put": "kv.put",
+        "get": "kv.get",
+        "del": "kv.delete",
+        "edit": "edit.edit",
+        "txn": "kv.txn_command",
+        "watch": "watch.watch",
+        "ls": "browse.ls",
+        "du": "browse.du",
+        "export": "files.export",
+        "import": "files.import_keys",
+    },
+    "History": {
+        "history": "browse.history",
+        "diff": "undo.diff",
+        "undo": "undo.undo",
+        "compaction": "kv.compaction",
+        "compact": "kv.compaction",
+    },
+    "Leases and locks": {"lease": "lease.lease", "lock": "lease.lock", "elect": "lease.elect"},
+    "Cluster": {
+        "top": "top.top",
+        "check": "check.check",
+        "endpoint": "cluster.endpoint",
+        "member": "member.member",
+        "move-leader": "cluster.move_leader",
+        "alarm": "cluster.alarm",
+        "defrag": "cluster.defrag",
+        "downgrade": "cluster.downgrade",
+    },
+    "Backups and copies": {
+        "snapshot": "snapshot.snapshot",
+        "backup": "backup.backup",
+        "migrate": "migrate.migrate",
+        "make-mirror": "mirror.make_mirror",
+    },
+    "Access": {"auth": "users.auth", "user": "users.user", "role": "users.role"},
 }
-"""Each with its module and its name there, in the order of --help."""
+"""The commands in the order of --help, each with its module and its name there."""
+_COMMANDS = {name: place for section in _SECTIONS.values() for name, place in section.items()}
 
 
 class _Commands(UserDict[str, Any]):
@@ -77,9 +85,19 @@ class _Commands(UserDict[str, Any]):
         return found
 
 
+class _Program(Group):
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        sections = {title: list(section) for title, section in _SECTIONS.items()}
+        sections["Other"] = [name for name in self.commands if name not in _COMMANDS]
+        width = max(map(len, self.commands))
+        for title, names in sections.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), self.commands[name].get_short_help_str()) for name in names])
+
+
 @click.group(
     "kvorumctl",
-    cls=Group,
+    cls=_Program,
     params=global_options(top=True),
     commands=_Commands(_COMMANDS),
     context_settings={"help_option_names": ["-h", "--help"]},

@@ -151,6 +151,7 @@ def test_the_client_alone_needs_no_compiler(clone: Path, commands: Path) -> None
             "kvorum",
             "prometheus_client",
             "protobuf",
+            "PyYAML",
             "pyzmq",
             "setproctitle",
         ]

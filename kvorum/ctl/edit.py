@@ -1,0 +1,132 @@
+"""The command edit: changes one value in the user's editor.
+
+The copy is in the user's state directory, which outlives a reboot. It is deleted only when the cluster has
+acknowledged the write, or when it has no changes. So no crash, conflict or outage loses an edit.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import click
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum._printable import printable
+from kvorum.ctl import advice, plans
+from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.options import Bytes, Command, Settings, with_settings
+from kvorum.keyfiles import editing
+from kvorum.recipes.steps import run
+from kvorum.sync.client import Client
+
+
+@click.command("edit", cls=Command, short_help="Opens the value of a key in your editor")
+@click.argument("name", type=Bytes(), metavar="KEY")
+@with_settings
+def edit(settings: Settings, name: bytes) -> None:
+    """Opens the value of KEY in $VISUAL or $EDITOR, and saves it unless somebody else has changed the key meanwhile. A
+    missing key is created.
+
+    The key keeps its lease. If the value had no final newline, the one that an editor adds is removed. If the value
+    cannot be saved, it stays in a file, which the error names.
+    """
+    settings.ignore_format()
+    editor = _editor()
+    with settings.connected() as client:
+        before = next(iter(client.get_response(name).kvs), pb.KeyValue(key=name))
+        _check_permission(client, before)
+        copy = _write_copy(before)
+        status = _run_editor(editor, copy)
+        value = _read_copy(copy, before.value)
+        if value == before.value:
+            shutil.rmtree(copy.parent)
+            if status:
+                raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}, and nothing was changed")
+            print("Nothing was changed. (An editor with its own window needs a flag such as --wait.)", file=sys.stderr)
+            return
+        try:
+            if status:
+                raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}")
+            run(client, editing.save(name, value, before.mod_revision))
+        except (Failure, errors.KvorumError) as error:
+            doubt = " It may have been saved." if isinstance(error, errors.Ambiguous) else ""
+            raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_rescue(copy, value, before)}") from None
+        except KeyboardInterrupt:
+            print(f"\nInterrupted. It may have been saved.\n{_rescue(copy, value, before)}", file=sys.stderr)
+            raise
+    shutil.rmtree(copy.parent)
+    print("OK")
+
+
+def _editor() -> str:
+    for variable in "VISUAL", "EDITOR":
+        if editor := os.environ.get(variable, "").strip():
+            return editor
+    if sys.stdin is not None and sys.stdin.isatty():
+        for editor in "editor", "vi", "nano":
+            if shutil.which(editor):
+                return editor
+    raise Failure(Exit.ERROR, "no editor is set: name one in the variable EDITOR, as in `export EDITOR=nano`")
+
+
+def _check_permission(client: Client, kv: pb.KeyValue) -> None:
+    """Before the user has typed anything. Without comparisons, the failure branch is checked but does not run."""
+    try:
+        client.transaction(failure=[txn.put(kv.key, b"")])
+    except errors.PermissionDenied as error:
+        raise Failure(Exit.ERROR, f'{error.text}: the user may not write "{printable(kv.key, 1000)}"') from None
+
+
+def _write_copy(kv: pb.KeyValue) -> Path:
+    """It is named after the key's last level, from which editors choose the syntax."""
+    name = re.sub(r"[^\w.-]", "_", printable(kv.key.rpartition(b"/")[2][-60:]), flags=re.ASCII).lstrip(".-")
+    home = plans.state_directory()
+    try:
+        home.mkdir(mode=0o700, parents=True, exist_ok=True)
+        copy = Path(tempfile.mkdtemp(prefix="edit-", dir=home), name or "value")
+        copy.write_bytes(kv.value)
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot write to {home}: {error.strerror}. XDG_STATE_HOME selects its place") from None
+    return copy
+
+
+def _run_editor(editor: str, copy: Path) -> int:
+    """As in git, the shell splits the variable. Ctrl-C belongs to the editor."""
+    command = [editor, str(copy)] if shutil.which(editor) else ["sh", "-c", f'{editor} "$@"', "sh", str(copy)]
+    handler = signal.signal(signal.SIGINT, lambda *_: None)
+    try:
+        return subprocess.run(command, check=False).returncode
+    except OSError as error:
+        shutil.rmtree(copy.parent)
+        raise Failure(Exit.IO, f"cannot start the editor ({editor}): {error.strerror}") from None
+    finally:
+        signal.signal(signal.SIGINT, handler)
+
+
+def _read_copy(copy: Path, original: bytes) -> bytes:
+    try:
+        value = copy.read_bytes()
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot read {copy}: {error.strerror}. Nothing was changed") from None
+    if original.endswith(b"\n") or not value.endswith(b"\n"):
+        return value
+    if value.endswith(b"\r\n") and not original.endswith(b"\r"):
+        return value[:-2]
+    return value[:-1]
+
+
+def _rescue(copy: Path, value: bytes, before: pb.KeyValue) -> str:
+    """The printed command stores the file as it is, so the editor's newline is cut off."""
+    os.truncate(copy, len(value))
+    flags = ["--ignore-lease"] if before.lease else []
+    put: list[str | bytes] = ["put", *flags, "--", before.key]
+    command = f"{advice.command(*put)} < {advice.quoted(str(copy))}" if value else advice.command(*put, "")
+    return f"Your edit is kept in {copy}. To store it in place of the present value, run:\n  {command}"

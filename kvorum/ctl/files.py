@@ -1,0 +1,224 @@
+"""The commands export and import (docs/files.md). Their logic is in kvorum/keyfiles/ and kvorum/undo/."""
+
+from __future__ import annotations
+
+import gc
+import sys
+from pathlib import Path
+
+import click
+
+from kvorum._cli import progress, times
+from kvorum._printable import printable
+from kvorum.ctl import advice, plans
+from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.key_selection import SelectingCommand
+from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
+from kvorum.ctl.options import Bytes, Command, Settings, with_settings
+from kvorum.ctl.plans import key_count
+from kvorum.keyfiles import reading
+from kvorum.keyfiles.exporting import Export
+from kvorum.keyfiles.tree import FileError
+from kvorum.overview.addresses import is_etcd
+from kvorum.recipes.steps import run
+from kvorum.undo.importing import ImportPlan, Wanted
+from kvorum.undo.reading import newest
+
+DIFFERS = 10
+"""The exit code of --exit-code. The lower ones are errors."""
+
+_IMPORT = plans.Wording(
+    "import",
+    "Importing",
+    {
+        "lease-live": "they belong to a live lease, as a lock or a registration does. --live-leases overwrite updates "
+        "or deletes them too",
+        "lease-ended": "their lease has ended",
+        "conflict": "somebody else has changed them",
+    },
+)
+
+
+def _note(text: str) -> None:
+    print(f"Note: {text}", file=sys.stderr, flush=True)
+
+
+def _note_leases(count: int) -> None:
+    if count:
+        _note(f"{key_count(count)} with a lease left out, because an import makes keys permanent. See --with-leases")
+
+
+# ---- export
+
+
+@click.command("export", cls=SelectingCommand, short_help="Prints the keys below a prefix as JSON or YAML")
+@click.argument("argument", type=Bytes(), required=False, metavar="[PREFIX]")
+@click.option("--prefix", type=Bytes(), help="The same as PREFIX.  [default: all keys]")
+@click.option(
+    "--format", type=click.Choice(["json", "yaml"], case_sensitive=False), default="json", help="[default: json]"
+)
+@click.option("--rev", "moment", type=RevisionOrTime(), help=f"Export this revision, or {times.HELP}.")
+@click.option("--with-leases", is_flag=True, help="Include the keys that have a lease, but not the leases.")
+@with_settings
+def export(
+    settings: Settings,
+    argument: bytes | None,
+    prefix: bytes | None,
+    format: str,
+    moment: Moment | None,
+    with_leases: bool,
+) -> None:
+    """Prints a sorted map from the keys below PREFIX, without the prefix, to their values, all at one revision.
+    `import` reads it. Keys and values that are not UTF-8 are written in base64, and marked."""
+    if argument is not None and prefix is not None:
+        raise click.UsageError("give one prefix. To write a file, redirect the output: > FILE")
+    prefix = argument or prefix or b""
+    if settings.write_out != format:
+        settings.ignore_format()
+    with settings.connected() as client:
+        keys = Export(client, prefix, revision_of(client, moment, "--rev"), with_leases=with_leases)
+        try:
+            sys.stdout.buffer.writelines(keys.parts(format))
+            sys.stdout.buffer.flush()
+        except BrokenPipeError:
+            raise
+        except OSError as error:
+            raise Failure(Exit.IO, f"cannot write the export: {error.strerror}") from None
+    _note_leases(keys.left_out)
+    if not keys.written and not keys.left_out:
+        _note(f'no key starts with "{printable(prefix)}" at revision {keys.revision}')
+
+
+# ---- import
+
+
+@click.command("import", cls=Command, short_help="Writes the keys of a JSON or YAML file, after showing a plan")
+@click.argument("file", default="-", metavar="[FILE]")
+@click.option("--prefix", type=Bytes(), help="Put this before each key of the file, such as prod/.")
+@click.option("--prune", is_flag=True, help="Also delete the keys below --prefix that the file lacks.")
+@plans.yes_option
+@plans.dry_run_option
+@click.option("--exit-code", is_flag=True, help=f"With --dry-run: exit with {DIFFERS} if anything differs.")
+@click.option("--with-leases", is_flag=True, help="Include the keys that had a lease in etcdctl's output.")
+@click.option(
+    "--live-leases",
+    type=click.Choice(["skip", "overwrite"]),
+    default="skip",
+    help="Leave a key that has a lease as it is (skip), or update and prune it like any other (overwrite). An update "
+    "keeps the lease.  [default: skip]",
+)
+@plans.skip_conflicts_option
+@plans.state_file_option
+@click.option("--restart", is_flag=True, help="Discard an unfinished import, and make a new plan.")
+@with_settings
+def import_keys(
+    settings: Settings,
+    file: str,
+    prefix: bytes | None,
+    prune: bool,
+    yes: bool,
+    dry_run: bool,
+    exit_code: bool,
+    with_leases: bool,
+    live_leases: str,
+    skip_conflicts: bool,
+    state_file: str | None,
+    restart: bool,
+) -> None:
+    """Creates and updates keys so that they have the values in FILE, or in standard input. Shows the plan and asks
+    first.
+
+    The file is a map in JSON or YAML, as `export` writes it, whose nested levels are joined with /. It can also be the
+    output of `consul kv export` or `etcdctl get -w json`. The import stops at a key that has changed since the plan.
+    If it needs several transactions, it can be interrupted, and the same command resumes it.
+    """
+    out = plans.Output(settings)
+    if prune and prefix is None:
+        raise Failure(Exit.BAD_ARGS, "--prune needs --prefix. To prune the whole store, give --prefix ''")
+    if exit_code and not dry_run:
+        raise Failure(Exit.BAD_ARGS, "--exit-code needs --dry-run")
+    if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
+        gc.disable()
+        click.get_current_context().call_on_close(gc.enable)
+    content = _read(file, prefix or b"", with_leases)
+    if prune and not content.values:
+        raise Failure(Exit.INVALID_INPUT, "the file has no keys, so it does not prune. To delete all, use `del`")
+    wanted = Wanted(prefix or b"", content.values, prune, live_leases == "overwrite", frozenset(content.leased))
+    with settings.connected() as client:
+        path = None
+        if not dry_run:
+            cluster_id = run(client, newest(wanted.guarded.start)).cluster_id
+            path = _state_file(state_file, cluster_id, wanted)
+        with ImportPlan(client, path) as plan:
+            with progress.clock("Planning"):
+                plan.prepare(wanted, restart)
+            _print_plan(out, plan, wanted, whole=dry_run)
+            if dry_run:
+                raise click.exceptions.Exit(DIFFERS if exit_code and (plan.remaining or plan.withheld) else Exit.OK)
+            if plan.remaining and not yes:
+                plans.confirm(has_read_stdin=file == "-")
+            _apply(out, plan, wanted, skip_conflicts, has_undo=not is_etcd(client.hello()))
+
+
+def _read(file: str, prefix: bytes, with_leases: bool) -> reading.Content:
+    try:
+        if file != "-":
+            with open(file, "rb") as stream:
+                raw = stream.read(reading.BYTES_MAX + 1)
+        elif sys.stdin is None or sys.stdin.isatty():
+            raise click.UsageError("give a FILE, or pipe it into standard input")
+        else:
+            raw = sys.stdin.buffer.read(reading.BYTES_MAX + 1)
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot read {file}: {error.strerror}") from None
+    try:
+        with progress.clock("Reading"):
+            content = reading.read(raw, prefix, with_leases=with_leases)
+    except FileError as error:
+        raise Failure(Exit.INVALID_INPUT, f"{'standard input' if file == '-' else file}: {error}") from None
+    _note_leases(len(content.leased))
+    if content.flagged:
+        _note(f"Consul's flags of {key_count(content.flagged)} are not imported")
+    first = next(iter(content.values), b"")
+    if prefix[-1:].isalnum() and first[len(prefix) : len(prefix) + 1].isalnum():
+        warn(f'the prefix does not end with a separator, so the first key is "{printable(first, 100)}"')
+    return content
+
+
+def _state_file(given: str | None, cluster_id: int, wanted: Wanted) -> Path:
+    if given:
+        return Path(given)
+    path = plans.state_file("import", cluster_id, wanted.keys)
+    plans.make_directory(path.parent)
+    return path
+
+
+def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: bool) -> None:
+    if plan.replaced_revision:
+        warn(f"this plan replaces that of an unfinished import, which began at revision {plan.replaced_revision}")
+    title = "Resuming the import" if plan.resumed else "Import"
+    place = f' into "{out.text(wanted.prefix)}"' if wanted.prefix else ""
+    title += f" of {key_count(len(wanted.values))}{place} at revision {plan.base_revision}:"
+    plans.print_plan(out, plan, _IMPORT, title, whole=whole)
+
+
+def _apply(out: plans.Output, plan: ImportPlan, wanted: Wanted, skip_conflicts: bool, *, has_undo: bool) -> None:
+    after_conflict = (
+        "To leave such keys alone, repeat the command with --skip-conflicts. To make a new plan that includes them, "
+        "repeat it with --restart."
+    )
+    plans.apply(plan, _IMPORT, skip_conflicts, resume="To resume it, repeat the command", after_conflict=after_conflict)
+    keys, revision = wanted.keys, str(plan.base_revision)
+    prefix = [b"--prefix=" + keys.key] if keys.key.startswith(b"-") else ["--prefix", keys.key]
+    if has_undo:
+        selected = ["--to-revision", revision, "--", keys.key] if keys.exact else [*prefix, "--to-revision", revision]
+        leases = ["--live-leases", "overwrite"] if plan.writes_leased_keys else []
+        command = advice.command("undo", *leases, *selected)
+        plans.print_result(out, plan, f"To revert this, run:\n  {command}", undo=command)
+    else:
+        command = advice.command("export", *prefix, "--rev", revision)
+        plans.print_result(out, plan, f"`undo` needs kvorum. This prints the keys as they were:\n  {command}")
+    if plan.withheld:
+        raise Failure(
+            Exit.ERROR, f"{key_count(plan.withheld)} of the file not written: {_IMPORT.reasons['lease-live']}"
+        )

@@ -1,0 +1,6 @@
+"""Keys as files: the formats of `kvorumctl export` and `import` (docs/files.md).
+
+    keys ──▶ writing ──▶ JSON or YAML ──▶ json_tree, yaml_tree ──▶ tree ──▶ reading, dumps ──▶ keys
+
+The plan of an import is in kvorum.undo.importing. Private (docs/python.md).
+"""

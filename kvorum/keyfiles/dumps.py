@@ -1,0 +1,84 @@
+"""Reads the keys from the output of `consul kv export` and of `etcdctl get -w json`. Pure.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar, from_base64
+
+__all__: list[str] = []
+
+
+class Entry(NamedTuple):
+    line: int
+    key: bytes
+    value: bytes
+    has_lease: bool = False
+    has_flags: bool = False
+
+
+def _fields(node: Node | None) -> dict[str | bytes, Node]:
+    fields: dict[str | bytes, Node] = {}
+    for key, value in node.pairs if isinstance(node, Map) else []:
+        if fields.setdefault(key.text, value) is not value:
+            raise FileError(key.line, f"the field {key.text!r} is repeated")
+    return fields
+
+
+def _text(fields: dict[str | bytes, Node], name: str, default: str) -> str:
+    node = fields.get(name)
+    if node is None:
+        return default
+    if not isinstance(node, Scalar) or not isinstance(node.text, str):
+        raise FileError(node.line, f'"{name}" must be text or a number')
+    return node.text
+
+
+def _names(node: Node) -> set[str | bytes]:
+    return {key.text for key, _ in node.pairs} if isinstance(node, Map) else set()
+
+
+def is_etcdctls(root: Map) -> bool:
+    if not root.pairs or len(root.pairs) > 4 or not _names(root) <= {"header", "kvs", "more", "count"}:
+        return False
+    header = next((_names(value) for key, value in root.pairs if key.text == "header"), set())
+    return bool(header & {"cluster_id", "member_id", "raft_term"}) or ("kvs" in _names(root) and "revision" in header)
+
+
+def etcdctl_entries(root: Map) -> Iterator[Entry]:
+    response = _fields(root)
+    kvs = response.get("kvs", Items(root.line, []))
+    if not isinstance(kvs, Items):
+        raise FileError(kvs.line, '"kvs" must be a list')
+    is_count_only = not kvs.items and _text(response, "count", "0") != "0"
+    if _text(response, "more", "false") != "false" or is_count_only:
+        raise FileError(0, "this output of etcdctl lacks keys of its range: get them without --limit and --count-only")
+    if kvs.items and not any("value" in _names(kv) for kv in kvs.items):
+        raise FileError(
+            0,
+            "this output of etcdctl has no values, as with --keys-only. If all values are empty, use "
+            "`kvorumctl export`, which also works on etcd",
+        )
+    for kv in kvs.items:
+        fields = _fields(kv)
+        if "key" not in fields:
+            raise FileError(kv.line, 'an element of "kvs" has no "key"')
+        key = from_base64(kv.line, _text(fields, "key", ""))
+        value = from_base64(kv.line, _text(fields, "value", ""))
+        yield Entry(kv.line, key, value, has_lease=_text(fields, "lease", "0") != "0")
+
+
+def consul_entries(root: Items) -> Iterator[Entry]:
+    for item in root.items:
+        fields = _fields(item)
+        if not {"key", "value"} <= fields.keys():
+            raise FileError(item.line, "the file must be a map from keys to values, or a list from `consul kv export`")
+        if "flags" not in fields:  # a hand-written list would have plain values, and some of them look like base64
+            raise FileError(item.line, '`consul kv export` also writes "flags". For plain values, write a map')
+        key = _text(fields, "key", "").encode(errors="surrogatepass")
+        value = from_base64(item.line, _text(fields, "value", ""))
+        yield Entry(item.line, key, value, has_flags=_text(fields, "flags", "0") != "0")

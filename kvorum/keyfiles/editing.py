@@ -1,0 +1,48 @@
+"""Saves an edited value, unless somebody else has changed the key since it was read.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.recipes.steps import Steps
+from kvorum.undo.results import name
+
+__all__: list[str] = []
+
+
+class Changed(errors.Refused):
+    """`revision` is the key's present mod revision, or 0 if it does not exist."""
+
+    code = errors.Code.FAILED_PRECONDITION
+
+    def __init__(self, key: bytes, expected_revision: int, revision: int) -> None:
+        if not revision:
+            what = f"deleted the key {name(key)}, or its lease has ended"
+        elif expected_revision:
+            what = f"changed the key {name(key)} at revision {revision}"
+        else:
+            what = f"created the key {name(key)} at revision {revision}"
+        super().__init__(f"nothing was written, because somebody else has {what}")
+        self.revision = revision
+
+
+def save(key: bytes, value: bytes, mod_revision: int) -> Steps[int]:
+    """The key keeps its lease. A `mod_revision` of 0 creates it. Returns the new revision, or raises Changed."""
+    return _write(key, txn.put(key, value, ignore_lease=bool(mod_revision)), mod_revision)
+
+
+def delete(key: bytes, mod_revision: int) -> Steps[int]:
+    return _write(key, txn.delete(key), mod_revision)
+
+
+def _write(key: bytes, operation: pb.RequestOp, mod_revision: int) -> Steps[int]:
+    request = api.transaction([txn.mod(key) == mod_revision], [operation], [txn.get(key, keys_only=True)])
+    response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+    if not response.succeeded:
+        kvs = response.responses[0].response_range.kvs
+        raise Changed(key, mod_revision, kvs[0].mod_revision if kvs else 0)
+    return response.header.revision

@@ -1,0 +1,140 @@
+"""Turns the bytes of a file into keys and values. It checks the whole file before it returns any. Pure.
+
+Private (docs/python.md).
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kvorum._printable import printable
+from kvorum.keyfiles import dumps, json_tree, tree, yaml_tree
+from kvorum.keyfiles.dumps import Entry
+from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar
+
+__all__: list[str] = []
+
+BYTES_MAX = 1 << 30
+"""Of the file, and of its keys and values once the levels are joined and the aliases expanded."""
+SEPARATOR = b"/"
+
+
+class Content(NamedTuple):
+    values: dict[bytes, bytes]
+    """By their whole keys, in order."""
+    leased: list[bytes]
+    """The keys that are left out because they had a lease."""
+    flagged: int
+    """The number of keys whose Consul flags are lost."""
+
+
+def read(raw: bytes, prefix: bytes, *, with_leases: bool = False) -> Content:
+    """Raises FileError."""
+    if len(raw) > BYTES_MAX:
+        raise FileError(0, f"the file is larger than {BYTES_MAX >> 20:,} MiB: split it")
+    lines: dict[bytes, int] = {}
+    values: dict[bytes, bytes] = {}
+    leased = []
+    flagged = size = 0
+    for entry in _entries(_parse(_decode(raw))):
+        key = prefix + entry.key
+        if not key:
+            raise FileError(entry.line, "the key is empty. It stands for the prefix itself, so it needs --prefix")
+        if key in lines:
+            raise _duplicate(entry.key, entry.line, lines[key])
+        lines[key] = entry.line
+        size += len(key) + len(entry.value)
+        if size > BYTES_MAX:
+            raise FileError(entry.line, f"the keys and values add up to more than {BYTES_MAX >> 20:,} MiB")
+        flagged += entry.has_flags
+        if entry.has_lease and not with_leases:
+            leased.append(key)
+        else:
+            values[key] = entry.value
+    return Content({key: values[key] for key in sorted(values)}, leased, flagged)
+
+
+def _decode(raw: bytes) -> str:
+    """Both formats write a carriage return within a value as an escape, so each real one belongs to a line break."""
+    encoding = json.detect_encoding(raw)
+    try:
+        text = raw.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = bytes(error.object[: error.start]).decode(encoding, "replace").count("\n") + 1
+        if error.end == len(error.object):
+            raise FileError(line, "the file ends within a character, so it is incomplete") from None
+        raise FileError(line, "the text is not valid UTF-8 or UTF-16: save the file as UTF-8") from None
+    text = text.lstrip("\ufeff").removesuffix("\x1a").replace("\r\n", "\n").replace("\r", "\n")
+    return text if text.endswith("\n") else text + "\n"
+
+
+def _parse(text: str) -> Node:
+    root = _json_or_flow_yaml(text) if json_tree.begins_like_json(text) else yaml_tree.parse(text)
+    if root is None:
+        raise FileError(0, "the file is empty")
+    return root
+
+
+def _json_or_flow_yaml(text: str) -> Node | None:
+    """YAML would accept many mistakes in JSON, and read other keys. So it is tried only without any double quotes."""
+    if '"' in text:
+        return json_tree.parse(text)
+    return yaml_tree.parse(text)
+
+
+def _entries(root: Node) -> Iterator[Entry]:
+    if isinstance(root, Scalar):
+        raise FileError(root.line, "the file must be a map in JSON or YAML, with lines such as `key: value`")
+    if isinstance(root, Items):
+        return dumps.consul_entries(root)
+    if dumps.is_etcdctls(root):
+        return dumps.etcdctl_entries(root)
+    return _flattened(root, b"", 1)
+
+
+def _flattened(node: Map, parent: bytes, depth: int) -> Iterator[Entry]:
+    if depth > tree.DEPTH_MAX:  # through aliases
+        raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
+    levels: dict[bytes, int] = {}
+    for name, child in node.pairs:
+        key = parent + _key(name)
+        if key in levels:
+            raise _duplicate(key, name.line, levels[key])
+        levels[key] = name.line
+        if isinstance(child, Scalar):
+            yield Entry(name.line, key, _encoded(child))
+        elif isinstance(child, Items):
+            problem = f'the value of "{printable(key, 100)}" is a list, but a value is text: write it as a string'
+            raise FileError(child.line, problem)
+        elif (binary := _binary_value(child)) is not None:
+            yield Entry(name.line, key, binary)
+        else:
+            yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1)
+
+
+def _key(name: Scalar) -> bytes:
+    if isinstance(name.text, str) and name.text.startswith(tree.BINARY_KEY):
+        return tree.from_base64(name.line, name.text.removeprefix(tree.BINARY_KEY))
+    return _encoded(name)
+
+
+def _binary_value(node: Map) -> bytes | None:
+    match node.pairs:
+        case [(Scalar(text=tree.BINARY_VALUE), Scalar(line, text))]:
+            return tree.from_base64(line, text)
+    return None
+
+
+def _encoded(scalar: Scalar) -> bytes:
+    if isinstance(scalar.text, bytes):
+        return scalar.text
+    try:
+        return scalar.text.encode()
+    except UnicodeEncodeError:
+        raise FileError(scalar.line, "an escape is only half of a surrogate pair, and so no character") from None
+
+
+def _duplicate(key: bytes, line: int, first_line: int) -> FileError:
+    return FileError(line, f'the key "{printable(key, 100)}" is a duplicate of that in line {first_line}')

@@ -1,0 +1,148 @@
+"""Files as people write and save them."""
+
+import pytest
+
+from kvorum.keyfiles import reading, tree, yaml_tree
+from kvorum.keyfiles.tree import FileError
+
+YAML = """\
+# Production
+---
+db:
+  url: postgres://é:5432  # the primary
+  tls: no
+  version: 1.10
+pin: 0123
+since: 2026-12-31
+empty:
+nothing: null
+motd: |
+  two
+  lines
+"""
+JSON = """\
+// Production
+{"db": {"url": "postgres://é:5432", "tls": "no", "version": 1.10},
+ "pin": 0123, "since": "2026-12-31", "empty": "", "nothing": null, /* shown at login */
+ "motd": "two\\nlines\\n",
+}
+"""
+VALUES = {
+    b"db/tls": b"no",
+    b"db/url": "postgres://é:5432".encode(),
+    b"db/version": b"1.10",
+    b"empty": b"",
+    b"motd": b"two\nlines\n",
+    b"nothing": b"null",
+    b"pin": b"0123",
+    b"since": b"2026-12-31",
+}
+HEADER = '{"header":{"cluster_id":1,"member_id":2,"revision":9,"raft_term":2}'
+
+
+def read(text, **options):
+    return reading.read(text if isinstance(text, bytes) else text.encode(), b"", **options)
+
+
+@pytest.mark.parametrize("text", [YAML, JSON], ids=["yaml", "json"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-16-le", "utf-32"])
+def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
+    for newline in "\n", "\r\n", "\r":
+        for variant in text, text.rstrip(), f"\n{text}\n\n":
+            assert list(read(variant.replace("\n", newline).encode(encoding)).values.items()) == list(VALUES.items())
+
+
+@pytest.mark.parametrize(
+    ("text", "values"),
+    [
+        ("a: &x {b: 1, c: 2}\nd:\n  <<: *x\n  c: 3\n", {"a/b": "1", "a/c": "2", "d/b": "1", "d/c": "3"}),
+        ("a/:\n  b: 1\na: 2\nc: {}\n---\n", {"a": "2", "a/b": "1"}),
+        ("{a: 1}", {"a": "1"}),
+        ('"<<": !!str 1', {"<<": "1"}),
+        ('{"a": "\\ud83d\\ude00", "b": true, "c": 1E3}', {"a": "😀", "b": "true", "c": "1E3"}),
+        ('{"header": {"revision": 5}}', {"header/revision": "5"}),
+        (
+            '[{"key": "a/", "flags": 0, "value": ""}, {"key": "a/b", "flags": 0, "value": "MQ=="}]',
+            {"a/": "", "a/b": "1"},
+        ),
+        (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}', {"a": "1", "b": ""}),
+        (HEADER + "}", {}),
+        ("{}", {}),
+    ],
+)
+def test_forms(text, values):
+    assert read(text).values == {key.encode(): value.encode() for key, value in values.items()}
+
+
+def test_what_a_dump_loses_is_counted():
+    dump = HEADER + ',"kvs":[{"key":"YQ==","value":"MQ==","lease":7}],"count":1}'
+    assert read(dump) == ({}, [b"a"], 0)
+    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0)
+    assert read('[{"key": "a", "flags": 42, "value": ""}]').flagged == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("", "the file is empty"),
+        ("\ufeff# nothing\n---\n", "the file is empty"),
+        ("a: 1\nb: 2\na: 3\n", 'line 3: the key "a" is a duplicate of that in line 1'),
+        ("a/b: 1\na:\n  b: 2\n", 'line 3: the key "a/b" is a duplicate of that in line 1'),
+        ("a:\n  b: 1\na:\n  c: 2\n", 'line 3: the key "a" is a duplicate'),
+        ('{"a": 1,\n "a": 2}', "line 2: .* duplicate"),
+        ('{"a": "1",\n"b": "2",\n  "a": "3",\n"c": "4"}', "line 3: .* duplicate of that in line 1"),
+        ('{"a": 1,\n "b": ', "line 2: the file ends too early"),
+        ('{"a": 1\n "b": 2}', "line 2: expected ',' or '}'"),
+        ('{"a": "1,\n "b": 2}', "line 1: a string lacks its closing quote"),
+        ('{"a": "C:\\dir"}', "line 1: a backslash"),
+        ('{"a": "\\ud800"}', "line 1: .* surrogate"),
+        ('{"a": 1}\n{"b": 2}', "line 2: more text"),
+        ('{"a": {"$base64": "*"}}', "line 1: .* not base64"),
+        ('{"": 1}', "line 1: the key is empty"),
+        ('a: 1\nb: "cut', "line 2: not valid YAML"),
+        ("a:\n\tb: 1\n", "line 2: .* not tabs"),
+        ("a: 1\n---\nb: 2\n", "line 3: a second YAML document"),
+        ("a:\n  - 1\n", 'line 2: the value of "a" is a list'),
+        ("a: !vault x\n", "line 1: the tag '!vault'"),
+        ("a: {{ name }}\n", "line 1: a key must be text"),
+        ("a: &x\n  b: *x\n", "line 2: .* no finished anchor"),
+        ("a: 1\nb: \x1b\n", "line 2: YAML cannot have"),
+        ("A=1\nB=2\n", "line 1: the file must be a map"),
+        ("- key: a\n  value: test\n", 'line 1: .* "flags"'),
+        (b"a: 1\nb: caf\xe9\n", "line 2: .* save the file as UTF-8"),
+        ("a: 1\nb: 2".encode("utf-16")[:-1], "line 2: the file ends within a character"),
+        (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="}],"more":true,"count":2}', "--limit"),
+        (HEADER + ',"count":2}', "--count-only"),
+        (HEADER + ',"kvs":[{"key":"YQ=="}],"count":1}', "--keys-only"),
+        pytest.param('{"a":' * 10_000, "more than 32 levels", id="deep JSON"),
+        pytest.param("a: " + "[" * 100, "more than 32 levels", id="deep YAML"),
+    ],
+)
+def test_a_mistake_is_named_with_its_line(text, problem):
+    with pytest.raises(FileError, match=problem):
+        read(text)
+
+
+def test_aliases_cannot_multiply_the_file():
+    levels = [f"l{n}: &l{n} {{{', '.join(f'k{k}: *l{n - 1}' for k in range(9))}}}" for n in range(1, 12)]
+    with pytest.raises(FileError, match="the aliases repeat more than"):
+        read("\n".join(["l0: &l0 x", *levels]))
+    with pytest.raises(FileError, match="more than 32 levels"):
+        read("\n".join(["l0: &l0 x", *(f"l{n}: &l{n} {{k: *l{n - 1}}}" for n in range(1, 40))]))
+
+
+@pytest.mark.parametrize(
+    ("module", "limit", "value", "problem"),
+    [
+        (reading, "BYTES_MAX", 20, "the file is larger"),
+        (reading, "BYTES_MAX", 60, "add up to more than"),
+        (tree, "NODES_MAX", 5, "more than 5 keys and values"),
+        (yaml_tree, "ALIASED_NODES_MAX", 2, "the aliases repeat"),
+    ],
+)
+def test_limits(monkeypatch, module, limit, value, problem):
+    text = "a: &x 12345678901234567890\nb: *x\nc: *x\nd: *x\n"
+    assert len(read(text).values) == 4
+    monkeypatch.setattr(module, limit, value)
+    with pytest.raises(FileError, match=problem):
+        read(text)

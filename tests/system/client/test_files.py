@@ -1,0 +1,238 @@
+"""export, import, edit and history --prefix on a real node, through both of its ports, and on etcd."""
+
+import json
+import os
+import pty
+import random
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum import txn
+from kvorum.undo import timeline
+from tests.support import etcds, manual
+from tests.support.children import Child
+from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.commands import etcdctl, kvorumctl, kvorumctl_command
+
+pytestmark = pytest.mark.xdist_group("files")
+
+
+@pytest.fixture(autouse=True)
+def state_home(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    monkeypatch.delenv("VISUAL", raising=False)
+    return tmp_path / "state" / "kvorum"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("files"), nodes=1, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def etcd(tmp_path_factory):
+    with etcds.etcd(tmp_path_factory.mktemp("etcd")) as running:
+        yield f"http://{running.endpoints[0]}"
+
+
+@pytest.fixture(params=["native", "client URL", "etcd"])
+def endpoint(request, cluster):
+    if request.param == "etcd":
+        return request.getfixturevalue("etcd")
+    return cluster.endpoint(0) if request.param == "native" else f"http://{cluster.gateway(0)}"
+
+
+@pytest.fixture
+def client(endpoint):
+    with kvorum.client(endpoint, timeout=30) as client:
+        client.delete_prefix(b"")
+        yield client
+
+
+def ctl(endpoint, line, stdin=""):
+    return kvorumctl(endpoint, "--command-timeout=30s", *shlex.split(line), stdin=stdin.encode())
+
+
+def stored(client, prefix):
+    return {meta.key.removeprefix(prefix): value for value, meta in client.get_prefix(prefix)}
+
+
+def test_the_commands_of_the_manual(tmp_path):
+    with Cluster(tmp_path / "cluster", nodes=1) as cluster:
+        endpoint, title = cluster.endpoint(0), "Copy keys through a file"
+        for line in manual.commands(title):
+            line, _, file = line.replace("app.yaml", str(tmp_path / "app.yaml")).partition(" > ")
+            printed = ctl(endpoint, line.removeprefix("kvorumctl "))
+            assert (printed.code, printed.err) == (0, "")
+            if file:
+                Path(file).write_text(printed.out)
+        assert [printed.out.replace(f" --endpoints={endpoint}", "")] == manual.blocks(manual.section(title), "text")
+        undo = shlex.split(printed.out.splitlines()[-1])[2:]
+        assert kvorumctl(endpoint, *undo, "--yes").code == 0
+        assert ctl(endpoint, "get --prefix prod/").out == ""
+
+
+@pytest.mark.parametrize("format", ["json", "yaml"])
+def test_a_copy_has_the_same_bytes_and_a_second_import_writes_nothing(endpoint, client, format, state_home):
+    rng = random.Random(0)
+    values = {rng.randbytes(rng.randrange(4)): rng.choice([b"", b"a\n b\n", rng.randbytes(9)]) for _ in range(250)}
+    with client.pipeline() as pipeline:
+        for key, value in values.items():
+            pipeline.put(b"from/" + key, value)
+    lease = client.lease_grant(600).ID
+    for key, its_lease in ("from/leased", lease), ("to/leased", lease), ("to/extra", 0), ("to0", 0):
+        revision = client.put(key, "x", its_lease).header.revision
+    client.delete_prefix("from/")
+
+    export = ctl(endpoint, f"export --prefix from/ --format {format} --rev {revision}")
+    assert "1 key with a lease left out" in export.err
+    assert ctl(endpoint, "import --prefix to/ --prune --dry-run --exit-code", export.out).code == 10
+    assert "--yes" in ctl(endpoint, "import --prefix to/ --prune", export.out).err
+    assert ctl(endpoint, "import --prefix to/ --prune --yes", export.out).code == 0
+    assert stored(client, b"to/") == values | {b"leased": b"x"}
+
+    revision = client.get_response("to0").header.revision
+    assert ctl(endpoint, "import --prefix to/ --prune --dry-run --exit-code", export.out).code == 0
+    assert "Nothing to write" in ctl(endpoint, "import --prefix to/ --prune", export.out).out
+    outside = client.get_response("to0")
+    assert (outside.header.revision, outside.count, list(state_home.iterdir())) == (revision, 1, [])
+
+
+def test_etcdctls_output_is_imported(etcd, cluster):
+    etcdctl(etcd, "put", "dump/a", "1")
+    etcdctl(etcd, "put", "dump/b", "")
+    dump = subprocess.check_output(
+        [etcds.binary("etcdctl"), f"--endpoints={etcd}", "get", "--prefix", "dump/", "-wjson"]
+    )
+    assert ctl(cluster.endpoint(0), "import --yes", dump.decode()).code == 0
+    assert json.loads(ctl(cluster.endpoint(0), "export dump/").out) == {"a": "1", "b": ""}
+
+
+@pytest.mark.parametrize(
+    ("line", "stdin", "code", "text"),
+    [
+        ("import --prefix a/ --prune -y", "", 3, "standard input: the file is empty"),
+        ("import --prefix a/ --prune -y", "{}", 3, "does not prune"),
+        ("import --prune -y", "a: 1", 128, "--prune needs --prefix"),
+        ("import --exit-code", "a: 1", 128, "needs --dry-run"),
+        ("import missing.yaml", "", 6, "No such file"),
+        ("export --prefix a/ out.json", "", 1, "redirect the output"),
+        ("export --rev 99999999", "", 1, "after the newest revision"),
+        ("history --prefix a --archive b", "", 128, "diff --archive"),
+        ("move-leader nobody", "", 128, "no member has the name or ID 'nobody'"),
+    ],
+)
+def test_bad_arguments(cluster, line, stdin, code, text):
+    printed = ctl(cluster.endpoint(0), line, stdin)
+    assert (printed.code, printed.out) == (code, "")
+    assert text in printed.err
+
+
+def test_a_pipe_is_confirmed_at_the_terminal(cluster):
+    keyboard, terminal = pty.openpty()
+    command = kvorumctl_command(cluster.endpoint(0), "import", "--prefix", "piped/")
+    with Child(command, cwd=ROOT, stdin=subprocess.PIPE, stderr=terminal) as process:
+        process.stdin.write(b"a: 1")
+        process.stdin.close()
+        shown = b""
+        while b"[y/N]" not in shown:
+            shown += os.read(keyboard, 1000)
+        os.write(keyboard, b"y\n")
+        assert process.wait(60) == 0
+    os.close(terminal)
+    os.close(keyboard)
+    assert ctl(cluster.endpoint(0), "get piped/a --print-value-only").out == "1\n"
+
+
+def test_edit_keeps_the_lease_and_adds_no_newline(endpoint, client, monkeypatch, state_home):
+    lease = client.lease_grant(600).ID
+    client.put("e/leased", "old", lease)
+    client.put("e/lines", "old\n")
+    monkeypatch.setenv("EDITOR", "echo new >")
+    for key in "e/leased", "e/lines", "e/missing", "e/missing":
+        assert ctl(endpoint, f"edit {key}").code == 0
+    assert [(value, meta.lease_id, meta.version) for value, meta in client.get_prefix("e/")] == [
+        (b"new", lease, 2),
+        (b"new\n", 0, 2),
+        (b"new", 0, 1),
+    ]
+    assert list(state_home.iterdir()) == []
+
+
+@pytest.mark.parametrize("trouble", ["conflict", "editor fails", "alarm"])
+def test_an_edit_that_is_not_saved_is_kept(cluster, monkeypatch, trouble):
+    endpoint = cluster.endpoint(0)
+    with kvorum.client(endpoint, timeout=30) as client:
+        client.put("kept/it's", "old")
+        other = shlex.join(kvorumctl_command(endpoint, "put", "kept/it's", "theirs"))
+        ending = {"conflict": other, "editor fails": "false", "alarm": "true"}[trouble]
+        monkeypatch.setenv("VISUAL", f'edit() {{ echo mine > "$1"; {ending}; }}; edit')
+        if trouble == "alarm":
+            run = subprocess.run
+            monkeypatch.setattr(subprocess, "run", lambda *args, **kw: (client.create_alarm(), run(*args, **kw))[1])
+        printed = kvorumctl(endpoint, "edit", "kept/it's")
+        client.disarm_alarm()
+        assert printed.code == 1
+        assert client.get("kept/it's")[0] == (b"theirs" if trouble == "conflict" else b"old")
+        *words, _, file = shlex.split(printed.err.splitlines()[-1])
+        assert kvorumctl(endpoint, *words[2:], stdin=Path(file).read_bytes()).code == 0
+        assert client.get("kept/it's")[0] == b"mine"
+
+
+@pytest.mark.parametrize("endpoint", ["native", "client URL"], indirect=True)
+def test_the_history_of_a_prefix_is_that_of_a_model(endpoint, client, monkeypatch):
+    monkeypatch.setattr(timeline, "FIRST_WINDOW", 2)
+    monkeypatch.setattr(timeline, "KEPT_BYTES", 8 * timeline.CHANGE_BYTES)
+    monkeypatch.setattr(timeline, "TIMES_MAX", 3)
+    rng, model, present = random.Random(0), [], set()
+    compacted = client.put("other", "").header.revision
+    client.compact(compacted)
+    for number in range(120):
+        keys = sorted(rng.sample([f"h/{n}" for n in range(12)], rng.choice([1, 1, 1, 10])))
+        if 40 < number < 90:
+            client.put("other", "")
+        elif rng.random() < 0.2 and present:
+            revision = client.delete_prefix("h/").header.revision
+            model = [(revision, key, None) for key in sorted(present)] + model
+            present = set()
+        else:
+            revision = client.transaction(success=[txn.put(key, str(number)) for key in keys]).responses.revision
+            model = [(revision, key, str(number).encode()) for key in keys] + model
+            present |= set(keys)
+    for newest in 0, compacted + 60:
+        listed = timeline.Timeline(client, b"h/", newest, None)
+        assert [(one.revision, key.decode(), one.value) for key, one in listed] == [
+            change for change in model if not newest or change[0] <= newest
+        ]
+        assert listed.compact_revision == compacted
+    printed = ctl(endpoint, "history --prefix h/ --limit 2")
+    assert [int(line.split()[0]) for line in printed.out.splitlines()[1:]] == [change[0] for change in model[:2]]
+    assert "--limit 0" in printed.err
+
+
+def test_permissions_are_obeyed(cluster, monkeypatch):
+    endpoint = cluster.endpoint(0)
+    for line in (
+        *("user add root:r", "user grant-role root root", "user add ada:secret", "role add app"),
+        *("user grant-role ada app", "role grant-permission app readwrite app/ --prefix"),
+        *("role grant-permission app read ro/ --prefix", "auth enable"),
+    ):
+        assert ctl(endpoint, line).code == 0
+    monkeypatch.setenv("EDITOR", "false")
+    try:
+        printed = ctl(endpoint, "--user ada:secret import -y", "app: {a: 1, b: 2}")
+        assert printed.out.splitlines()[-1].endswith(
+            "--user=ada undo --prefix app/ --to-revision " + printed.out.split()[6][:-1]
+        )
+        assert ctl(endpoint, "--user ada:secret history --prefix app/").code == 0
+        for line in "export", "import -y --prefix ro/", "edit ro/a", "history --prefix other/":
+            printed = ctl(endpoint, f"--user ada:secret {line}", "a: 1")
+            assert (printed.code, printed.out) == (1, "")
+            assert "permission denied" in printed.err
+    finally:
+        assert ctl(endpoint, "--user root:r auth disable").code == 0
