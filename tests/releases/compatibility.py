@@ -22,6 +22,7 @@ LIFTED = {
     "kvorum can-stop ARGUMENT": "kvorum can-stop",
     "kvorum local --data-dir": "kvorum local",
     "kvorumctl diff --prefix --from": "kvorumctl diff --from",
+    "kvorumctl history ARGUMENT": "kvorumctl history",
     "kvorumctl undo --prefix": "kvorumctl undo",
 }
 """Limits and requirements that were lifted, which breaks no program: the recorded line, and the one that replaces

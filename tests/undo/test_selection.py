@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import errors
-from kvorum.ctl.undo import _state_file
+from kvorum.ctl.plans import state_file
 from kvorum.recipes.steps import NextPart
 from kvorum.undo import UndoError
 from kvorum.undo.reading import Diff
@@ -62,5 +62,5 @@ def test_a_key_and_a_prefix_do_not_resume_each_other(exact: bool, stored: str, t
 
 
 def test_a_prefix_keeps_the_file_name_of_0_4_0_and_a_key_has_another() -> None:
-    names = [_state_file(1, Selection(b"a", exact)).name for exact in (False, True)]
+    names = [state_file("undo", 1, Selection(b"a", exact)).name for exact in (False, True)]
     assert names == ["undo-1-ca978112ca1bbdca.db", "undo-1-key-ca978112ca1bbdca.db"]
