@@ -58,9 +58,14 @@ def edit(settings: Settings, name: bytes) -> None:
             run(client, editing.save(name, value, before.mod_revision))
         except (Failure, errors.KvorumError) as error:
             doubt = " It may have been saved." if isinstance(error, errors.Ambiguous) else ""
-            raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_rescue(copy, value, before)}") from None
+            is_gone = isinstance(error, editing.Changed) and not error.revision
+            keep_lease = bool(before.lease) and not is_gone
+            raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_rescue(copy, value, name, keep_lease)}") from None
         except KeyboardInterrupt:
-            print(f"\nInterrupted. It may have been saved.\n{_rescue(copy, value, before)}", file=sys.stderr)
+            print(
+                f"\nInterrupted. It may have been saved.\n{_rescue(copy, value, name, bool(before.lease))}",
+                file=sys.stderr,
+            )
             raise
     shutil.rmtree(copy.parent)
     print("OK")
@@ -123,10 +128,10 @@ def _read_copy(copy: Path, original: bytes) -> bytes:
     return value[:-1]
 
 
-def _rescue(copy: Path, value: bytes, before: pb.KeyValue) -> str:
+def _rescue(copy: Path, value: bytes, key: bytes, keep_lease: bool) -> str:
     """The printed command stores the file as it is, so the editor's newline is cut off."""
     os.truncate(copy, len(value))
-    flags = ["--ignore-lease"] if before.lease else []
-    put: list[str | bytes] = ["put", *flags, "--", before.key]
+    flags = ["--ignore-lease"] if keep_lease else []
+    put: list[str | bytes] = ["put", *flags, "--", key]
     command = f"{advice.command(*put)} < {advice.quoted(str(copy))}" if value else advice.command(*put, "")
     return f"Your edit is kept in {copy}. To store it in place of the present value, run:\n  {command}"

@@ -236,3 +236,14 @@ def test_permissions_are_obeyed(cluster, monkeypatch):
             assert "permission denied" in printed.err
     finally:
         assert ctl(endpoint, "--user root:r auth disable").code == 0
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_an_edit_can_be_stored_after_the_lease_has_ended(endpoint, client, monkeypatch):
+    lease = client.lease_grant(600).ID
+    client.put("leased", "old", lease)
+    revoke = shlex.join(kvorumctl_command(endpoint, "lease", "revoke", f"{lease:x}"))
+    monkeypatch.setenv("EDITOR", f'edit() {{ echo mine > "$1"; {revoke}; }}; edit')
+    *words, _, file = shlex.split(ctl(endpoint, "edit leased").err.splitlines()[-1])
+    assert kvorumctl(endpoint, *words[2:], stdin=Path(file).read_bytes()).code == 0
+    assert client.get("leased")[0] == b"mine"
