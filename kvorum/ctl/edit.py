@@ -47,6 +47,9 @@ def edit(settings: Settings, name: bytes) -> None:
         status = _run_editor(editor, copy)
         value = _read_copy(copy, before.value)
         if value == before.value:
+            if status and any(file != copy for file in copy.parent.iterdir()):
+                kept = f"The editor's own files, which may have your text, are kept in {copy.parent}"
+                raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}. {kept}")
             shutil.rmtree(copy.parent)
             if status:
                 raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}, and nothing was changed")

@@ -247,3 +247,12 @@ def test_an_edit_can_be_stored_after_the_lease_has_ended(endpoint, client, monke
     *words, _, file = shlex.split(ctl(endpoint, "edit leased").err.splitlines()[-1])
     assert kvorumctl(endpoint, *words[2:], stdin=Path(file).read_bytes()).code == 0
     assert client.get("leased")[0] == b"mine"
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_the_recovery_file_of_a_crashed_editor_is_kept(endpoint, monkeypatch, state_home):
+    monkeypatch.setenv("EDITOR", 'edit() { echo mine > "$1.save"; false; }; edit')
+    printed = ctl(endpoint, "edit crashed")
+    (saved,) = state_home.glob("*/crashed.save")
+    assert printed.code == 1
+    assert str(saved.parent) in printed.err
