@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from functools import cached_property
 from typing import Any, NamedTuple
 
 import yaml
@@ -44,7 +45,7 @@ def parse(text: str) -> Node | None:
         problem = f'the export lacks its line "{tree.YAML_END}", so it is incomplete. If it is complete, add that line'
         raise FileError(text.rstrip().count("\n") + 1, problem)
     try:
-        root = _Parser(yaml.parse(text, _LOADER)).only_document()
+        root = _Parser(text).only_document()
     except yaml.MarkedYAMLError as error:
         raise _file_error(error, text) from None
     return Map(1, []) if root is None and is_export else root
@@ -60,8 +61,9 @@ def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
 
 
 class _Parser:
-    def __init__(self, events: Iterator[Any]) -> None:
-        self._events = events
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._events: Iterator[Any] = yaml.parse(text, _LOADER)
         self._limits = Limits()
         self._anchors: dict[str, _Anchored] = {}
         self._nodes = 0
@@ -95,7 +97,7 @@ class _Parser:
         elif isinstance(event, yaml.ScalarEvent):
             node = Scalar(line, event.value)
         elif isinstance(event, yaml.MappingStartEvent):
-            node = self._map(line, depth)
+            node = self._map(line, depth, in_braces=bool(event.flow_style))
         else:
             node = Items(line, [self._node(item, depth + 1) for item in self._until(yaml.SequenceEndEvent)])
         if event.anchor is not None:
@@ -116,14 +118,18 @@ class _Parser:
             raise FileError(line, f"the aliases repeat more than {ALIASED_NODES_MAX:,} keys and values")
         return node
 
-    def _map(self, line: int, depth: int) -> Map:
+    def _map(self, line: int, depth: int, *, in_braces: bool) -> Map:
         node = Map(line, [])
         merged: list[Node] = []
         for event in self._until(yaml.MappingEndEvent):
             key = self._node(event, depth + 1)
             if not isinstance(key, Scalar):
                 raise FileError(key.line, "a key must be text. If this is a value that begins with { or [, quote it")
-            value = self._node(next(self._events), depth + 1)
+            value_event = next(self._events)
+            if in_braces and self._lacks_colon(event, value_event):
+                problem = f"{key.text[:100]!r} within braces has no value: write `key: value`, with the space"
+                raise FileError(key.line, f"{problem}. If the braces are part of a value, quote that")
+            value = self._node(value_event, depth + 1)
             if key.text == "<<" and not getattr(event, "style", None):
                 merged += value.items if isinstance(value, Items) else [value]
             else:
@@ -131,6 +137,17 @@ class _Parser:
         for other in merged:
             _merge(node, other)
         return node
+
+    def _lacks_colon(self, key: Any, value: Any) -> bool:
+        """YAML reads `{host}` and `{a:1}` as a key with an empty value."""
+        if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
+            return False
+        after_key = self._lines[key.end_mark.line][key.end_mark.column :]
+        return not after_key.lstrip().startswith(":")
+
+    @cached_property
+    def _lines(self) -> list[str]:
+        return self._text.split("\n")
 
 
 def _merge(node: Map, other: Node) -> None:

@@ -68,6 +68,7 @@ def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
         (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}', {"a": "1", "b": ""}),
         (HEADER + "}", {}),
         ("{}", {}),
+        ("{é: , b: '', c: }", {"é": "", "b": "", "c": ""}),
     ],
 )
 def test_forms(text, values):
@@ -103,8 +104,11 @@ def test_what_a_dump_loses_is_counted():
         ("a:\n\tb: 1\n", "line 2: .* not tabs"),
         ("a: 1\n---\nb: 2\n", "line 3: a second YAML document"),
         ("a:\n  - 1\n", 'line 2: the value of "a" is a list'),
+        ("{a:1}", "line 1: 'a:1' within braces has no value"),
+        ("a: 1\nb: { host }\n", "line 2: 'host' within braces has no value"),
         ("a: !vault x\n", "line 1: the tag '!vault'"),
-        ("a: {{ name }}\n", "line 1: a key must be text"),
+        ("a: {{ name }}\n", "line 1: 'name' within braces .* quote that"),
+        ("a: {{ name: 1 }}\n", "line 1: a key must be text"),
         ("a: &x\n  b: *x\n", "line 2: .* no finished anchor"),
         ("a: 1\nb: \x1b\n", "line 2: YAML cannot have"),
         ("A=1\nB=2\n", "line 1: the file must be a map"),
