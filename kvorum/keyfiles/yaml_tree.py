@@ -41,7 +41,8 @@ def parse(text: str) -> Node | None:
         escape = f"\\u{ord(forbidden[0]):04x}"
         raise FileError(line, f"YAML cannot have the character {escape}; write that escape within double quotes")
     is_export = re.search(f"^{re.escape(tree.YAML_HEAD[:30])}", text[:1000], re.MULTILINE) is not None
-    if is_export and not re.search(rf"^{tree.YAML_END}[ \t]*$", text, re.MULTILINE):
+    last_export = text.rpartition(f"\n{tree.YAML_HEAD[:30]}")[2]
+    if is_export and not re.search(rf"^{tree.YAML_END}[ \t]*$", last_export, re.MULTILINE):
         problem = f'the export lacks its line "{tree.YAML_END}", so it is incomplete. If it is complete, add that line'
         raise FileError(text.rstrip().count("\n") + 1, problem)
     try:

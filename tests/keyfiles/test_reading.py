@@ -106,6 +106,7 @@ def test_what_a_dump_loses_is_counted():
         ("a:\n  - 1\n", 'line 2: the value of "a" is a list'),
         ("{a:1}", "line 1: 'a:1' within braces has no value"),
         ("a: 1\nb: { host }\n", "line 2: 'host' within braces has no value"),
+        (f"{tree.YAML_HEAD}\na: 1\n# end\n{tree.YAML_HEAD}\nb: 2", "line 5: the export lacks"),
         ("a: !vault x\n", "line 1: the tag '!vault'"),
         ("a: {{ name }}\n", "line 1: 'name' within braces .* quote that"),
         ("a: {{ name: 1 }}\n", "line 1: a key must be text"),
