@@ -78,8 +78,8 @@ def _parse(text: str) -> Node:
 
 
 def _json_or_flow_yaml(text: str) -> Node | None:
-    """YAML would accept many mistakes in JSON, and read other keys. So it is tried only without any double quotes."""
-    if '"' in text:
+    """YAML would accept many mistakes in JSON, and read other keys. So it is tried only without JSON's marks."""
+    if '"' in text or text.lstrip().startswith("/"):
         return json_tree.parse(text)
     return yaml_tree.parse(text)
 

@@ -68,6 +68,7 @@ def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
         (HEADER + ',"kvs":[{"key":"YQ==","value":"MQ=="},{"key":"Yg=="}],"count":2}', {"a": "1", "b": ""}),
         (HEADER + "}", {}),
         ("{}", {}),
+        ("// Nothing yet\n{}", {}),
         ("{é: , b: '', c: }", {"é": "", "b": "", "c": ""}),
     ],
 )
