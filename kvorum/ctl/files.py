@@ -143,6 +143,9 @@ def import_keys(
     content = _read(file, prefix or b"", with_leases)
     if prune and not content.values:
         raise Failure(Exit.INVALID_INPUT, "the file has no keys, so it does not prune. To delete all, use `del`")
+    if prune and prefix and prefix[-1:].isalnum():
+        shown = printable(prefix, 100)
+        warn(f'--prune covers every key that starts with "{shown}", not only those below "{shown}/"')
     wanted = Wanted(prefix or b"", content.values, prune, live_leases == "overwrite", frozenset(content.leased))
     with settings.connected() as client:
         path = None

@@ -256,3 +256,9 @@ def test_the_recovery_file_of_a_crashed_editor_is_kept(endpoint, monkeypatch, st
     (saved,) = state_home.glob("*/crashed.save")
     assert printed.code == 1
     assert str(saved.parent) in printed.err
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_a_prune_without_a_separator_warns(endpoint):
+    assert "not only those below" in ctl(endpoint, "import --prefix prod --prune --dry-run", '{"/a": 1}').err
+    assert ctl(endpoint, "import --prefix prod/ --prune --dry-run", '{"a": 1}').err == ""
