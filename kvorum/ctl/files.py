@@ -14,11 +14,12 @@ from kvorum.ctl import advice, plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
-from kvorum.ctl.options import Bytes, Command, Settings, with_settings
+from kvorum.ctl.options import Bytes, Command, Settings, is_given, with_settings
 from kvorum.ctl.plans import key_count
 from kvorum.keyfiles import reading
 from kvorum.keyfiles.exporting import Export
 from kvorum.keyfiles.tree import FileError
+from kvorum.keyfiles.writing import FORMATS
 from kvorum.overview.addresses import is_etcd
 from kvorum.recipes.steps import run
 from kvorum.undo.importing import ImportPlan, Wanted
@@ -73,7 +74,9 @@ def export(
     if argument is not None and prefix is not None:
         raise click.UsageError("give one prefix. To write a file, redirect the output: > FILE")
     prefix = argument or prefix or b""
-    if settings.write_out != format:
+    if settings.write_out in FORMATS and not is_given("format"):
+        format = settings.write_out
+    elif settings.write_out != format:
         settings.ignore_format()
     with settings.connected() as client:
         keys = Export(client, prefix, revision_of(client, moment, "--rev"), with_leases=with_leases)

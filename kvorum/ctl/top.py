@@ -106,8 +106,9 @@ def _next(surveyor: Surveyor, before: Survey, hex: bool) -> tuple[Survey | None,
 
 
 def _draw(shown: list[str]) -> None:
-    rows = shutil.get_terminal_size((80, 24)).lines
-    text = "".join(f"{line}{REST_OF_LINE}\n" for line in shown[: rows - 1])
+    """After a full line, the cursor stays on its last character, which must not be erased."""
+    columns, rows = shutil.get_terminal_size((80, 24))
+    text = "".join(f"{line}{REST_OF_LINE}\n" if len(line) < columns else f"{line}\n" for line in shown[: rows - 1])
     print(f"{HOME}{text}{REST_OF_SCREEN}", end="", flush=True)
 
 

@@ -63,9 +63,9 @@ def _decode(raw: bytes) -> str:
         text = raw.decode(encoding)
     except UnicodeDecodeError as error:
         line = bytes(error.object[: error.start]).decode(encoding, "replace").count("\n") + 1
-        if error.end == len(error.object):
+        if error.end == len(error.object) and encoding != "utf-8":
             raise FileError(line, "the file ends within a character, so it is incomplete") from None
-        raise FileError(line, "the text is not valid UTF-8 or UTF-16: save the file as UTF-8") from None
+        raise FileError(line, "the text is cut, or is not UTF-8 or UTF-16: save the file as UTF-8") from None
     text = text.lstrip("\ufeff").removesuffix("\x1a").replace("\r\n", "\n").replace("\r", "\n")
     return text if text.endswith("\n") else text + "\n"
 

@@ -111,6 +111,7 @@ def test_etcdctls_output_is_imported(etcd, cluster):
     )
     assert ctl(cluster.endpoint(0), "import --yes", dump.decode()).code == 0
     assert json.loads(ctl(cluster.endpoint(0), "export dump/").out) == {"a": "1", "b": ""}
+    assert 'a: "1"' in ctl(cluster.endpoint(0), "export dump/ -w yaml").out
 
 
 @pytest.mark.parametrize(
