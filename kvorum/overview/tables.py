@@ -33,7 +33,7 @@ class View(NamedTuple):
     problems: Sequence[Problem]
     tolerance: str
     combined: Table
-    """The next three tables as one, for a wide display, with each member's address, version and uptime."""
+    """For a web page: the main figures of `members`, with each member's address, version and uptime."""
     members: Table
     load: Table
     native: Table
@@ -47,7 +47,15 @@ class View(NamedTuple):
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
 LOAD = ("MEMBER", "GETS/s", "CALLS/s", "EVENTS/s", "WATCHERS", "STREAMS", "CPU", "MEMORY")
 NATIVE = ("MEMBER", "NATIVE CALLS/s", "FAILED/s", "MEAN ms")
-COMBINED = (*MEMBERS[:2], "ADDRESS", "VERSION", "UPTIME", *MEMBERS[2:], *LOAD[1:], *NATIVE[1:])
+LEGEND = {
+    "LAG": "log entries that the member has not applied yet",
+    "READ ms": "latency of the latest linearizable read",
+    "FSYNC ms": "mean time to make a write durable",
+    "DATA": "keys and their history, as the quota counts them",
+    "QUOTA": "the share of the quota that is in use",
+    "DISK FREE": "free space on the member's disk",
+}
+COMBINED = ("MEMBER", "ROLE", "ADDRESS", "VERSION", "UPTIME", *LEGEND)
 
 
 def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
@@ -164,7 +172,7 @@ def _combined_row(now: Survey, change: Change) -> list[str]:
     start = one.metrics.get("process_start_time_seconds")
     uptime = _duration(one.metrics["kvorum_time_seconds"] - start) if start else "-"
     identity = [one.endpoint.removeprefix("tcp://") or "-", version or "-", uptime]
-    return [*member[:2], *identity, *member[2:], *_load_row(change)[1:], *_native_row(change)[1:]]
+    return [*member[:2], *identity, *(member[MEMBERS.index(column)] for column in LEGEND)]
 
 
 def _duration(seconds: float) -> str:

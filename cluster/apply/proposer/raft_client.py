@@ -32,9 +32,9 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage import formats
 from storage.keyspace import Keyspace
-from storage.proposal_format import COMPRESSION
 from storage.log.configuration import members
 from storage.log.entry import RESTORED
+from storage.proposal_format import COMPRESSION
 from storage.sizes.memory import SIZES
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())

@@ -47,6 +47,8 @@ class NodePages:
         """Unlike the client port, this one also accepts a path with a trailing slash."""
         path, _, query = target.partition("?")
         path = path.rstrip("/") or "/"
+        if path.startswith("/status/"):  # where the relative links of /status/ lead
+            path = path.removeprefix("/status")
         if path in STATUS_PATHS and method in ("GET", "HEAD"):
             return self._status() if status_page else _NO_STATUS
         steps = pages.page(method, f"{path}?{query}", self._checks)

@@ -1,4 +1,4 @@
-"""The HTML status page of the metrics port: http://HOST:2384/ shows the same data as `kvorumctl top`.
+"""The HTML status page of the metrics port: http://HOST:2384/ shows the members and their problems.
 
     GET / ──▶ is the cached page older than a second? ──▶ survey all members over their native ports ──▶ HTML
 
@@ -18,8 +18,9 @@ from html import escape
 from cluster.serving.pages import Page
 from cluster.supervisor.monitoring.node_caller import NodeCaller
 from kvorum import errors
+from kvorum.overview.look import STYLE, prose
 from kvorum.overview.survey import Survey, Surveyor
-from kvorum.overview.tables import Table, View, view
+from kvorum.overview.tables import LEGEND, Table, View, view
 from kvorum.wire import Method
 
 HTML = "text/html; charset=utf-8"
@@ -32,23 +33,6 @@ BASELINE_SECONDS_MAX = 60.0
 """Rates are computed against the previous survey. If that is older than this, they are omitted until the next
 refresh."""
 
-_STYLE = """
-body { font: 15px/1.5 system-ui, sans-serif; margin: 2em auto; max-width: 90em; padding: 0 1em }
-body { color: #222; background: #fff }
-h1 { font-size: 1.3em } h1, .facts { white-space: pre-wrap }
-table { border-collapse: collapse; margin: 1em 0; font-size: .9em; font-variant-numeric: tabular-nums }
-th, td { padding: .25em .45em; text-align: right; border-bottom: 1px solid #ddd }
-th { font-size: .75em; font-weight: 600; vertical-align: bottom } td { white-space: nowrap }
-tr > :nth-child(-n+4) { text-align: left } tr > :first-child { padding-left: 0 } .wide { overflow-x: auto }
-#note { color: #fff; background: #b3261e; font-weight: 600; padding: .6em 1em } #note:empty { display: none }
-#note:not(:empty) + main { opacity: .45 } #note:not(:empty) + main .well { display: none }
-.well { color: #17692b } .problem { border-left: 4px solid #b3261e; padding-left: .8em; margin: .8em 0 }
-footer { color: #666; margin-top: 2em }
-@media (prefers-color-scheme: dark) {
-  body { color: #ddd; background: #181818 } th, td { border-color: #444 }
-  .well { color: #7bd88f } footer, a { color: #999 }
-}
-"""
 _SCRIPT = f"""
 const find = (selector) => document.querySelector(selector);
 let shownAt = Date.now();
@@ -100,44 +84,54 @@ class StatusPage:
         try:
             now = self._surveyor.survey()
         except errors.KvorumError as error:
-            return document("kvorum", f"<h1>kvorum</h1><p class=problem>No member answers: {escape(error.text)}")
+            return document("kvorum", f'<p class="notice problem">No member answers: {escape(error.text)}')
         before = self._before if self._before and time.monotonic() - self._made_at < BASELINE_SECONDS_MAX else now
         self._before = now
         summary = view(before, now)
-        return document(summary.title, "\n".join(content(summary)))
+        return document(summary.title, "\n".join(content(now, summary)))
 
 
 def document(title: str, main: str) -> str:
+    """The links are relative, so that they also work below the path of a proxy, such as `kubectl proxy`."""
     return f"""<!DOCTYPE html>
 <html lang="en">
 <meta charset="utf-8">
 <meta name="viewport" content="width=device-width">
 <title>{escape(title)}</title>
 <noscript><meta http-equiv="refresh" content="{REFRESH_SECONDS}"></noscript>
-<style>{_STYLE}</style>
+<style>{STYLE}</style>
+<header class="bar"><span class="brand">kvorum</span><nav aria-label="Pages">
+<a href="." aria-current="page">Status</a> <a href="metrics">Metrics</a> <a href="health">Health</a>
+<a href="readyz?verbose">Readiness</a> <a href="version">Version</a>
+</nav></header>
 <p id="note" role="alert"></p>
 <main>
 {main}
 </main>
-<footer><a href="/metrics">metrics</a> <a href="/health">health</a></footer>
 <script>{_SCRIPT}</script>
 </html>
 """
 
 
-def content(view: View) -> Iterator[str]:
-    yield f"<h1>{escape(view.title)}</h1>"
-    yield from (f'<p class="facts">{escape(fact)}' for fact in view.facts)
+def content(survey: Survey, view: View) -> Iterator[str]:
+    yield f"<h1>Cluster {survey.cluster_id:x}</h1>"
+    facts = [fact for line in (view.title, *view.facts) for fact in line.split("   ")][1:]
+    known = [fact for fact in facts if not fact.startswith("- ")]
+    yield f'<p class="facts">{escape(" · ".join(known))}'
     for member, what, remedy in view.problems:
         where = f"<b>{escape(member)}:</b> " if member else ""
-        yield f'<p class="problem">{where}{escape(what)}<br><small>{escape(remedy)}</small>'
-    if not view.problems:
-        yield '<p class="well">All is well.'
-    yield f'<p class="{"" if view.problems else "well"}">{escape(view.tolerance)}'
+        yield f'<p class="notice problem">{where}{escape(what)}<br>{prose(remedy)}'
+    if view.problems:
+        yield f'<p class="notice caution">{escape(view.tolerance)}'
+    else:
+        yield f'<p class="notice well"><b>All is well.</b> {escape(view.tolerance)}'
     yield table(view.combined)
+    legend = "".join(f"<div><dt>{column}<dd>{escape(meaning)}</div>" for column, meaning in LEGEND.items())
+    yield f'<dl class="legend">{legend}</dl>'
+    yield '<p class="faint">For keys, history and load, run <code>kvorumctl ui</code>.'
 
 
 def table(table: Table) -> str:
     head = "".join(f"<th>{escape(cell)}" for cell in table.header)
     rows = "\n".join("<tr>" + "".join(f"<td>{escape(cell)}" for cell in row) for row in table.rows)
-    return f'<div class="wide"><table>\n<tr>{head}\n{rows}\n</table></div>'
+    return f'<div class="card wide"><table class="figures">\n<tr>{head}\n{rows}\n</table></div>'
