@@ -17,7 +17,7 @@ unexport PYTHONDONTWRITEBYTECODE
 # ops/develop.sh puts Go there if the machine's is missing or too old.
 export PATH := $(CURDIR)/.venv/go/bin:$(PATH)
 
-.PHONY: help up compile down dashboards dashboards-down check test tests integration coverage lint bindings binding-tools soak fuzz bench lock proto docs site dist deb image wheel deploy clean
+.PHONY: help up compile down dashboards dashboards-down check test tests integration coverage lint bindings binding-tools soak fuzz bench lock proto docs pictures site dist deb image wheel deploy clean
 .PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools lint-python lint-ansible
 
 help:
@@ -41,6 +41,7 @@ help:
 	@echo "make lock    update ops/constraints.txt after a change of the requirements; UPGRADE=all or a name takes newer versions"
 	@echo "make proto   regenerate kvorum/etcd_pb2.py from kvorum/etcd.proto"
 	@echo "make docs    regenerate the dashboards, and the reference pages for commands, settings and metrics"
+	@echo "make pictures         take the manual's pictures of the console and the status page"
 	@echo "make site    build the manual and the Python reference as a searchable site, into build/site/"
 	@echo "make clean   remove what was built, the cluster's data and .venv/"
 
@@ -162,6 +163,9 @@ docs:
 	@ops/develop.sh run
 	$(PYTHON) -m ops.references
 	$(PYTHON) -m ops.panels
+
+pictures: integration-tools
+	$(PYTHON) -m ops.pictures
 
 site:
 	@ops/develop.sh site

@@ -66,7 +66,9 @@ NODE_NEEDS = [
     "setproctitle>=1.3.2",
     "wsproto>=1.2",
 ]
-NEEDS = sorted({*CLIENT_NEEDS, *NODE_NEEDS})
+CONSOLE_NEEDS = ["flask>=3.1", "waitress>=3.0.1"]
+"""For `kvorumctl ui`. The client alone has them as the extra `ui`."""
+NEEDS = sorted({*CLIENT_NEEDS, *NODE_NEEDS, *CONSOLE_NEEDS})
 BACKUP_EXTRAS = {"age": ["pyrage>=1.2.3"], "s3": ["boto3>=1.36"]}
 """The extras of every package: encrypted archives, and archives in a bucket."""
 EXTRAS = {
@@ -75,7 +77,7 @@ EXTRAS = {
     "dashboards": [],  # earlier releases have this extra; the preview needs no Python package
     "deploy": ["ansible-core>=2.19"],
     "fuzz": ["atheris>=3.0"],
-    "integration": ["ansible-lint>=26.11"],
+    "integration": ["ansible-lint>=26.11", "playwright>=1.50"],
     "site": ["furo", "matplotlib>=3.8", "myst-parser>=4", "sphinx>=8"],
     "test": [
         *(need for needs in BACKUP_EXTRAS.values() for need in needs),
@@ -97,7 +99,9 @@ EXTRAS = {
         "trustme>=1.1",
         "types-pyyaml",
         "types-setuptools",
+        "types-waitress",
     ],
+    "ui": [],  # as in the client's package; a full installation always has the console
 }
 TOOLS = ["auditwheel", "patchelf", "pip", "py-rattler", "pyelftools", "uv"]
 """Tools that ops/package.sh and ops/lock.sh install into separate environments."""
@@ -107,7 +111,7 @@ CTL = "kvorumctl = kvorum.ctl.main:main"
 SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
     *("*.md", "LICENSE", "docs/*.*", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
-    *("ops/*.png", "ops/kvorum.toml"),
+    "ops/kvorum.toml",
     *("ops/grafana/*.*", "ops/grafana/provisioning/*/*.*"),
     *("ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),
 )
@@ -164,10 +168,10 @@ def client() -> dict[str, Any]:
         "name": "kvorum",
         "description": f"The client of kvorum, {SUMMARY}",
         "packages": packages_of("kvorum"),
-        "package_data": {"kvorum": ["py.typed", "*.proto", "*.pyi"]},
+        "package_data": {"kvorum": ["py.typed", "*.proto", "*.pyi"], "kvorum.console": ["static/*", "templates/*"]},
         "data_files": manual(),
         "install_requires": CLIENT_NEEDS,
-        "extras_require": BACKUP_EXTRAS,
+        "extras_require": {**BACKUP_EXTRAS, "ui": CONSOLE_NEEDS},
         "entry_points": {"console_scripts": [CTL]},
     }
 
@@ -181,7 +185,7 @@ def server() -> dict[str, Any]:
         "package_data": {"kvorum_server.storage.engine": ["rocksdb/*"]},
         "distclass": Compiled,
         "cmdclass": {"build_ext": BuildNode},
-        "install_requires": ["kvorum", *NODE_NEEDS],
+        "install_requires": ["kvorum[ui]", *NODE_NEEDS],
         "extras_require": BACKUP_EXTRAS,
         "entry_points": {"console_scripts": [SERVER]},
     }

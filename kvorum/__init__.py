@@ -12,7 +12,7 @@ docs/python.md is the guide, and says what is public. The docstrings are the ref
 
 The package has five layers. Imports go only down, and the server uses only the lowest two (tests/test_layout.py).
 
-    tools                 ctl/ (kvorumctl), migration/, backup_agent/, examples/
+    tools                 ctl/ (kvorumctl), console/, migration/, backup_agent/, examples/
     clients and recipes   sync/ and aio/, above keyfiles/, undo/ and recipes/, which see a client through
                           core/interfaces.py
     client core           core/ (logic without I/O), txn, results, transport, _grpc/

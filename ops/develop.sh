@@ -10,7 +10,8 @@
 #   ops/develop.sh site                    also Sphinx and Matplotlib
 #   ops/develop.sh mermaid                 only Node, npm and Mermaid, for the diagrams of the site
 #   ops/develop.sh test                    also the Python packages of `make test`
-#   ops/develop.sh integration             also ansible-lint, Go, Prometheus, curl, ip, etcdctl 3.4 and systemd-analyze
+#   ops/develop.sh integration             also ansible-lint, Go, Prometheus, Chromium, curl, ip, etcdctl 3.4 and
+#                                          systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
@@ -139,9 +140,13 @@ get_go() {
     rm -rf .venv/go-download
 }
 
+get_browser() {
+    [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
+}
+
 get_preview() {
     get_node
-    [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
+    get_browser
     has_node && has npm || { say "continuing without the preview: it needs npm and Node 18.18 or newer"; return; }
     npm_install ops/grafana/preview "Grafana's components"
 }
@@ -186,6 +191,7 @@ install_packages() {
         has ip || optional iproute2
         [ -x /usr/bin/etcdctl ] || optional etcd-client
         has systemd-analyze || optional systemd
+        get_browser
         get_go
     fi
     [ "$what" != deploy ] || groups="$groups age s3"

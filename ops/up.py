@@ -124,6 +124,8 @@ def up(base_port: int | None) -> int:
     print("To make kvorumctl use all three nodes, as the tutorial does, run this in each terminal:")
     print(f"  {export_line(base_port)}")
     print("Try next:", *suggestions(nodes[0]), sep="\n  ")
+    print("To see the keys, their history and the cluster in your browser:")
+    print(f"  .venv/bin/kvorumctl --endpoints={endpoints(base_port)} ui")
     print("To follow all changes, in a second terminal:")
     print(f"  .venv/bin/kvorumctl --endpoints={nodes[0].url(local.STEP_NATIVE)} watch --prefix ''")
     print("To stop the cluster and keep its data:\n  make down")
@@ -142,11 +144,14 @@ def addresses(nodes: list[local.LocalNode]) -> str:
     return "\n".join(f"{name:7}{etcd:17}{native:23}{page}" for name, etcd, native, page in rows)
 
 
+def endpoints(base_port: int | None) -> str:
+    return ",".join(f"127.0.0.1:{node.port + local.STEP_NATIVE}" for node in local.layout(NODES, "", base_port))
+
+
 def export_line(base_port: int | None) -> str:
     """The shell command that sets the tutorial's variables."""
-    endpoints = ",".join(f"127.0.0.1:{node.port + local.STEP_NATIVE}" for node in local.layout(NODES, "", base_port))
     ports = "" if base_port is None else f" BASE_PORT={base_port}"
-    return f"export KVORUMCTL_ENDPOINTS={endpoints}{ports}"
+    return f"export KVORUMCTL_ENDPOINTS={endpoints(base_port)}{ports}"
 
 
 def suggestions(node: local.LocalNode) -> list[str]:

@@ -33,7 +33,7 @@ CLIENT_LAYERS = {
     "clients and recipes": (
         "recipes undo keyfiles sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
     ),
-    "tools": "backup_agent migration ctl testing examples",
+    "tools": "backup_agent migration console ctl testing examples",
 }
 """The folders and top-level modules of kvorum, lowest first, also within a layer (kvorum/__init__.py)."""
 

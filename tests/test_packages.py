@@ -95,7 +95,7 @@ def test_messages_point_to_the_installed_runbook(packages: dict[str, Path]) -> N
 
 def test_the_client_is_pure_python_and_needs_no_node(packages: dict[str, Path]) -> None:
     files = [path for path in (packages["client"] / "kvorum").rglob("*") if path.is_file()]
-    assert {path.suffix for path in files} == {".py", ".pyi", ".typed", ".proto"}
+    assert {path.suffix for path in files} == {".py", ".pyi", ".typed", ".proto", ".html", ".css", ".js", ".svg"}
     program = """
 import kvorum.sync, kvorum.aio, kvorum.ctl.main, kvorum.recipes.aio
 assert all(kvorum.ctl.main.cli.commands.values())

@@ -53,6 +53,7 @@ _SECTIONS = {
     },
     "Leases and locks": {"lease": "lease.lease", "lock": "lease.lock", "elect": "lease.elect"},
     "Cluster": {
+        "ui": "ui.ui",
         "top": "top.top",
         "check": "check.check",
         "endpoint": "cluster.endpoint",

@@ -86,11 +86,11 @@ def sparing_owner(row: Row, present: pb.KeyValue | None) -> Row:
     """
     if present is not None and present.lease:
         return row._replace(action="lease-live", lease=present.lease, lease_ended=False)
-    if row.attached and _is_named_after(row.key, row.attached):
+    if row.attached and is_named_after(row.key, row.attached):
         return row._replace(action="lease-live")
     return row
 
 
-def _is_named_after(key: bytes, lease: int) -> bool:
+def is_named_after(key: bytes, lease: int) -> bool:
     """See kvorum.recipes.queue. Clients write a negative ID with or without a sign."""
     return re.search(rb"(?:^|/)0*(?:%x|%x)(?:[^0-9a-z/][^/]*)?\Z" % (lease, lease % 2**64), key) is not None

@@ -9,16 +9,16 @@ Private (docs/python.md).
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
-from itertools import groupby
+from collections.abc import Callable, Iterator
+from itertools import groupby, islice
 from typing import NamedTuple, Protocol
 
 from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
 from kvorum.core import changes
-from kvorum.core.browse import Version
+from kvorum.core.browse import Version, version_of
 from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import run
-from kvorum.results import Event, PutEvent
 from kvorum.undo.reading import newest
 
 __all__: list[str] = []
@@ -41,32 +41,52 @@ class KeyChange(NamedTuple):
     version: Version
 
 
-class _Revision(NamedTuple):
+class Revision(NamedTuple):
+    """`total` also counts the changes that are left out. `size` is the memory of the others, whose times are None."""
+
     number: int
     changes: list[KeyChange]
+    total: int
     size: int
+    time: float | None = None
 
 
 class Timeline:
-    """Iterate over it once. `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`.
+    """Iterate over it once. `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`,
+    and the changes of a revision to `changes_max`.
 
     Raises:
       FutureRevision, PermissionDenied.
     """
 
-    def __init__(self, client: WatchingClient, prefix: bytes, revision: int, value_bytes: int | None) -> None:
+    def __init__(
+        self,
+        client: WatchingClient,
+        prefix: bytes,
+        revision: int,
+        value_bytes: int | None,
+        changes_max: int | None = None,
+    ) -> None:
         self._client = client
         self._start, self._end = txn.prefix_range(prefix)
         self._revision = revision
         self._value_bytes = value_bytes
+        self._changes_max = changes_max
         self.compact_revision = 0
         """Once the iteration has ended: the changes before this revision are gone."""
 
     def __iter__(self) -> Iterator[KeyChange]:
+        for revision in self.revisions():
+            for key, version in revision.changes:
+                yield KeyChange(key, version._replace(time=revision.time))
+
+    def revisions(self, check: Callable[[], None] = lambda: None) -> Iterator[Revision]:
+        """`check` is called before each window, and may raise."""
         header = run(self._client, newest(self._start, self._revision))
         last = self._revision or header.revision
         width = FIRST_WINDOW
         while last >= max(self.compact_revision, 1):
+            check()
             first = max(last - width + 1, self.compact_revision, 1)
             try:
                 kept, is_whole = self._replay(first, last)
@@ -83,9 +103,9 @@ class Timeline:
                 width *= 4
             last = first - 1
 
-    def _replay(self, first: int, last: int) -> tuple[list[_Revision], bool]:
+    def _replay(self, first: int, last: int) -> tuple[list[Revision], bool]:
         """The newest revisions of the window that fit into memory, and whether those are all."""
-        kept: deque[_Revision] = deque()
+        kept: deque[Revision] = deque()
         size = 0
         is_whole = True
         for revision in self._revisions(first, last):
@@ -96,7 +116,7 @@ class Timeline:
                 is_whole = False
         return list(kept), is_whole
 
-    def _revisions(self, first: int, last: int) -> Iterator[_Revision]:
+    def _revisions(self, first: int, last: int) -> Iterator[Revision]:
         client = self._client
         responses = client._start_watch(self._start, {"range_end": self._end, "start_revision": first}, client.timeout)
         try:
@@ -109,27 +129,28 @@ class Timeline:
                     run(client, newest(self._start))  # raises in an outage, which a watch would outwait
                     client.request_progress()
                     continue
-                for number, events in groupby(response.events, lambda event: event.kv.mod_revision):
+                for number, events in groupby(response._wire, lambda event: event.kv.mod_revision):
                     if number <= last:
-                        yield self._revision_of(number, list(events))
+                        yield self._revision_of(number, events)
                 reached = response.revision
         finally:
             responses.cancel()
 
-    def _revision_of(self, number: int, events: list[Event]) -> _Revision:
+    def _revision_of(self, number: int, events: Iterator[pb.Event]) -> Revision:
         listed = []
         size = 0
-        for event in events:
+        for event in islice(events, self._changes_max):
             kv = event.kv
-            value = kv.value[: self._value_bytes] if isinstance(event, PutEvent) else None
-            listed.append(KeyChange(kv.key, Version(number, None, value, kv.version, kv.create_revision, kv.lease)))
-            size += CHANGE_BYTES + len(kv.key) + len(value or b"")
-        return _Revision(number, listed, size)
+            version = version_of(event, None)
+            if version.value is not None:
+                version = version._replace(value=version.value[: self._value_bytes])
+            listed.append(KeyChange(kv.key, version))
+            size += CHANGE_BYTES + len(kv.key) + len(version.value or b"")
+        return Revision(number, listed, len(listed) + sum(1 for _ in events), size)
 
-    def _with_times(self, revisions: list[_Revision]) -> Iterator[KeyChange]:
+    def _with_times(self, revisions: list[Revision]) -> Iterator[Revision]:
         for start in range(0, len(revisions), TIMES_MAX):
             some = revisions[start : start + TIMES_MAX]
             times = self._client.call(changes.revision_times([revision.number for revision in some]))
             for revision, time in zip(some, times, strict=True):
-                for key, version in revision.changes:
-                    yield KeyChange(key, version._replace(time=time))
+                yield revision._replace(time=time)

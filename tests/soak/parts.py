@@ -22,7 +22,7 @@ PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packa
 PARTS = (
     Part("units", ("",), ("tests.backup.seaweed:program",)),
     Part("simulation", ("simulation/",)),
-    Part("clients", ("bindings/", "client/", "system/client/"), (ETCD,)),
+    Part("clients", ("bindings/", "client/", "system/client/", "system/console/"), (ETCD,)),
     Part("releases", ("releases/old_tests/",), (ETCD, "tests.releases.old_tests.staging:all_clients")),
     Part("api", ("system/api/", "system/security/"), (ETCD,)),
     Part("faults", ("system/faults/",)),

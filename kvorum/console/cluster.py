@@ -1,0 +1,63 @@
+"""The page of the cluster: its health, its members, charts, and the busiest clients."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from flask import Blueprint, render_template
+
+from kvorum.console.context import console, require_kvorum
+from kvorum.console.sampler import Sample
+from kvorum.overview import tables
+from kvorum.overview.diagnosis import size
+
+pages = Blueprint("cluster", __name__)
+
+WIDTH, HEIGHT = 300, 60
+WAIT_SECONDS = 0.8
+
+
+class Chart(NamedTuple):
+    """`lines` are the points of SVG polylines. An unknown figure leaves a gap between them."""
+
+    title: str
+    latest: str
+    highest: str
+    lines: list[str]
+
+
+def chart(title: str, samples: Sequence[Sample], field: str, show: Callable[[float], str]) -> Chart:
+    points: list[tuple[float, float | None]] = [(sample.time, getattr(sample, field)) for sample in samples]
+    known = [value for _, value in points if value is not None]
+    if not known:
+        return Chart(title, "-", "", [])
+    began = points[0][0]
+    seconds, highest = max(points[-1][0] - began, 1), max(known)
+    lines = []
+    for is_known, run in groupby(points, lambda point: point[1] is not None):
+        if is_known:
+            scaled = [((at - began) / seconds, (value or 0) / (highest or 1)) for at, value in run]
+            lines.append(" ".join(f"{WIDTH * x:.1f},{HEIGHT - 2 - (HEIGHT - 8) * y:.1f}" for x, y in scaled))
+    latest = points[-1][1]
+    return Chart(title, "-" if latest is None else show(latest), show(highest), lines)
+
+
+@pages.get("/cluster")
+def overview() -> str:
+    require_kvorum("The diagnosis of a cluster")
+    sampler = console().sampler
+    assert sampler is not None
+    sampler.watch(WAIT_SECONDS)
+    if sampler.error is not None:
+        raise sampler.error.with_traceback(None)
+    samples = sampler.samples
+    charts = [
+        chart("Writes", samples, "writes", lambda rate: f"{tables.number(rate)} /s"),
+        chart("Reads", samples, "reads", lambda rate: f"{tables.number(rate)} /s"),
+        chart("Read latency", samples, "read_ms", lambda ms: f"{tables.number(ms)} ms"),
+        chart("Data and history", samples, "data_bytes", size),
+    ]
+    seconds = samples[-1].time - samples[0].time if samples else 0
+    return render_template("cluster.html", latest=sampler.latest, charts=charts, seconds=seconds, legend=tables.LEGEND)

@@ -1,0 +1,103 @@
+"""What all pages share: the connection, and the parameters of the request. Keys in URLs are percent-encoded bytes."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+from urllib.parse import parse_qsl, quote, urlencode
+
+from flask import abort, current_app, g, request, url_for
+
+from kvorum.console.sampler import Sampler
+from kvorum.console.throttle import Throttle
+from kvorum.sync.client import Client
+from kvorum.undo import Plan
+from kvorum.undo.selection import Selection
+
+T = TypeVar("T")
+
+
+@dataclass
+class Console:
+    """`sampler` is None on etcd. `plans` are the undos that were shown and not applied, by their IDs."""
+
+    client: Client
+    sampler: Sampler | None
+    endpoints: str
+    user: str
+    read_only: bool
+    throttle: Throttle = field(default_factory=Throttle)
+    plans: dict[str, Plan] = field(default_factory=dict)
+    plans_lock: threading.Lock = field(default_factory=threading.Lock)
+
+    @property
+    def is_etcd(self) -> bool:
+        return self.sampler is None
+
+
+class NeedsKvorum(Exception):
+    """The argument names what etcd lacks."""
+
+
+def console() -> Console:
+    shared: Console = current_app.extensions["console"]
+    return shared
+
+
+def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
+    """See Throttle.get(). The page's template finds the result's age in `g.age`."""
+    throttle = console().throttle
+    result = throttle.get(name, read, seconds)
+    g.age = throttle.age(name)
+    return result
+
+
+def require_kvorum(feature: str) -> None:
+    if console().is_etcd:
+        raise NeedsKvorum(feature)
+
+
+def raw(name: str) -> bytes:
+    """A parameter of the URL, or b"" if it is missing."""
+    parameters = dict(parse_qsl(request.query_string.decode("latin-1"), encoding="latin-1"))
+    return parameters.get(name, "").encode("latin-1")
+
+
+def number(name: str) -> int:
+    """0 if the parameter is missing."""
+    digits = raw(name) or b"0"
+    if not digits.isdigit() or len(digits) > 18:
+        abort(400, f"The parameter {name} must be a number.")
+    return int(digits)
+
+
+def required_key() -> bytes:
+    return raw("key") or abort(400, "The address names no key.")
+
+
+def selection() -> Selection:
+    """The parameter `key`, or else `prefix`."""
+    return Selection(raw("key"), exact=True) if raw("key") else Selection(raw("prefix"))
+
+
+def parameters_of(keys: Selection) -> dict[str, bytes]:
+    return {"key" if keys.exact else "prefix": keys.key}
+
+
+def link(page: str, **parameters: Any) -> str:
+    """Empty parameters are left out."""
+    query = urlencode({name: value for name, value in parameters.items() if value}, safe="/", quote_via=quote)
+    return f"{url_for(page)}?{query}" if query else url_for(page)
+
+
+def folder_of(key: bytes) -> bytes:
+    return key[: key.rfind(b"/") + 1]
+
+
+def levels(name: bytes) -> list[tuple[bytes, bytes]]:
+    """Each level of a key or a prefix, with the whole name up to its end. Only the last few if there are many."""
+    ends = [at + 1 for at, byte in enumerate(name) if byte == ord("/") and at + 1 < len(name)][-7:]
+    ends = [*ends, len(name)] if name else []
+    return [(name[start:end], name[:end]) for start, end in zip([0, *ends], ends, strict=False)]

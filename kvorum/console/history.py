@@ -1,0 +1,167 @@
+"""The pages of the past: a key's versions, the changes below a prefix, and undo."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import time
+from collections.abc import Callable
+from functools import partial
+from itertools import islice
+from typing import NamedTuple
+
+from flask import Blueprint, abort, redirect, render_template
+from flask.typing import ResponseReturnValue
+
+from kvorum import errors
+from kvorum._cli import times
+from kvorum.console import values
+from kvorum.console.context import (
+    console,
+    link,
+    number,
+    parameters_of,
+    raw,
+    require_kvorum,
+    required_key,
+    selection,
+    throttled,
+)
+from kvorum.core.browse import Version
+from kvorum.recipes.steps import run
+from kvorum.sync.client import Client
+from kvorum.undo import Plan, moments
+from kvorum.undo.plan_file import WRITES
+from kvorum.undo.timeline import Revision, Timeline
+
+pages = Blueprint("history", __name__)
+
+PAGE_VERSIONS = 10
+PAGE_REVISIONS = 25
+CHANGES_OF_A_REVISION = 5
+PLANS_MAX = 4
+PLANNED_KEYS_SHOWN = 50
+WAIT_SECONDS = 0.8
+
+
+class Step(NamedTuple):
+    """A version without its value, and how it differs from the one before."""
+
+    version: Version
+    is_deletion: bool
+    lines: list[tuple[str, str]]
+
+
+class Versions(NamedTuple):
+    steps: list[Step]
+    older: int
+    """The revision at which the next page begins, or 0."""
+    compact_revision: int
+
+
+class Changes(NamedTuple):
+    revisions: list[Revision]
+    older: int
+    compact_revision: int
+
+
+def _versions(client: Client, key: bytes, revision: int, check: Callable[[], None]) -> Versions:
+    history = client.history(key, limit=PAGE_VERSIONS + 1, revision=revision)
+    earlier = [*(version.value for version in history.versions[1:]), None]
+    steps = []
+    for version, old in zip(history.versions[:PAGE_VERSIONS], earlier, strict=False):
+        check()
+        lines = [] if old is None and version.value is None else values.difference(old, version.value)
+        steps.append(Step(version._replace(value=None), version.value is None, lines))
+    older = history.versions[PAGE_VERSIONS].revision if len(history.versions) > PAGE_VERSIONS else 0
+    return Versions(steps, older, history.compact_revision)
+
+
+@pages.get("/versions")
+def versions() -> str:
+    require_kvorum("The history of a key")
+    shared, key, revision = console(), required_key(), number("until")
+    found = throttled(("versions", key, revision), partial(_versions, shared.client, key, revision), WAIT_SECONDS)
+    return render_template("versions.html", key=key, until=revision, found=found)
+
+
+def _changes(client: Client, prefix: bytes, revision: int, check: Callable[[], None]) -> Changes:
+    timeline = Timeline(client, prefix, revision, value_bytes=200, changes_max=CHANGES_OF_A_REVISION)
+    revisions = list(islice(timeline.revisions(check), PAGE_REVISIONS + 1))
+    older = revisions[PAGE_REVISIONS].number if len(revisions) > PAGE_REVISIONS else 0
+    return Changes(revisions[:PAGE_REVISIONS], older, timeline.compact_revision)
+
+
+@pages.get("/history")
+def timeline() -> str:
+    require_kvorum("The history of changes")
+    shared, prefix, revision = console(), raw("prefix"), number("until")
+    read = partial(_changes, shared.client, prefix, revision)
+    found = throttled(("changes", prefix, revision), read, WAIT_SECONDS)
+    return render_template("timeline.html", prefix=prefix, until=revision, found=found)
+
+
+@pages.get("/moment")
+def moment() -> ResponseReturnValue:
+    """Leads to the keys as they were at a revision or a time. Forms hold only text, so the prefix is encoded."""
+    try:
+        prefix = bytes.fromhex(raw("encoded").decode())
+    except ValueError:
+        abort(400, "The parameter encoded must be hexadecimal.")
+    text = raw("at").decode(errors="replace").strip()
+    digits = text.replace(",", "")
+    if not text or (digits.isascii() and digits.isdigit()):
+        return redirect(link("keys.level", prefix=prefix, rev=digits))
+    require_kvorum("Finding the revision of a time")
+    try:
+        seconds = times.parse(text)
+    except ValueError as error:
+        abort(400, f"{error}.")
+    if seconds > time.time():
+        abort(400, f"{text!r} is in the future.")
+    steps = moments.revision_at(seconds, "as a number", logging.getLogger("kvorum").warning, has_archive=False)
+    return redirect(link("keys.level", prefix=prefix, rev=run(console().client, steps)))
+
+
+@pages.get("/undo")
+def plan() -> str:
+    """The plan is kept, so that exactly what the user has seen is applied."""
+    require_kvorum("Undo")
+    shared, keys = console(), selection()
+    if not number("rev"):
+        abort(400, "The address names no revision.")
+    made = shared.client.plan_undo(keys.key, exact=keys.exact, to_revision=number("rev"))
+    id = secrets.token_hex(8)
+    page = render_template("undo.html", keys=keys, plan=made, id=id, changes=made._first_changes(PLANNED_KEYS_SHOWN))
+    _keep(id, made)
+    return page
+
+
+def _keep(id: str, plan: Plan) -> None:
+    shared = console()
+    with shared.plans_lock:
+        shared.plans[id] = plan
+        if len(shared.plans) > PLANS_MAX:
+            shared.plans.pop(next(iter(shared.plans))).close()
+
+
+@pages.post("/undo")
+def undo() -> ResponseReturnValue:
+    shared, keys, id = console(), selection(), raw("plan").decode("latin-1")
+    with shared.plans_lock:
+        plan = shared.plans.pop(id, None)
+    if plan is None:
+        return redirect(link("history.plan", rev=number("rev"), again=1, **parameters_of(keys)), 303)
+    try:
+        plan.apply(skip_conflicts=bool(raw("skip")))
+    except errors.KvorumError as error:
+        page = render_template("undo.html", keys=keys, plan=plan, id=id, changes=[], error=error)
+        _keep(id, plan)
+        return page, 409
+    finally:
+        shared.throttle.clear()
+    with plan:
+        written = sum(plan.counts.get(action, 0) for action in WRITES)
+        undone = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
+        result = {"restored": written, "skipped": sum(plan.counts.values()) - written, "before": plan.base_revision}
+    return redirect(link("keys.one" if keys.exact else "keys.level", **parameters_of(keys), **result, **undone), 303)

@@ -1,0 +1,152 @@
+"""One page of the keys and folders below a prefix, with their counts, sizes and the beginning of their values."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from itertools import islice
+from typing import NamedTuple
+
+from kvorum import errors, txn
+from kvorum import etcd_pb2 as pb
+from kvorum.console import values
+from kvorum.core import api
+from kvorum.core.browse import Usage
+from kvorum.sync.client import Client
+from kvorum.wire import Method
+
+PAGE_NAMES = 100
+FETCHED_BYTES_MAX = 4 << 20
+"""Of the values that one request fetches for their previews. The page's next refresh continues."""
+FETCHED_TOGETHER = 8
+PREVIEWS_MAX = 2000
+FOLDERS_MAX = 100_000
+
+
+class Preview(NamedTuple):
+    text: str
+    size: int
+    lease: int
+
+
+class Folder(NamedTuple):
+    """`keys` is None if the user may not read all of them."""
+
+    name: bytes
+    keys: int | None
+
+
+class Key(NamedTuple):
+    name: bytes
+    revision: int
+    preview: Preview | None
+
+
+class Page(NamedTuple):
+    """`following` is the first name of the next page, if there is one."""
+
+    rows: list[Folder | Key]
+    keys: int | None
+    following: bytes
+    partial: bool
+
+
+class Lister:
+    """Keeps the previews, so that a refresh fetches only the values that have changed. Thread-safe."""
+
+    def __init__(self, client: Client, is_etcd: bool) -> None:
+        self._client = client
+        self._is_etcd = is_etcd
+        self._lock = threading.Lock()
+        self._previews: dict[tuple[bytes, int], Preview] = {}
+
+    def page(self, prefix: bytes, first: bytes, revision: int) -> Page:
+        if self._is_etcd or revision:
+            names = list(islice(self._names_by_ranges(prefix, first, revision), PAGE_NAMES + 1))
+            partial = False
+        else:
+            names, partial = self._names(prefix, first)
+        following = names[PAGE_NAMES] if len(names) > PAGE_NAMES else b""
+        folders = [name for name in names[:PAGE_NAMES] if b"/" in name[len(prefix) :]]
+        keys = [name for name in names[:PAGE_NAMES] if b"/" not in name[len(prefix) :]]
+        total, *counts = self._counts([prefix, *folders], revision)
+        rows: list[Folder | Key] = [*map(Folder, folders, counts), *self._keys(keys, revision)]
+        return Page(rows, total, following, partial)
+
+    def _names(self, prefix: bytes, first: bytes) -> tuple[list[bytes], bool]:
+        """As `ls` reads them. A cursor is the key at which the listing continues."""
+        request = pb.ListRequest(prefix=prefix, cursor=first)
+        names: list[bytes] = []
+        while True:
+            payload = request.SerializeToString()
+            page = self._client.call(api.Request(Method.LIST, payload, pb.ListResponse.FromString, True, None))
+            names += page.names
+            if not page.cursor or len(names) > PAGE_NAMES:
+                return names, page.partial
+            request.cursor = page.cursor
+
+    def _names_by_ranges(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
+        """For etcd and for the past, where there is no `ls`. Each read begins after the last folder."""
+        start, end = txn.prefix_range(prefix)
+        start = max(start, first)
+        while end == b"\0" or start < end:
+            page = self._client.get_range_response(start, end, revision=revision, keys_only=True, limit=PAGE_NAMES + 1)
+            for kv in page.kvs:
+                if kv.key < start:
+                    continue
+                level, separator, _ = kv.key[len(prefix) :].partition(b"/")
+                name = prefix + level + separator
+                yield name
+                start = txn.prefix_end(name) if separator else name + b"\0"
+            if not page.more:
+                return
+
+    def _counts(self, prefixes: list[bytes], revision: int) -> list[int | None]:
+        pipeline = self._client.pipeline()
+        calls = [pipeline.get_prefix_response(prefix, revision=revision, count_only=True) for prefix in prefixes]
+        counts: list[int | None] = []
+        for call in calls:
+            try:
+                counts.append(call.result().count)
+            except errors.PermissionDenied:
+                counts.append(None)
+        return counts
+
+    def _get(self, names: list[bytes], revision: int, *, keys_only: bool) -> list[pb.KeyValue]:
+        pipeline = self._client.pipeline()
+        calls = [pipeline.get_response(name, revision=revision, keys_only=keys_only) for name in names]
+        return [kv for call in calls for kv in call.result().kvs]
+
+    def _keys(self, names: list[bytes], revision: int) -> list[Key]:
+        keys = {kv.key: self._key(kv) for kv in self._get(names, revision, keys_only=True)}
+        unknown = [key.name for key in keys.values() if key.preview is None]
+        fetched_bytes = 0
+        for start in range(0, len(unknown), FETCHED_TOGETHER):
+            if fetched_bytes > FETCHED_BYTES_MAX:
+                break
+            for kv in self._get(unknown[start : start + FETCHED_TOGETHER], revision, keys_only=False):
+                fetched_bytes += len(kv.value)
+                self._remember(kv)
+                keys[kv.key] = self._key(kv)
+        return list(keys.values())
+
+    def _key(self, kv: pb.KeyValue) -> Key:
+        return Key(kv.key, kv.mod_revision, self._previews.get((kv.key, kv.mod_revision)))
+
+    def _remember(self, kv: pb.KeyValue) -> None:
+        with self._lock:
+            self._previews[kv.key, kv.mod_revision] = Preview(values.preview(kv.value), len(kv.value), kv.lease)
+            if len(self._previews) > PREVIEWS_MAX:
+                del self._previews[next(iter(self._previews))]
+
+
+def usage(client: Client, folder: bytes, check: Callable[[], None]) -> dict[bytes, Usage]:
+    """What `du` counts for the folder and for those in it."""
+    folders: dict[bytes, Usage] = {}
+
+    def add(child: Usage) -> None:
+        if child.name.endswith(b"/") and len(folders) < FOLDERS_MAX:
+            folders[child.name] = child
+
+    total = client.du(folder, limit=1, largest=0, on_child=add, progress=lambda *_: check()).total
+    return folders | {folder: total}

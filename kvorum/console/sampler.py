@@ -1,0 +1,103 @@
+"""Surveys the cluster as `top` does, from the console's start on, and keeps the figures for the charts."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from kvorum import errors
+from kvorum.overview.survey import Survey, Surveyor
+from kvorum.overview.tables import Change, View, view
+
+INTERVAL_SECONDS = 2.0
+UNWATCHED_SECONDS = 15.0
+"""The interval while no page shows the cluster."""
+SAMPLES_MAX = 300
+"""Beyond that, every second one is dropped."""
+
+
+class Sample(NamedTuple):
+    """An unknown figure is None. The latency and the size are the highest of all members."""
+
+    time: float
+    writes: float | None = None
+    reads: float | None = None
+    read_ms: float | None = None
+    data_bytes: float | None = None
+
+
+class Latest(NamedTuple):
+    survey: Survey
+    view: View
+    time: float
+
+
+def _known(numbers: Iterable[float | None]) -> list[float]:
+    return [number for number in numbers if number is not None]
+
+
+def _sample(before: Survey, now: Survey) -> Sample:
+    earlier = {member.id: member for member in before.members}
+    changes = [Change(earlier.get(member.id), member) for member in now.members]
+    writes = _known(change.per_second("etcd_mvcc_put_total", "etcd_mvcc_delete_total") for change in changes)
+    reads = _known(change.per_second("etcd_mvcc_range_total") for change in changes)
+    return Sample(
+        time.time(),
+        max(writes, default=None),
+        sum(reads) if reads else None,
+        max((1000 * member.read_seconds for member in now.members if member.read_seconds), default=None),
+        max((status.dbSizeInUse for _, status in now.answering), default=None),
+    )
+
+
+class Sampler:
+    """`error` is that of the last survey, if it has failed."""
+
+    def __init__(self, surveyor: Surveyor) -> None:
+        self._surveyor = surveyor
+        self._wanted = threading.Event()
+        self._has_result = threading.Event()
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self.latest: Latest | None = None
+        self.error: errors.KvorumError | None = None
+        self.samples: list[Sample] = []
+
+    def __enter__(self) -> Sampler:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._stopped.set()
+        self._wanted.set()
+        self._thread.join()
+
+    def watch(self, seconds: float) -> None:
+        """A page shows the cluster. Waits up to `seconds` if the latest survey is old."""
+        if self.latest is not None and time.time() - self.latest.time > 2 * INTERVAL_SECONDS:
+            self._has_result.clear()
+        self._wanted.set()
+        self._has_result.wait(seconds)
+
+    def _run(self) -> None:
+        while not self._stopped.is_set():
+            self._survey()
+            self._has_result.set()
+            self._stopped.wait(INTERVAL_SECONDS)
+            self._wanted.wait(UNWATCHED_SECONDS - INTERVAL_SECONDS)
+            self._wanted.clear()
+
+    def _survey(self) -> None:
+        try:
+            now = self._surveyor.survey()
+        except errors.KvorumError as error:
+            self.error = error
+            sample = Sample(time.time())
+        else:
+            before = self.latest.survey if self.latest else now
+            sample = _sample(before, now)
+            self.latest = Latest(now, view(before, now), sample.time)
+            self.error = None
+        self.samples = [*(self.samples if len(self.samples) < SAMPLES_MAX else self.samples[::2]), sample]

@@ -1,0 +1,97 @@
+"""The command ui. It imports kvorum.console only when it runs, because that needs an extra and is slow to load."""
+
+from __future__ import annotations
+
+import html
+import logging
+import os
+import secrets
+import signal
+import socket
+import sys
+import tempfile
+import threading
+import webbrowser
+from contextlib import ExitStack
+from pathlib import Path
+
+import click
+
+from kvorum.ctl import advice
+from kvorum.ctl.connections import Connections
+from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl.options import Command, Settings, with_settings
+from kvorum.overview.addresses import is_etcd
+from kvorum.overview.survey import CHANGES, Surveyor
+
+THREADS = 8
+SURVEY_SECONDS_MAX = 1.0
+
+
+@click.command("ui", cls=Command, short_help="Opens a console for keys, history and the cluster in your browser")
+@click.option("--port", default=0, type=click.IntRange(0, 65535), help="The port on 127.0.0.1.  [default: a free one]")
+@click.option("--no-browser", is_flag=True, help="Only print the URL.")
+@click.option("--read-only", is_flag=True, help="Refuse all changes.")
+@with_settings
+def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None:
+    """Serves a console on this machine until it is interrupted, and opens it in a browser.
+
+    The console is a client with the endpoints and credentials of this command. It listens only on loopback. Its URL has
+    a secret, and whoever knows that URL on this machine has your access to the cluster.
+    """
+    settings.ignore_format()
+    try:
+        from waitress.server import create_server
+
+        from kvorum.console import app
+    except ModuleNotFoundError as error:
+        install = f"{advice.quoted(sys.executable)} -m pip install flask waitress"
+        raise Failure(Exit.BAD_FEATURE, f"the console needs the extra `ui` ({error}). Run:\n  {install}") from None
+    from kvorum.console.context import Console
+    from kvorum.console.sampler import Sampler
+
+    with ExitStack() as stack:
+        listener = stack.enter_context(_listen(port))
+        client = stack.enter_context(settings.connected())
+        sampler = None
+        if not is_etcd(client.hello()):
+            connections = stack.enter_context(Connections(settings, min(SURVEY_SECONDS_MAX, settings.command_timeout)))
+            surveyor = Surveyor(connections.ask, settings.endpoints, changes=CHANGES, callers=True)
+            sampler = stack.enter_context(Sampler(surveyor))
+        endpoints = ", ".join(map(settings.protocols.shown, settings.endpoints))
+        user = settings.user if settings.password else settings.user.partition(":")[0]
+        secret = secrets.token_urlsafe(24)
+        application = app.create(Console(client, sampler, endpoints, user, read_only), secret)
+        logging.getLogger("waitress.queue").setLevel(logging.ERROR)  # in an outage, it would warn of each request
+        server = create_server(
+            application, sockets=[listener], threads=THREADS, max_request_body_size=app.REQUEST_BYTES_MAX
+        )
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}/{secret}/"
+        print(url, flush=True)
+        print(
+            "The console runs at this address. Keep it secret. Ctrl-C stops the console.", file=sys.stderr, flush=True
+        )
+        if not no_browser and _has_browser():
+            _open_browser(url, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-ui-"))))
+        signal.signal(signal.SIGTERM, signal.default_int_handler)
+        server.run()
+
+
+def _listen(port: int) -> socket.socket:
+    try:
+        return socket.create_server(("127.0.0.1", port))
+    except OSError as error:
+        reason = os.strerror(error.errno or 0)
+        raise Failure(Exit.ERROR, f"cannot listen on port {port}: {reason}. Omit --port to get a free one") from None
+
+
+def _has_browser() -> bool:
+    """Without a display, Python would start a text browser in this terminal."""
+    return sys.platform == "darwin" or any(map(os.environ.get, ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")))
+
+
+def _open_browser(url: str, private: Path) -> None:
+    """Through a file, because other users can read the browser's command line."""
+    page = private / "open.html"
+    page.write_text(f'<!DOCTYPE html><meta http-equiv="refresh" content="0; url={html.escape(url)}">')
+    threading.Thread(target=webbrowser.open, args=(page.as_uri(),), daemon=True).start()

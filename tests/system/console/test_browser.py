@@ -1,0 +1,289 @@
+"""The console in a real Chromium, on three members and on etcd."""
+
+import json
+import random
+import re
+from pathlib import Path
+from urllib.parse import quote
+
+import pytest
+
+import kvorum
+from kvorum import txn
+from kvorum.console import listing
+from ops import browser
+from tests import skips
+from tests.support import etcds
+from tests.system.harness.cluster import Cluster
+from tests.system.harness.commands import kvorumctl
+
+WAIT_MS = 90_000
+HOSTILE = "\"'><img src=x onerror=alert(1)></textarea></pre><script>alert(2)</script>{{7*7}}&amp;%2F?#\u202e"
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("console"), nodes=3, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def client(cluster):
+    with kvorum.client(cluster.endpoints, timeout=60) as client:
+        yield client
+
+
+@pytest.fixture(scope="module")
+def endpoints(cluster):
+    return ",".join(cluster.endpoints)
+
+
+@pytest.fixture(scope="module")
+def url(endpoints):
+    with browser.console(endpoints, "--command-timeout=20s") as url:
+        yield url
+
+
+@pytest.fixture(scope="module")
+def etcd(tmp_path_factory):
+    with etcds.etcd(tmp_path_factory.mktemp("etcd")) as running:
+        yield f"http://{running.endpoints[0]}"
+
+
+@pytest.fixture(scope="module")
+def chromium():
+    if browser.program() is None:
+        skips.lacking("a browser: apt-get install chromium-headless-shell")
+    with browser.chromium() as chromium:
+        yield chromium
+
+
+@pytest.fixture
+def page(chromium):
+    """Fails the test if a script fails or opens a dialog, the policy is violated, or a page has an internal error."""
+    page, faults = chromium.new_page(), []
+    page.set_default_timeout(WAIT_MS)
+    page.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
+    page.on("pageerror", faults.append)
+    page.on("console", lambda message: "Content Security Policy" in message.text and faults.append(message.text))
+    page.on("response", lambda response: response.status == 500 and faults.append(response.url))
+    yield page
+    page.close()
+    assert faults == []
+
+
+def shows(page, text):
+    page.locator("body").get_by_text(text).first.wait_for()
+
+
+def click(page, name):
+    page.locator("main a, main button").get_by_text(name, exact=True).first.click()
+
+
+def test_browsing_with_the_keyboard_and_a_live_change(page, url, client):
+    client.put("browse/app/config", '{"port":1.10}')
+    client.put("browse/app/logo", b"\xff\x00", client.lease_grant(600).ID)
+    page.goto(url)
+    page.keyboard.press("/")
+    page.keyboard.type("browse/\n")
+    shows(page, "2 keys")
+    page.wait_for_load_state()
+    page.keyboard.press("j")
+    page.keyboard.press("Enter")
+    shows(page, "ff 00")
+    client.put("browse/app/new", "it has just arrived")
+    shows(page, "it has just arrived")
+    click(page, "config")
+    shows(page, '"port": 1.10')
+    page.go_back()
+    click(page, "logo")
+    shows(page, re.compile(r"\d+m\S* left"))
+    page.goto(f"{url}keys?prefix=browse/")
+    with page.expect_download() as download:
+        click(page, "Export JSON")
+    exported = json.loads(Path(download.value.path()).read_text())
+    assert exported == {"app/config": '{"port":1.10}', "app/new": "it has just arrived"}
+
+
+def test_a_conflicting_edit_shows_both_values_and_keeps_the_text(page, url, client):
+    lease = client.lease_grant(600).ID
+    client.put("edit/k", "first", lease)
+    page.goto(f"{url}edit?key=edit/k")
+    page.fill("textarea", "\nmine\n")
+    client.put("edit/k", "theirs", lease)
+    click(page, "Save")
+    assert (page.inner_text("#theirs"), page.input_value("textarea")) == ("theirs", "\nmine\n")
+    assert client.get("edit/k")[0] == b"theirs"
+    click(page, "Save mine instead")
+    shows(page, "Saved.")
+    value, meta = client.get("edit/k")
+    assert (value, meta.lease_id) == (b"\nmine\n", lease)
+    click(page, "Versions")
+    page.locator(".diff .removed", has_text="theirs").wait_for()
+
+
+def test_a_deletion_its_undo_and_the_past(page, url, client):
+    client.put("undo0", "outside")
+    before = client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(12)]).responses.revision
+    page.goto(f"{url}keys?prefix=undo/")
+    click(page, "Delete…")
+    click(page, "Delete 12 keys")
+    shows(page, "Deleted 12 keys.")
+    assert [meta.key for _, meta in client.get_prefix("undo")] == [b"undo0"]
+    click(page, "Undo…")
+    shows(page, "Undo 12 keys")
+    client.put("undo/3", "theirs")
+    click(page, "Undo 12 keys")
+    shows(page, 'somebody else has created the key "undo/3"')
+    click(page, "Skip the changed keys and continue")
+    shows(page, "Put 11 keys back, and skipped 1.")
+    assert (client.get("undo/3")[0], client.get("undo/4")[0]) == (b"theirs", b"4")
+
+    page.goto(f"{url}history?prefix=undo/")
+    page.locator(".badge.delete").first.wait_for()
+    page.fill("[name=at]", str(before + 1))
+    click(page, "View the past")
+    shows(page, "No keys at this revision")
+    client.compact(before + 2)
+    shows(page, "This revision is compacted")
+
+
+def test_hostile_keys_and_values_stay_text_on_every_page(page, url, client):
+    lease = client.lease_grant(600).ID
+    folder = b"hostile/\xff" + HOSTILE.replace("/", "").encode() + b"/"
+    key = folder + b"%x" % lease
+    client.put(key, "first")
+    revision = client.put(key, HOSTILE, lease).header.revision
+    page.goto(f"{url}keys?prefix=hostile/")
+    for _ in range(2):
+        with page.expect_navigation():
+            page.click("[data-row]")
+    assert page.inner_text("pre") == HOSTILE.replace("\u202e", "\\u202e")
+    click(page, "Edit")
+    click(page, "Save")
+    shows(page, "Saved.")
+    value, meta = client.get(key)
+    assert (value, meta.version) == (HOSTILE.encode(), 3)
+    name, prefix = quote(key), quote(folder)
+    for path in (
+        *(f"{one}?key={name}" for one in ("key", "versions", "edit", "delete")),
+        *(f"{one}?prefix={prefix}" for one in ("keys", "history", "edit", "delete")),
+        *(f"undo?prefix={prefix}&rev={revision - 1}", f"moment?at={quote(HOSTILE)}", "leases"),
+    ):
+        page.goto(url + path)
+        shows(page, "<img src=x")
+        assert page.locator("main img, main script").count() == 0
+    assert client.get(key)[1].version == 3, "no GET has changed it"
+
+
+def test_a_large_value_is_cut_on_the_page_and_whole_in_the_editor(page, url, client):
+    value = b"0123456789abcde\n" * 90_000
+    client.put("large", value)
+    assert len(page.goto(f"{url}key?key=large").body()) < 100_000
+    saved = page.request.post(
+        f"{url}edit?key=large&base={client.get('large')[1].mod_revision}",
+        form={"value": value.decode() + "end", "form": "text"},
+        headers={"Origin": url.rsplit("/", 2)[0]},
+    )
+    assert (saved.status, client.get("large")[0]) == (200, value + b"end")
+
+
+def test_a_lock_has_its_holder_and_its_waiter(page, url, client):
+    for name in "first", "second":
+        lease = client.lease_grant(600).ID
+        client.put(f"locks/report/{lease:x}", name, lease)
+    page.goto(f"{url}leases")
+    page.locator("li", has_text=re.compile(r"holds\s*first")).wait_for()
+    page.locator("li", has_text=re.compile(r"waits\s*second")).wait_for()
+
+
+def test_a_limited_user_sees_their_keys_and_a_note(page, endpoints, client):
+    client.put("mine/k", "visible")
+    client.put("secret/k", "hidden")
+    for line in (
+        *("user add root:r", "user grant-role root root", "user add ada:her-password", "role add some"),
+        *("user grant-role ada some", "role grant-permission some read mine/ --prefix", "auth enable"),
+    ):
+        assert kvorumctl(endpoints, "--command-timeout=30s", *line.split()).code == 0
+    try:
+        with browser.console(endpoints, "--user=ada:her-password", "--command-timeout=20s") as url:
+            page.goto(url)
+            shows(page, "You may read only some keys")
+            assert page.locator("[data-row]").all_inner_texts() == ["mine/"]
+            assert "her-password" not in page.content()
+            page.goto(f"{url}key?key=secret/k")
+            shows(page, "Not permitted")
+            page.goto(f"{url}edit?key=mine/k")
+            page.fill("textarea", "typed")
+            click(page, "Save")
+            shows(page, "permission denied")
+            assert page.input_value("textarea") == "typed"
+            for path, text in ("history?prefix=mine/", "visible"), ("cluster", "Only root sees"), ("leases", "ease"):
+                page.goto(url + path)
+                shows(page, text)
+                assert "hidden" not in page.inner_text("main")
+    finally:
+        assert kvorumctl(endpoints, "--command-timeout=30s", "--user=root:r", "auth", "disable").code == 0
+
+
+def test_on_etcd_keys_are_edited_and_the_rest_needs_kvorum(page, etcd):
+    with browser.console(etcd, "--command-timeout=20s") as url:
+        page.goto(url)
+        click(page, "New key")
+        page.fill("#name", "made/here")
+        page.fill("textarea", "by hand")
+        page.keyboard.press("Control+Enter")
+        shows(page, "Saved.")
+        page.goto(f"{url}keys?prefix=made/")
+        shows(page, "by hand")
+        for path in "history", "versions?key=made/here", "cluster", "undo?rev=1":
+            page.goto(url + path)
+            shows(page, "This needs kvorum")
+
+
+@pytest.mark.parametrize("source", ["present", "past", "etcd"])
+def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeypatch):
+    monkeypatch.setattr(listing, "PAGE_NAMES", 3)
+    monkeypatch.setattr(listing, "PREVIEWS_MAX", 4)
+    rng, root = random.Random(0), f"model-{source}/".encode()
+    keys = {root + bytes(rng.choices(b"ab//0\0\xff", k=rng.randrange(4))) for _ in range(100)}
+    with kvorum.client(etcd, timeout=60) as other:
+        client = other if source == "etcd" else client
+        revision = client.transaction(success=[txn.put(key, key) for key in keys]).responses.revision
+        if source == "past":
+            client.delete_prefix(root)
+        lister = listing.Lister(client, source == "etcd")
+        for prefix in root, root + b"a", root + b"/":
+            model = {}
+            for key in (key for key in keys if key.startswith(prefix)):
+                level, separator, _ = key[len(prefix) :].partition(b"/")
+                model[prefix + level + separator] = model.get(prefix + level + separator, 0) + 1
+            rows, first = [], b""
+            while not rows or first:
+                page = lister.page(prefix, first, revision if source == "past" else 0)
+                rows, first = rows + page.rows, page.following
+            assert sorted((row.name, getattr(row, "keys", 1)) for row in rows) == sorted(model.items())
+            assert all(row.preview.size == len(row.name) for row in rows if isinstance(row, listing.Key))
+
+
+def test_a_killed_leader_and_an_outage_are_shown_and_the_pages_recover(page, url, cluster, client):
+    page.goto(f"{url}cluster")
+    shows(page, "All is well.")
+    leader = cluster.leader()
+    cluster.destroy(leader)
+    page.locator("#members .badge.delete").wait_for()
+    page.locator("#members .badge.holder").wait_for()
+    shows(page, "Failure tolerance: 0.")
+
+    client.put("outage/k", "before")
+    page.goto(f"{url}keys?prefix=outage/")
+    cluster.destroy((leader + 1) % 3)
+    page.locator("#note", has_text="The data below is from").wait_for()
+    shows(page, "before")
+    cluster.start(leader, wait=False)
+    cluster.start((leader + 1) % 3)
+    client.put("outage/k", "after")
+    shows(page, "after")
+    page.locator("#note").wait_for(state="hidden")
+    page.keyboard.press("3")
+    shows(page, "All is well.")
