@@ -122,6 +122,19 @@ def test_a_conflicting_edit_shows_both_values_and_keeps_the_text(page, url, clie
     page.locator(".diff .removed", has_text="theirs").wait_for()
 
 
+def test_the_back_button_does_not_hide_a_change_from_the_editor(page, url, client):
+    client.put("back/key", "first")
+    page.goto(f"{url}edit?key=back/key")
+    page.locator("#value").press_sequentially("mine")
+    click(page, "Cancel")
+    shows(page, "Changed at revision")
+    client.put("back/key", "theirs")
+    page.go_back()
+    click(page, "Save")
+    shows(page, "Saved.")
+    assert client.get("back/key")[0] == b"theirs"
+
+
 def test_a_deletion_its_undo_and_the_past(page, url, client):
     client.put("undo0", "outside")
     before = client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(12)]).responses.revision
