@@ -6,6 +6,7 @@ const STALE_MS = 4000;
 const IDLE_MS = 10 * 60 * 1000; // after so long without input, the tab is taken to be forgotten
 const IDLE_REFRESH_MS = 30000;
 const REQUEST_MS_MAX = 20000;
+const DOUBLE_CLICK_MS = 2000;
 
 const note = document.querySelector("#note");
 let shownAt = Date.now();
@@ -13,6 +14,7 @@ let shownHtml = document.querySelector("#live")?.innerHTML;
 let usedAt = Date.now();
 let dueAt = Date.now() + REFRESH_MS;
 let requestedAt = 0; // of the request in flight
+let submittedAt = 0;
 
 function markOld(reason) {
   const text = `${reason} The data below is from ${new Date(shownAt).toLocaleTimeString()}. Retrying…`;
@@ -83,6 +85,13 @@ document.addEventListener("keydown", (event) => {
   else if (target) target.click();
   else return;
   event.preventDefault();
+});
+
+// A double click would repeat the change, and the page would show only the outcome of the repetition.
+document.addEventListener("submit", (event) => {
+  if (event.target.method !== "post") return;
+  if (Date.now() - submittedAt < DOUBLE_CLICK_MS) event.preventDefault();
+  else submittedAt = Date.now();
 });
 
 for (const name of ["keydown", "pointermove", "pointerdown", "visibilitychange"]) {

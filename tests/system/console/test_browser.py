@@ -135,6 +135,20 @@ def test_the_back_button_does_not_hide_a_change_from_the_editor(page, url, clien
     assert client.get("back/key")[0] == b"theirs"
 
 
+def test_a_double_click_deletes_once_and_offers_the_undo(page, url, client):
+    client.put("double/key", "")
+    page.goto(f"{url}delete?prefix=double/")
+    prevented = page.evaluate("""() => {
+        const prevented = [];
+        addEventListener("submit", (event) => prevented.push(event.defaultPrevented));
+        document.querySelector("button").click();
+        document.querySelector("button").click();
+        return prevented;
+    }""")
+    assert prevented == [False, True]
+    shows(page, "Deleted 1 key.")
+
+
 def test_a_deletion_its_undo_and_the_past(page, url, client):
     client.put("undo0", "outside")
     before = client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(12)]).responses.revision
