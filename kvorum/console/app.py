@@ -41,6 +41,7 @@ def create(console: Console, secret: str) -> Guard:
     )
     app.jinja_env.filters.update(
         name=_name,
+        typed=_typed,
         preview=values.preview,
         size=size,
         commas="{:,}".format,
@@ -57,6 +58,12 @@ def _name(key: bytes) -> str:
     if len(key) <= NAME_BYTES_SHOWN:
         return printable(key)
     return printable(key, NAME_BYTES_SHOWN).removesuffix("\\...") + "…"
+
+
+def _typed(key: bytes) -> str:
+    """For a field, whose text is taken literally. Empty if a field cannot hold the key."""
+    text = key.decode(errors="surrogateescape")
+    return text if text.isprintable() else ""
 
 
 def _count_of(count: int, noun: str) -> str:

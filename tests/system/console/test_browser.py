@@ -149,6 +149,12 @@ def test_a_double_click_deletes_once_and_offers_the_undo(page, url, client):
     shows(page, "Deleted 1 key.")
 
 
+@pytest.mark.parametrize("prefix", ["jump/back\\slash/", f"jump/{'long' * 60}/"], ids=["backslash", "long"])
+def test_the_field_of_the_prefix_holds_it_literally(page, url, prefix):
+    page.goto(f"{url}keys?prefix={quote(prefix)}")
+    assert page.get_by_label("Prefix").input_value() == prefix
+
+
 def test_a_deletion_its_undo_and_the_past(page, url, client):
     client.put("undo0", "outside")
     before = client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(12)]).responses.revision
