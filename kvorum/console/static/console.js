@@ -76,7 +76,7 @@ function moveFocus(step) {
 }
 
 document.addEventListener("keydown", (event) => {
-  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) return event.target.form?.requestSubmit();
+  if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) return event.target.form?.querySelector("button")?.click();
   if (event.target.matches("input, textarea, select")) return event.key === "Escape" && event.target.blur();
   if (event.ctrlKey || event.metaKey || event.altKey) return;
   const target = [...document.querySelectorAll("[data-key]")].find((element) => element.dataset.key === event.key);
