@@ -12,9 +12,11 @@ from kvorum._printable import printable
 from kvorum.console import changes, cluster, context, history, keys, leases, values
 from kvorum.console.context import Console, NeedsKvorum
 from kvorum.console.guard import Guard
+from kvorum.keyfiles.editing import Changed
 from kvorum.overview import look
 from kvorum.overview.diagnosis import size
 from kvorum.recipes.steps import is_outage
+from kvorum.undo.moments import UnknownTime
 
 REQUEST_BYTES_MAX = 64 << 20
 NAME_BYTES_SHOWN = 200
@@ -86,6 +88,10 @@ def _cluster_error(error: errors.KvorumError) -> tuple[str, int]:
         return _page(410, "This revision is compacted", text)
     if isinstance(error, errors.FutureRevision):
         return _page(404, "This revision does not exist yet", "The cluster has not reached it.")
+    if isinstance(error, Changed):
+        return _page(409, "The key has changed meanwhile", "", error.text)
+    if isinstance(error, UnknownTime):
+        return _page(404, "The cluster has no record of that time", "", error.text)
     if is_outage(error) or isinstance(error, errors.Ambiguous):
         text = "No member responds, or the members have no leader. `kvorumctl check health` may say why."
         return _page(503, "The cluster is unavailable", text, error.text)
@@ -98,4 +104,6 @@ def _needs_kvorum(error: NeedsKvorum) -> tuple[str, int]:
 
 
 def _bad_request(error: HTTPException) -> tuple[str, int]:
-    return _page(error.code or 500, error.name, "", error.description or "")
+    return _page(
+        error.code or 500, "That input is not valid" if error.code == 400 else error.name, "", error.description or ""
+    )

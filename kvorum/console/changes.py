@@ -82,6 +82,8 @@ def delete() -> ResponseReturnValue:
     if keys.exact:
         count, revision = 1, run(client, editing.delete(keys.key, number("base")))
     elif keys.key:
+        if number("count") and client.get_prefix_response(keys.key, count_only=True).count > number("count"):
+            return redirect(link("changes.confirm_deletion", prefix=keys.key, again=1), 303)
         response = client.delete_prefix(keys.key)
         count, revision = response.deleted, response.header.revision
     else:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Iterator
-from itertools import islice
+from time import monotonic
 from typing import NamedTuple
 
 from kvorum import errors, txn
@@ -12,10 +13,14 @@ from kvorum import etcd_pb2 as pb
 from kvorum.console import values
 from kvorum.core import api
 from kvorum.core.browse import Usage
+from kvorum.recipes.steps import run
 from kvorum.sync.client import Client
+from kvorum.undo.reading import Stream
 from kvorum.wire import Method
 
 PAGE_NAMES = 100
+WALK_SECONDS = 0.4
+"""Without `ls`, a page ends early after so long."""
 FETCHED_BYTES_MAX = 4 << 20
 """Of the values that one request fetches for their previews. The page's next refresh continues."""
 FETCHED_TOGETHER = 8
@@ -30,7 +35,7 @@ class Preview(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """`keys` is None if the user may not read all of them."""
+    """`keys` is None in the past, and if the user may not read all of them."""
 
     name: bytes
     keys: int | None
@@ -61,15 +66,16 @@ class Lister:
         self._previews: dict[tuple[bytes, int], Preview] = {}
 
     def page(self, prefix: bytes, first: bytes, revision: int) -> Page:
+        """A count at a past revision can visit every key, so there are none."""
         if self._is_etcd or revision:
-            names = list(islice(self._names_by_ranges(prefix, first, revision), PAGE_NAMES + 1))
+            names, following = _first_page(self._walk(prefix, first, revision), monotonic() + WALK_SECONDS)
             partial = False
         else:
-            names, partial = self._names(prefix, first)
-        following = names[PAGE_NAMES] if len(names) > PAGE_NAMES else b""
-        folders = [name for name in names[:PAGE_NAMES] if b"/" in name[len(prefix) :]]
-        keys = [name for name in names[:PAGE_NAMES] if b"/" not in name[len(prefix) :]]
-        total, *counts = self._counts([prefix, *folders], revision)
+            listed, partial = self._names(prefix, first)
+            names, following = _first_page(iter(listed), math.inf)
+        folders = [name for name in names if b"/" in name[len(prefix) :]]
+        keys = [name for name in names if b"/" not in name[len(prefix) :]]
+        total, *counts = [None] * (1 + len(folders)) if revision else self._counts([prefix, *folders])
         rows: list[Folder | Key] = [*map(Folder, folders, counts), *self._keys(keys, revision)]
         return Page(rows, total, following, partial)
 
@@ -85,25 +91,27 @@ class Lister:
                 return names, page.partial
             request.cursor = page.cursor
 
-    def _names_by_ranges(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
-        """For etcd and for the past, where there is no `ls`. Each read begins after the last folder."""
+    def _walk(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
+        """For etcd and for the past, where there is no `ls`. It reads only the first part of a stream, and then starts
+        another after the last folder. A read with a limit would count the whole range each time."""
         start, end = txn.prefix_range(prefix)
         start = max(start, first)
         while end == b"\0" or start < end:
-            page = self._client.get_range_response(start, end, revision=revision, keys_only=True, limit=PAGE_NAMES + 1)
-            for kv in page.kvs:
-                if kv.key < start:
-                    continue
-                level, separator, _ = kv.key[len(prefix) :].partition(b"/")
-                name = prefix + level + separator
-                yield name
-                start = txn.prefix_end(name) if separator else name + b"\0"
-            if not page.more:
+            stream = Stream(start, end, revision, keys_only=True)
+            while (kvs := run(self._client, stream.page())) is not None and not kvs:
+                pass
+            if kvs is None:
                 return
+            for kv in kvs:
+                if kv.key >= start:
+                    level, separator, _ = kv.key[len(prefix) :].partition(b"/")
+                    name = prefix + level + separator
+                    yield name
+                    start = txn.prefix_end(name) if separator else name + b"\0"
 
-    def _counts(self, prefixes: list[bytes], revision: int) -> list[int | None]:
+    def _counts(self, prefixes: list[bytes]) -> list[int | None]:
         pipeline = self._client.pipeline()
-        calls = [pipeline.get_prefix_response(prefix, revision=revision, count_only=True) for prefix in prefixes]
+        calls = [pipeline.get_prefix_response(prefix, count_only=True) for prefix in prefixes]
         counts: list[int | None] = []
         for call in calls:
             try:
@@ -138,6 +146,16 @@ class Lister:
             self._previews[kv.key, kv.mod_revision] = Preview(values.preview(kv.value), len(kv.value), kv.lease)
             if len(self._previews) > PREVIEWS_MAX:
                 del self._previews[next(iter(self._previews))]
+
+
+def _first_page(names: Iterator[bytes], deadline: float) -> tuple[list[bytes], bytes]:
+    """Also returns the name that follows, or b""."""
+    page: list[bytes] = []
+    for name in names:
+        if len(page) == PAGE_NAMES or (page and monotonic() > deadline):
+            return page, name
+        page.append(name)
+    return page, b""
 
 
 def usage(client: Client, folder: bytes, check: Callable[[], None]) -> dict[bytes, Usage]:

@@ -21,10 +21,9 @@ function markOld(reason) {
   if (!document.querySelector("#live[data-outage]") && note.textContent !== text) note.textContent = text;
 }
 
-// The user's focus, selection and scroll positions survive a refresh.
+// The user's focus and scroll positions survive a refresh.
 function replace(live, fresh) {
-  const selection = getSelection();
-  if (fresh.innerHTML === shownHtml || (!selection.isCollapsed && live.contains(selection.anchorNode))) return;
+  if (fresh.innerHTML === shownHtml) return;
   shownHtml = fresh.innerHTML;
   const focused = live.contains(document.activeElement) ? document.activeElement.getAttribute("href") : null;
   const scrolled = [...live.querySelectorAll("pre, .wide")].map((box) => [box.scrollLeft, box.scrollTop]);
@@ -45,7 +44,10 @@ async function refresh(live) {
   if (response.status === 503) return markOld("The cluster is unavailable.");
   if (!page.querySelector("main")) return markOld("The console has a new address. Open the one that it has printed.");
   if (!fresh || fresh.dataset.status !== live.dataset.status) return location.reload();
-  replace(live, fresh);
+  const selection = getSelection();
+  const isSelecting = !selection.isCollapsed && live.contains(selection.anchorNode);
+  document.body.classList.toggle("held", isSelecting && fresh.innerHTML !== shownHtml);
+  if (!isSelecting) replace(live, fresh);
   shownAt = Date.now();
   note.textContent = "";
 }

@@ -157,9 +157,12 @@ def test_the_field_of_the_prefix_holds_it_literally(page, url, prefix):
 
 def test_a_deletion_its_undo_and_the_past(page, url, client):
     client.put("undo0", "outside")
-    before = client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(12)]).responses.revision
+    client.transaction(success=[txn.put(f"undo/{n}", str(n)) for n in range(11)])
     page.goto(f"{url}keys?prefix=undo/")
     click(page, "Delete…")
+    before = client.put("undo/11", "late").header.revision
+    click(page, "Delete 11 keys")
+    shows(page, "Nothing was deleted")
     click(page, "Delete 12 keys")
     shows(page, "Deleted 12 keys.")
     assert [meta.key for _, meta in client.get_prefix("undo")] == [b"undo0"]
@@ -178,6 +181,7 @@ def test_a_deletion_its_undo_and_the_past(page, url, client):
     click(page, "View the past")
     shows(page, "No keys at this revision")
     client.compact(before + 2)
+    page.reload()
     shows(page, "This revision is compacted")
 
 
@@ -277,6 +281,7 @@ def test_on_etcd_keys_are_edited_and_the_rest_needs_kvorum(page, etcd):
 @pytest.mark.parametrize("source", ["present", "past", "etcd"])
 def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeypatch):
     monkeypatch.setattr(listing, "PAGE_NAMES", 3)
+    monkeypatch.setattr(listing, "WALK_SECONDS", 0 if source == "etcd" else 60)
     monkeypatch.setattr(listing, "PREVIEWS_MAX", 4)
     rng, root = random.Random(0), f"model-{source}/".encode()
     keys = {root + bytes(rng.choices(b"ab//0\0\xff", k=rng.randrange(4))) for _ in range(100)}
@@ -295,7 +300,8 @@ def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeyp
             while not rows or first:
                 page = lister.page(prefix, first, revision if source == "past" else 0)
                 rows, first = rows + page.rows, page.following
-            assert sorted((row.name, getattr(row, "keys", 1)) for row in rows) == sorted(model.items())
+            assert sorted(row.name for row in rows) == sorted(model)
+            assert source == "past" or {row.name: getattr(row, "keys", 1) for row in rows} == model
             assert all(row.preview.size == len(row.name) for row in rows if isinstance(row, listing.Key))
 
 
