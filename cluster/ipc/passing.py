@@ -162,9 +162,9 @@ class Adopter:
     def take(self) -> list[tuple[bytes, bytes]]:
         """Attach some connections. Returns the identity and the Hello of each."""
         link = self._link or self._accept()
-        found: list[tuple[bytes, bytes]] = []
+        attached: list[tuple[bytes, bytes]] = []
         if link is None:
-            return found
+            return attached
         for _ in range(TURN_CONNECTIONS):
             try:
                 message, rights, _, _ = link.recvmsg(
@@ -179,11 +179,13 @@ class Adopter:
                 break
             self._owed += 1
             end = _HELLO_SIZE.size + _HELLO_SIZE.unpack_from(message)[0]
-            for fd in array.array("i", rights[0][2] if rights else b""):  # none if this process has no descriptor left
+            if not rights:  # this process has no descriptor left
+                continue
+            for fd in array.array("i", rights[0][2]):
                 if identity := self._poller.attach(self._port, fd, message[end:]):
-                    found.append((identity, message[_HELLO_SIZE.size : end]))
+                    attached.append((identity, message[_HELLO_SIZE.size : end]))
         self._send_receipts()
-        return found
+        return attached
 
     def tick(self) -> None:
         """Listen again after a lack of descriptors, and send the receipts that found the link full."""

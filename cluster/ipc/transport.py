@@ -204,7 +204,9 @@ class Sockets:
     def reply(self, socket: int, identity: bytes, frame: bytes, body: bytes = b"") -> bool | None:
         """Returns True if the frame was sent, False if the client's queue is full, None if the client is gone."""
         error = self._send(socket, frame, body, identity)
-        return True if not error else False if error == EAGAIN else None
+        if not error:
+            return True
+        return False if error == EAGAIN else None
 
 
 def message_of(frames: list[bytes], head: int) -> Message:

@@ -216,7 +216,8 @@ class Participation:
     def introduce(self) -> None:
         """Introduce this member to the peers that have not responded. Until it participates, introduce it to all peers,
         because their verdicts may have changed."""
-        for peer in self._bootstrap.silent if self.participates else self._bootstrap.peers:
+        recipients = self._bootstrap.silent if self.participates else self._bootstrap.peers
+        for peer in recipients:
             self._link.send_introduction(peer, self._log_id)
 
     def on_introduction(self, sender: int, log_id: int, held: int) -> None:
@@ -226,7 +227,12 @@ class Participation:
         recorded = self._peer_logs.record(sender, log_id)
         if recorded is None:
             return
-        verdict = Verdict.REPLACED if recorded != log_id else Verdict.EMPTY if self._is_empty else Verdict.STARTED
+        if recorded != log_id:
+            verdict = Verdict.REPLACED
+        elif self._is_empty:
+            verdict = Verdict.EMPTY
+        else:
+            verdict = Verdict.STARTED
         self._link.send_introduced(sender, log_id, verdict, held)
         if sender in self._bootstrap.silent and sender not in self._greeted:
             # The peer has just started: introduce this member without waiting for the next tick. Do it once per tick.

@@ -180,7 +180,8 @@ class Outbox:
     def _wake(self, connection: Connection) -> None:
         """Wake one job of each client in rotation. If all were woken at once, most would find the connection full."""
         waiting = connection.waiting
-        for _ in range(0 if connection.full else RETRIES):
+        retries = 0 if connection.full else RETRIES
+        for _ in range(retries):
             if waiting:
                 client = next(iter(waiting))
                 jobs = waiting.pop(client)

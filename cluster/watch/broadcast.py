@@ -229,7 +229,9 @@ class Groups:
         """Where a subscriber must continue who has everything before `revision` and has just seen a gap. 0 if this
         process has left no such gap."""
         group = self._by_spec.get(spec)
-        for gap in reversed(group.gaps) if group is not None else ():
+        if group is None:
+            return 0
+        for gap in reversed(group.gaps):
             if gap.quiet_since <= revision:
                 return max(gap.first, revision)
         return 0

@@ -214,7 +214,12 @@ class Delivery:
 
     def _send_directly(self, bundle: Bundle, parcel: Parcel, is_idle: bool) -> bool:
         """Returns False if the parcel must be queued."""
-        limit = DIRECT_WORK if parcel.size < WORK_BYTES else DIRECT_WORK // 2 if is_idle else 0
+        if parcel.size < WORK_BYTES:
+            limit = DIRECT_WORK
+        elif is_idle:
+            limit = DIRECT_WORK // 2
+        else:
+            limit = 0
         if self.direct_work >= limit or len(bundle.watchers) != 1 or bundle.client.tasks:
             return False
         (watcher,) = bundle.watchers

@@ -72,7 +72,13 @@ class Watcher:
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
         self.stream, self.id, self.next = stream, id, next
         end = request.range_end
-        bound: bytes | None = None if not end else b"" if end == b"\0" else end
+        bound: bytes | None
+        if not end:
+            bound = None
+        elif end == b"\0":
+            bound = b""
+        else:
+            bound = end
         filters = frozenset(request.filters)  # EventType has the numbers of FilterType
         self.spec = WatchSpec(request.key or b"\0", bound, filters, request.prev_kv)
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify

@@ -75,7 +75,10 @@ def unpack_application(data: bytes) -> Application | None:
         urls = tuple(data[_APPLICATION.size :].decode().split(","))
     except (struct.error, UnicodeDecodeError):
         return None
-    return Application(applicant, token, urls, (cluster_id, base) if is_approved else None) if applicant else None
+    if not applicant:
+        return None
+    approval = (cluster_id, base) if is_approved else None
+    return Application(applicant, token, urls, approval)
 
 
 def unpack_response(data: bytes) -> Response | None:
