@@ -47,7 +47,9 @@ class Front:
         return self.batches.popleft() if self.batches else Batch(b"", 0, [], b"")
 
     def deliver(self, batch: bytes) -> int:
-        for record in wire.decode(batch) if len(batch) <= wire.BATCH_BYTES_MAX else []:
+        if len(batch) > wire.BATCH_BYTES_MAX:
+            return 0
+        for record in wire.decode(batch):
             if record.id & INTERNAL:
                 continue  # the edge has no such call
             self.said.setdefault(record.id, []).append(Said(record.kind, record.status, record.payload))
@@ -108,7 +110,9 @@ class Link:
     def to_apply(self, frame: bytes) -> bool:
         if self.refusing == "apply":
             return False
-        for record in wire.decode(frame) if self.room else []:
+        if not self.room:
+            return False
+        for record in wire.decode(frame):
             self.all.append(record)
             if record.kind == Kind.UNREAD:
                 self.unread[record.id] = int.from_bytes(record.payload, "little")
@@ -121,7 +125,9 @@ class Link:
     def to_watch(self, frame: bytes) -> bool:
         if self.refusing == "watch":
             return False
-        for record in wire.decode(frame) if self.room else []:
+        if not self.room:
+            return False
+        for record in wire.decode(frame):
             (self.announced_to_watch if record.kind == Kind.CLIENT else self.watch).append(record)
         return self.room
 

@@ -44,7 +44,8 @@ class Store:
             del self.kvs[request.key]
             return pb.DeleteRangeResponse()
         response = pb.TxnResponse(header=header, succeeded=all(map(self.holds, request.compare)))
-        for op in request.success if response.succeeded else request.failure:
+        branch = request.success if response.succeeded else request.failure
+        for op in branch:
             kind = op.WhichOneof("request")
             response.responses.add(**{kind.replace("request", "response"): self.execute(getattr(op, kind))})
         return response

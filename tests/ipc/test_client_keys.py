@@ -138,7 +138,8 @@ def test_the_clusters_keys_follow_its_files_and_survive_unusable_ones(directory:
         before = current, *upcoming
         if isinstance(content[0], curve.KeyFile):
             current = content[0]
-            upcoming = upcoming if content[1] == "damaged" else [content[1]] if content[1] else []
+            if content[1] != "damaged":
+                upcoming = [content[1]] if content[1] else []
         assert keys.refresh() == ((current, *upcoming) != before)
         assert keys.own.pairs == (current, *upcoming)
         assert keys.users == {pair.public: "" for pair in keys.own.pairs}

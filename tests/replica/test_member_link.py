@@ -159,7 +159,9 @@ def world(tmp_path: Path, ports: PortBlock, monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.parametrize("old_address", ["refuses", "closes", "is another member"])
 def test_a_member_is_reached_at_its_new_address_and_later_at_its_url(world: World, old_address: str) -> None:
-    relay = None if old_address == "refuses" else world.relay(NOWHERE if old_address == "closes" else OTHER)
+    relay = None
+    if old_address != "refuses":
+        relay = world.relay(NOWHERE if old_address == "closes" else OTHER)
     stayer = world.start(STAYER, {MOVER: OLD_ADDRESS})
     mover, other = world.start(MOVER, {STAYER: STAYER}), world.start(OTHER, {})
     world.deliver(stayer, mover)

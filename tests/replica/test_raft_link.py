@@ -46,7 +46,8 @@ def test_a_sighting_has_the_members_that_the_message_names(port: Port) -> None:
 def test_membership_that_cannot_be_read_is_dropped(port: Port, urls: list[str] | None) -> None:
     who = b"\xff" if urls is None else pb.Membership(members=[pb.Member(ID=PEER, peerURLs=urls)]).SerializeToString()
     data = encode(Configuration((PEER,)), who)
-    assert port.deliver(MEMBERS, PEER, body=data) == [Members(PEER, 9, data)] * (urls == ["http://m:1"])
+    expected = [Members(PEER, 9, data)] if urls == ["http://m:1"] else []
+    assert port.deliver(MEMBERS, PEER, body=data) == expected
 
 
 @pytest.mark.parametrize("ahead", [3600, 0], ids=["clocks", "release 0.2.0"])

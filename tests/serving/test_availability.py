@@ -22,7 +22,12 @@ class Member:
         for _ in range(ticks):
             self.now += 1
             self.rule.update(self.now, *self.reports())
-            letters += "l" if self.rule.has_left else "r" if self.rule.redirects else "s"
+            if self.rule.has_left:
+                letters += "l"
+            elif self.rule.redirects:
+                letters += "r"
+            else:
+                letters += "s"
         return letters
 
 

@@ -43,7 +43,8 @@ class Response:
         self.reached = max(self.reached, self.built)
         if self.built < self.size:
             return True
-        client.passed += self.size * (self.job is holder.passing)
+        if self.job is holder.passing:
+            client.passed += self.size
         client.process.budget.finish(holder, self.job, self.size)
         self.end()
         client.hold(self.size)

@@ -115,7 +115,9 @@ class Member(ApplydHarness):
         return self.now
 
     def address(self, identity):
-        return None if identity in self.gone else "" if identity == GATEWAY else identity.decode()
+        if identity in self.gone:
+            return None
+        return "" if identity == GATEWAY else identity.decode()
 
     def deliver(self, identity, frame):
         if identity in self.gone:

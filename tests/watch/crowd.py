@@ -150,8 +150,9 @@ class Crowd(World):
                 is_open = (place[0], id) in self.opened and (place[0], id) not in self.closed
                 is_covered = is_open and id not in response.all_streams.except_streams
                 self.seen["covered streams" if is_covered else "streams left out"] += bool(created)
-                for one in created if is_covered else ():
-                    assert one.is_canceled or not self.missing(one, revision)
+                if is_covered:
+                    for watch in created:
+                        assert watch.is_canceled or not self.missing(watch, revision)
             return
         if response.watch_id == -1:
             self.seen["requested progress"] += 1

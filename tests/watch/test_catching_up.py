@@ -149,7 +149,10 @@ def test_stalled_watchers_keep_slices_only_within_their_share(
     watches = [world.create(place, start_revision=2, **PREFIX) for _ in range(20)]
     while not watches[-1].next:
         world.turn()
-    for kind in [Kind.STREAM_PAUSE, Kind.STREAM_RESUME, Kind.STREAM_PAUSE][: 3 if reads_once else 1]:
+    kinds = [Kind.STREAM_PAUSE]
+    if reads_once:
+        kinds += [Kind.STREAM_RESUME, Kind.STREAM_PAUSE]
+    for kind in kinds:
         world.tell(place, kind)
         world.run() if kind == Kind.STREAM_PAUSE else world.turn()
     held = world.watchd.budget.total.held

@@ -178,7 +178,8 @@ def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.Mon
         monkeypatch.setattr(owner, method, checking(name, getattr(owner, method), is_reached))
     for owner, name in COUNTED:
         monkeypatch.setattr(owner, name, counting(name, getattr(owner, name)))
-    for seed in range(first, first + (100 if first else 20)):
+    seed_count = 100 if first else 20
+    for seed in range(first, first + seed_count):
         seen += run(seed, monkeypatch)
     rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
     rare += ["covered streams", "streams left out", "disconnected", *THRESHOLDS]

@@ -186,7 +186,12 @@ def test_selected_history_equals_the_filtered_history(seed: int, monkeypatch: py
     def counted_step(self: SelectedHistory, max_bytes: int) -> list[Change]:
         last, searching = self.last, bool(self._unsearched)
         changes = step(self, max_bytes)
-        reached["by revision" if self._unsearched else "switched" if searching else "by key"] += 1
+        if self._unsearched:
+            reached["by revision"] += 1
+        elif searching:
+            reached["switched"] += 1
+        else:
+            reached["by key"] += 1
         reached["shortened"] += self.last < last
         return changes
 
