@@ -24,6 +24,8 @@ exits only when terms and votes have used up the space reserved for them (Exit.N
 
 **The log keeps entries for members that are behind**, up to a limit (cluster/replica/log_retention.py). A member that
 lacks more gets a snapshot of the store (cluster/replica/snapshots.py).
+
+Whether this member can lead, and the status that it reports, are decided in cluster/replica/health.py.
 """
 
 from __future__ import annotations
@@ -34,14 +36,6 @@ from typing import Protocol
 
 from cluster.ipc.change_request import unpack
 from cluster.ipc.message_types import (
-    ADMITTED,
-    AWAITS_NEW_ID,
-    AWAITS_PEERS,
-    BEHIND,
-    DISK_FULL,
-    NO_TROUBLE,
-    REPORT_TICKS,
-    WAL_STALLED,
     ApplicationRequest,
     Applied,
     Attach,
@@ -97,6 +91,7 @@ from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import Handover
+from cluster.replica.health import Health, Vitals
 from cluster.replica.leader_contact import LeaderContact
 from cluster.replica.links import FromPeer, Link
 from cluster.replica.listening import Listening
@@ -115,15 +110,13 @@ from storage.failpoint import hit
 from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
 from storage.log.wal import WalStats
-from storage.sizes.disk import HANDOVER_BYTES, RELEASE_BYTES, VOTES_BYTES
+from storage.sizes.disk import RELEASE_BYTES, VOTES_BYTES
 
 RELAYS = 2
 """The members that get a RelayRequest. One of them may be the leader that this member has just lost."""
 DURABLE_INDEX_TICKS = 10
 LOG_BYTES_MAX = 128 << 20
 """The size limit for the WAL's segments, not counting one spare segment."""
-LARGE_BYTES = 8 << 20
-"""apply can be unresponsive for one more election timeout per LARGE_BYTES of the entry that it is applying."""
 SLOW_TICKS = 2
 """The disk is slow if a write is in flight at this many ticks."""
 REACH_TICKS = 3 * DURABLE_INDEX_TICKS
@@ -188,7 +181,7 @@ class Raftd:
         # The store lacks entries that precede the log, so its membership may be outdated. This member must not lead.
         self._members_unknown = members_unknown
         self._has_damaged_store = has_damaged_store
-        self._election_ticks, self._listening = election_ticks, listening
+        self._listening = listening
         self._store_indexes = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
         # Session numbers must differ from all earlier ones, also from those of earlier processes. So the first one,
@@ -228,14 +221,27 @@ class Raftd:
         self._released = 0
         self._newest_segment = 0
         self._snapshots = Snapshots(self, link, self._peers)
-        self._hang_ticks = 2 * election_ticks
-        self._handover = Handover(core, self._peers, self._hang_ticks)
+        hang_ticks = 2 * election_ticks
+        self._handover = Handover(core, self._peers, hang_ticks)
         self._handover_log = logger.RateLimited()
         self._ticks = 0
         self._implausible = logger.RateLimited()
         cluster_log = ClusterLog(core.config.id, REACH_TICKS, tick_seconds)
         self._reporter = RaftReporter(
             core, wal, metrics, self._peers, self._participation, self._handover, self._retention, cluster_log
+        )
+        self._health = Health(
+            core,
+            wal,
+            peers=self._peers,
+            participation=self._participation,
+            handover=self._handover,
+            contact=self._contact,
+            feed=self._feed,
+            sponsor=self._sponsor,
+            reporter=self._reporter,
+            election_ticks=election_ticks,
+            hang_ticks=hang_ticks,
         )
 
     def turn(self) -> None:
@@ -566,7 +572,8 @@ class Raftd:
         if self._participation.applicant is None:  # a removed member that holds nothing applies again
             self._changes.tick(self._ticks)
         self._second_cluster.tick(self._peers, has_leader=self.core.leader != 0)
-        self._update_eligibility()
+        if self._health.update_eligibility(self._vitals()):
+            self._send_durable_index()
         self.core.tick()
         self._crashes.campaign_after_restart()
         silence = self._contact.tick()
@@ -598,44 +605,14 @@ class Raftd:
         """How long the oldest WAL write has been in flight."""
         return self._ticks - self._syncing[0][1] if self._syncing else 0
 
-    @property
-    def _apply_patience(self) -> int:
-        """For how many ticks apply may be silent. A very large entry keeps the apply processes of all members busy, so
-        no other member would do better then."""
-        return REPORT_TICKS - 1 + self._election_ticks * (1 + self._feed.largest_bytes // LARGE_BYTES)
-
-    def _trouble(self) -> int:
-        """Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent
-        apply process gets one more election timeout, in which the others report whether theirs are silent too."""
-        if self._reporter.full or self.wal.free_bytes() < HANDOVER_BYTES:
-            return DISK_FULL
-        if self._silent_ticks > self._apply_patience + self._election_ticks or not self._snapshots.store_applies:
-            return BEHIND
-        return WAL_STALLED if self._write_ticks > self._hang_ticks else NO_TROUBLE
-
-    def _admission(self) -> int:
-        if self._participation.participates:
-            return ADMITTED
-        applicant = self._participation.applicant
-        return AWAITS_PEERS if applicant is None or applicant.may_be_admitted else AWAITS_NEW_ID
-
-    def _update_eligibility(self) -> None:
-        """Check whether this member can lead, and notify the others of a change."""
-        handover = self._handover
-        has_changed = handover.update_eligibility(
-            participates=self._participation.participates,
-            serves=self._attached and self._silent_ticks <= self._apply_patience and self._snapshots.store_applies,
-            is_impaired=self._is_store_impaired,
+    def _vitals(self) -> Vitals:
+        return Vitals(
+            is_attached=self._attached,
+            silent_ticks=self._silent_ticks,
+            store_applies=self._snapshots.store_applies,
+            is_store_impaired=self._is_store_impaired,
             write_ticks=self._write_ticks,
-            free_bytes=self.wal.free_bytes(),
         )
-        if has_changed and self._participation.participates:
-            why = handover.problem
-            if why:
-                logger.warn(f"this member can't lead: {why}")
-            else:
-                logger.info("this member can lead again")
-            self._send_durable_index()
 
     def _send_durable_index(self) -> None:
         self.link.send_durable_index(self._retention.durable(self.core.config.id), not self._handover.problem)
@@ -646,26 +623,7 @@ class Raftd:
             self._reporter.leader()
             self._contact.check_election()
         if always or core.term != before.term or core.leader != before.leader:
-            is_leader_healthy = core.leader not in (0, core.id) and self._handover.can_lead(core.leader)
-            self._status = Status(
-                self._session,
-                core.term,
-                core.leader,
-                core.commit,
-                full=int(self._reporter.full),
-                # No other member and no applicant can ask for a change.
-                alone=int(core.alone and not self._peers.urls and not self._sponsor.policy.is_enabled),
-                out_of_touch=max(self._contact.out_of_touch, self._silent_ticks - REPORT_TICKS),
-                is_voter=int(core.id in self._peers.newest.voters),
-                is_learner=int(core.id in self._peers.newest.learners),
-                leaderless=self._contact.leaderless,
-                others_can_serve=int(self._handover.others_can_serve()),
-                is_overtaken=int(self._contact.is_overtaken(self._hang_ticks, is_leader_healthy=is_leader_healthy)),
-                is_leader=int(core.leader == core.id),
-                trouble=self._trouble(),
-                age=self._ticks,
-                admission=self._admission(),
-            )
+            self._status = self._health.status(self._vitals(), session=self._session, age=self._ticks)
             self.link.share_status(self._status)
             if self._attached:
                 self.link.to_apply(self._status)
