@@ -63,14 +63,15 @@ def _text(value: bytes | str) -> str:
 
 def recorded_fields(message: Message) -> dict[str, Any]:
     """The fields of a request that are safe to record."""
-    found = {}
+    recorded: dict[str, Any] = {}
     for field, value in message.ListFields():
         if field.name not in _RECORDED:
             continue
-        several = not isinstance(value, bytes | str | int | Message)
-        items = [_recorded_value(field, item) for item in (value[:ITEMS_MAX] if several else [value])]
-        found[field.name] = items if several else items[0]
-    return found
+        if isinstance(value, bytes | str | int | Message):
+            recorded[field.name] = _recorded_value(field, value)
+        else:
+            recorded[field.name] = [_recorded_value(field, item) for item in value[:ITEMS_MAX]]
+    return recorded
 
 
 def _recorded_value(field: Any, value: Any) -> Any:

@@ -584,7 +584,8 @@ class Applyd:
                 self._calls.replies.fail(caller, error())
         self._reads.pending.retry_request(raft.ticks - raft.election_ticks)
         refuses = self._readiness.refuses
-        for read in self._reads.pending.expire(raft.ticks if refuses else limit):
+        read_limit = raft.ticks if refuses else limit
+        for read in self._reads.pending.expire(read_limit):
             self.metrics.slow_read_indexes.add(not refuses)
             if isinstance(read.caller, Confirmation):
                 self._lessor.unconfirmed(read.caller)

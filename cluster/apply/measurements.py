@@ -90,8 +90,9 @@ class Measurements:
     def _from_metric_sets(self) -> Iterator[tuple[str, float]]:
         for path, metrics, series in self._metric_sets:
             cells = metrics.read(path)
-            for name, kind, _, labels, bounds, at in series if cells else ():
-                assert cells is not None
+            if not cells:
+                continue
+            for name, kind, _, labels, bounds, at in series:
                 if kind == "histogram":
                     yield f"{name}_count", sum(cells[at : at + len(bounds) + 1])
                     yield f"{name}_sum", cells[at + len(bounds) + 1]

@@ -48,7 +48,8 @@ def issue(
     """A member's certificate, for server and client use, or without `hosts` a client's. It ends with its CA at the
     latest. Without `key`, it gets a new one. Raises CertificateError."""
     names = [_alternative_name(host) for host in dict.fromkeys(map(reading.normal_host, hosts))]
-    usages = [ExtendedKeyUsageOID.SERVER_AUTH] * bool(names) + [ExtendedKeyUsageOID.CLIENT_AUTH]
+    usages = [ExtendedKeyUsageOID.SERVER_AUTH] if names else []
+    usages.append(ExtendedKeyUsageOID.CLIENT_AUTH)
     pem = key or _new_key()
     return Pair(_issue(ca, _subject(name), names, usages, now, days, _key(pem).public_key()), pem)
 

@@ -132,7 +132,9 @@ def anchor(chain: bytes, trusted: bytes) -> Certificate | None:
 
 def ends(chain: bytes, trusted: bytes = b"") -> float:
     """When the certificate or one of its signers expires. Raises CertificateError."""
-    return min(one.ends for one in path(certificates(chain), certificates(trusted) if trusted else ()))
+    presented = certificates(chain)
+    anchors = certificates(trusted) if trusted else []
+    return min(certificate.ends for certificate in path(presented, anchors))
 
 
 def renewal_due(chain: bytes, now: float) -> bool:

@@ -124,17 +124,35 @@ def _note_early_end(certificate: bytes, days: int) -> None:
 def _show(given: argparse.Namespace) -> None:
     now = time.time()
     for path in map(_certificate_path, given.file):
-        for one in _certificates(path):
-            usages = ["CA"] if one.is_ca else ["server"] * one.serves + ["client"] * one.connects
-            left = f"{(one.ends - now) / issuing.DAY:.0f} days left"
-            state = "expired" if one.ends < now else "not valid yet" if one.starts > now else left
-            print(f"{path}: {_shown(one.subject)}")
-            print(f"  issuer   {_shown(one.issuer)}")
-            print(f"  use      {', '.join(usages) or 'not for TLS'}")
-            if one.hosts:
-                print(f"  hosts    {_shown(', '.join(one.hosts))}")
-            print(f"  valid    {_date(one.starts)} to {_date(one.ends)} ({state})")
-            print(f"  SHA-256  {one.fingerprint}")
+        for certificate in _certificates(path):
+            print(f"{path}: {_shown(certificate.subject)}")
+            print(f"  issuer   {_shown(certificate.issuer)}")
+            print(f"  use      {', '.join(_usages(certificate)) or 'not for TLS'}")
+            if certificate.hosts:
+                print(f"  hosts    {_shown(', '.join(certificate.hosts))}")
+            print(
+                f"  valid    {_date(certificate.starts)} to {_date(certificate.ends)} ({_validity(certificate, now)})"
+            )
+            print(f"  SHA-256  {certificate.fingerprint}")
+
+
+def _usages(certificate: Certificate) -> list[str]:
+    if certificate.is_ca:
+        return ["CA"]
+    usages = []
+    if certificate.serves:
+        usages.append("server")
+    if certificate.connects:
+        usages.append("client")
+    return usages
+
+
+def _validity(certificate: Certificate, now: float) -> str:
+    if certificate.ends < now:
+        return "expired"
+    if certificate.starts > now:
+        return "not valid yet"
+    return f"{(certificate.ends - now) / issuing.DAY:.0f} days left"
 
 
 def _trust(given: argparse.Namespace) -> None:
@@ -153,9 +171,10 @@ def _distrust(given: argparse.Namespace) -> None:
     kept = [one for one in before if one not in removed]
     if not kept:
         raise CertificateError(f"{path} would be empty: trust the new CA first")
-    for neighbour, chain in () if given.force else _chains_beside(path):
-        if reading.path(chain, before)[-1] in before and reading.path(chain, kept)[-1] not in kept:
-            raise CertificateError(f"{neighbour} still depends on this CA: renew it first, or add --force")
+    if not given.force:
+        for neighbour, chain in _chains_beside(path):
+            if reading.path(chain, before)[-1] in before and reading.path(chain, kept)[-1] not in kept:
+                raise CertificateError(f"{neighbour} still depends on this CA: renew it first, or add --force")
     _write_bundle(path, kept)
 
 

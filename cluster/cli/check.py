@@ -203,12 +203,15 @@ class _Check:
         trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
         path = reading.path(chain, trusted)
         is_for_peers = isinstance(tls, PeerTls)
-        for one in () if tls.make_years or (isinstance(tls, PeerTls) and tls.unchecked) else path:  # a start renews
-            what = f"{tls.certificate if one in chain else tls.ca}: the certificate {one.subject!r}"
-            if one.ends < now:
-                self.errors.append(f"{what} expired on {time.strftime('%F %T UTC', time.gmtime(one.ends))}")
-            elif one.starts > now:
-                self.errors.append(f"{what} is not valid yet; check this machine's clock")
+        is_unchecked = isinstance(tls, PeerTls) and tls.unchecked
+        if not tls.make_years and not is_unchecked:  # a start renews the certificates that the node makes
+            for certificate in path:
+                what = f"{tls.certificate if certificate in chain else tls.ca}: the certificate {certificate.subject!r}"
+                if certificate.ends < now:
+                    ended = time.strftime("%F %T UTC", time.gmtime(certificate.ends))
+                    self.errors.append(f"{what} expired on {ended}")
+                elif certificate.starts > now:
+                    self.errors.append(f"{what} is not valid yet; check this machine's clock")
         if trusted and all(one.ends < now for one in trusted):
             self.errors.append(f"{tls.ca}: every CA in it has expired")
         if is_for_peers and trusted and path[-1] not in trusted:

@@ -486,7 +486,12 @@ def _formats(arguments: dict[str, Any]) -> int:
 def _export(arguments: dict[str, object]) -> int:
     from cluster.cli import export, export_whole_log, salvage
 
-    run = salvage.main if arguments["salvage"] else export_whole_log.main if arguments["whole_log"] else export.main
+    if arguments["salvage"]:
+        run = salvage.main
+    elif arguments["whole_log"]:
+        run = export_whole_log.main
+    else:
+        run = export.main
     return run(str(arguments["data_dir"]), str(arguments["file"]), str(arguments["wal_dir"]))
 
 

@@ -34,9 +34,11 @@ def main(act: str, directory: str) -> int:
         return Exit.USAGE
     sound = nothing = True
     try:
-        for line, ok in _verify(path) if act == "verify" else _dump(path):
+        lines = _verify(path) if act == "verify" else _dump(path)
+        for line, ok in lines:
             print(line)
-            sound, nothing = sound and ok, False
+            sound = sound and ok
+            nothing = False
         sys.stdout.flush()
     except BrokenPipeError:  # the reader, for example `head`, has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

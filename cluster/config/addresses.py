@@ -138,7 +138,9 @@ def _literal(setting: str, url: Url) -> Url:
     except ValueError:
         raise ConfigError(f"--{setting} {url.text()}: expected an IP address or localhost to listen on") from None
     ip = getattr(ip, "ipv4_mapped", None) or ip
-    return url._replace(host=WILDCARD if ip.is_unspecified else f"[{ip}]" if ip.version == 6 else str(ip))
+    if ip.is_unspecified:
+        return url._replace(host=WILDCARD)
+    return url._replace(host=f"[{ip}]" if ip.version == 6 else str(ip))
 
 
 def _check_distinct(settings: Mapping[str, Sequence[Url]]) -> None:

@@ -79,10 +79,13 @@ def needs_certificate(config: NodeConfig, url: str) -> bool:
 
 def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
     """The error for a native client that has no key, or that has dialed the metrics port."""
-    text, referral = "kvorum:", Referral()
+    text = "kvorum:"
+    referral = Referral()
     if at_metrics_port:
         native = config.listen_native.replace(f"//{listeners.WILDCARD}:", "//127.0.0.1:")
-        text += f" this is the node's metrics port; connect to {native}" + ", where" * (config.curve is not None)
+        text += f" this is the node's metrics port; connect to {native}"
+        if config.curve is not None:
+            text += ", where"
         referral = Referral(native, config.member_id)
     if config.curve is not None and config.curve.is_node_key:
         text += (

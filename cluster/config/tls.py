@@ -114,7 +114,9 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
     if mutual and not ca and not make_years:  # with --auto-tls, etcd ignores --client-cert-auth
         ca = system_ca_file("client-cert-auth", "trusted-ca-file", warn)
     if not ca:
-        unused = [name for name in _RESTRICTIONS if get(name)] + ["client-cert-auth"] * mutual
+        unused = [name for name in _RESTRICTIONS if get(name)]
+        if mutual:
+            unused.append("client-cert-auth")
         ignore(unused, "without --trusted-ca-file, EVERY client can connect, and presents no certificate", warn)
         return Tls(certificate, key, "", "", "", ciphers, version_min, version_max, make_years)
     names, common_names = hosts("client-cert-allowed-hostname", get), get("client-cert-allowed-cn")
@@ -133,7 +135,8 @@ def system_ca_file(setting: str, missing: str, warn: Warn) -> str:
     Raises ConfigError if the system has none.
     """
     chosen = os.environ.get("SSL_CERT_FILE")
-    for path in filter(os.path.isfile, [chosen] if chosen else _SYSTEM_CA_FILES):
+    candidates = [chosen] if chosen else _SYSTEM_CA_FILES
+    for path in filter(os.path.isfile, candidates):
         warn(f"--{setting} without --{missing} accepts certificates from EVERY CA of the system, in {path}")
         return os.path.abspath(path)
     raise ConfigError(f"--{setting} needs --{missing}: the system has no file of CAs to verify certificates with")

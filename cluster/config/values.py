@@ -20,7 +20,12 @@ Warn = Callable[[str], object]
 def number(setting: str, get: Get) -> int:
     """An integer. As in Go, it may have underscores and a base: 0x10, 0o20, 020, 0b10000."""
     text = get(setting).strip()
-    base = 8 if _OCTAL.fullmatch(text) else 0 if _PREFIXED.match(text) else 10
+    if _OCTAL.fullmatch(text):
+        base = 8
+    elif _PREFIXED.match(text):
+        base = 0  # int() reads the prefix
+    else:
+        base = 10
     try:
         return int(text, base)
     except ValueError:

@@ -13,7 +13,8 @@ class CpuWait:
     def __init__(self, threads: str = "/proc/self/task", only: int = 0) -> None:
         self._files: list[int] = []
         try:
-            for thread in [str(only)] if only else os.listdir(threads):
+            thread_ids = [str(only)] if only else os.listdir(threads)
+            for thread in thread_ids:
                 self._files.append(os.open(f"{threads}/{thread}/schedstat", os.O_RDONLY))
         except OSError as error:
             log.info(f"the time spent waiting for a CPU is not available: {error}")

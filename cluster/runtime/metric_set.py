@@ -163,8 +163,10 @@ class MetricSet:
         """Make every declared metric write to `cells`."""
         self._cells = cells
         for value in vars(self).values():
-            for found in value.values() if type(value) is dict else (value,):
-                for metric in found.all if isinstance(found, PerMember) else (found,):
+            declarations = value.values() if type(value) is dict else (value,)
+            for declared in declarations:
+                metrics = declared.all if isinstance(declared, PerMember) else (declared,)
+                for metric in metrics:
                     if isinstance(metric, Counter | Gauge | Histogram):
                         metric._cells = cells
                     elif isinstance(metric, Slots):
@@ -242,7 +244,9 @@ class MemberMetricSet(MetricSet):
         members = set(members)
         self.slots.keep(members)
         for value in vars(self).values():
-            for metrics in value.values() if isinstance(value, dict) and not isinstance(value, PerMember) else (value,):
+            is_group = isinstance(value, dict) and not isinstance(value, PerMember)
+            declarations = value.values() if is_group else (value,)
+            for metrics in declarations:
                 if isinstance(metrics, PerMember):
                     for gone in set(metrics) - members:
                         metrics.pop(gone).clear()

@@ -70,7 +70,9 @@ def main(argv: Sequence[str]) -> int:
             self_signed.maintain(config, time.time())
         if tls:
             load(front, tls)
-        for crl in filter(None, dict.fromkeys((tls.crl if tls else "", peers.crl if peers.certificate else ""))):
+        client_crl = tls.crl if tls else ""
+        peer_crl = peers.crl if peers.certificate else ""
+        for crl in filter(None, dict.fromkeys((client_crl, peer_crl))):
             if not os.path.exists(crl):
                 log.warn(f"TLS: the CRL {crl} does not exist; until it does, every certificate is refused")
         if peers.certificate:

@@ -186,8 +186,13 @@ def _is_free(url: str) -> bool:
 def _listeners(config: NodeConfig) -> Iterator[tuple[str, str]]:
     """The settings and their URLs."""
     for setting, (field, _) in _FIELDS.items():
-        urls = getattr(config, field)
-        yield from ((setting, url) for url in ([urls] if isinstance(urls, str) else urls))
+        for url in _urls(getattr(config, field)):
+            yield setting, url
+
+
+def _urls(value: str | tuple[str, ...]) -> tuple[str, ...]:
+    """The URLs in a field of the configuration, which holds one or several."""
+    return (value,) if isinstance(value, str) else value
 
 
 def _port(url: str) -> int:
@@ -215,6 +220,6 @@ def _renumber(config: NodeConfig, setting: str, url: str, port: int) -> NodeConf
     for field, matches in ((listen, url.__eq__), (advertise, follows)):
         if field:
             given = getattr(config, field)
-            urls = [_with_port(u, port) if matches(u) else u for u in ([given] if isinstance(given, str) else given)]
+            urls = [_with_port(each, port) if matches(each) else each for each in _urls(given)]
             config = config._replace(**{field: urls[0] if isinstance(given, str) else tuple(urls)})  # type: ignore[arg-type]
     return config

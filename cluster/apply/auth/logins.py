@@ -194,7 +194,9 @@ class Logins:
         slot is empty, None for a member's own token. This is for reports, and must not be used to grant access."""
         slots = self._slots.get(identity) or self._closed_slots.get(identity)
         login = slots.get(slot) if slots is not None else None
-        return "" if login is None else None if login is self._own else login.user
+        if login is None:
+            return ""
+        return None if login is self._own else login.user
 
     def _principal_of(self, login: _Login) -> Principal:
         if login is self._own:

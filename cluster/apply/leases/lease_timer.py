@@ -252,7 +252,9 @@ class LeaseTimer:
     def retry_expiries(self, ids: Sequence[int] | None = None) -> None:
         """Retry the expiry of these leases (None: all) at once, because their entry was refused. If that entry is
         applied nevertheless, the second one has no effect."""
-        for id in list(self._expiring) if ids is None else ids:
+        if ids is None:
+            ids = list(self._expiring)
+        for id in ids:
             if id in self._expiring:
                 self._expiring[id] = self._expiring[id]._replace(since=float("-inf"))
 

@@ -20,7 +20,12 @@ def classified(caller: Caller, payload: bytes, session: wire.Record | None, requ
         operations, shape = _operations(request), _shape(request)
     else:
         operations, shape = 1, _REVOKES if caller.method == _REVOKE else 0
-    lane = RANGED if shape else LONG if operations > SHORT_OPERATIONS else SHORT
+    if shape:
+        lane = RANGED
+    elif operations > SHORT_OPERATIONS:
+        lane = LONG
+    else:
+        lane = SHORT
     return Write(caller, payload, session, operations, lane, shape or lane)
 
 
@@ -40,5 +45,9 @@ def _shape(op: Op) -> int:
             shape |= _shape(each)
         return shape
     if isinstance(op, Get) and op.range_end:
-        return _COUNTS if op.count_only else _SORTS if op.sort_target or op.filtered else _PAGES if op.limit else _LISTS
+        if op.count_only:
+            return _COUNTS
+        if op.sort_target or op.filtered:
+            return _SORTS
+        return _PAGES if op.limit else _LISTS
     return _DELETES if isinstance(op, Delete) and op.range_end else 0

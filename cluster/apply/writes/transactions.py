@@ -61,7 +61,9 @@ class Transactions:
 
     def cancel(self, caller: Caller) -> None:
         """If the call waits here and turns out to be a read, it is dropped."""
-        for client in self._clients.at(caller.identity, caller.id) if self.queues else ():
+        if not self.queues:
+            return
+        for client in self._clients.at(caller.identity, caller.id):
             queue = self.queues.get(client.holder)
             if queue is not None and caller.id in queue.by_id:
                 queue.by_id[caller.id].cancelled = True

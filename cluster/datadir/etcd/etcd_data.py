@@ -166,7 +166,8 @@ def record_replaced(config: NodeConfig) -> None:
 def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_receipt: bool) -> None:
     """Raises Refused unless the member may serve beside etcd's data in `others`, or else in its own directories.
     `may_lack_receipt`: an earlier release has restored it. Raises OSError."""
-    for database in _in(others) if others else _databases(config):
+    databases = _in(others) if others else _databases(config)
+    for database in databases:
         receipt = etcd_receipt.load(config.data_dir)
         data = _accepted(database, config, receipt, may_lack_receipt=may_lack_receipt)
         if data.content == UNREADABLE:

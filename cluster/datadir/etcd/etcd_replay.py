@@ -69,7 +69,9 @@ def missing_change(database: Database, entries: Iterable[bytes]) -> str:
     for kind, body, user in requests:
         if change := state.apply(kind, body, user):
             return change
-    return "a new lease" if state.new_leases else "a change of alarms" if state.alarms != _alarms(database) else ""
+    if state.new_leases:
+        return "a new lease"
+    return "a change of alarms" if state.alarms != _alarms(database) else ""
 
 
 class _State:
@@ -131,7 +133,8 @@ class _State:
         return change
 
     def _executed(self, txn: pb.TxnRequest) -> Iterator[pb.RequestOp]:
-        for op in txn.success if all(map(self._holds, txn.compare)) else txn.failure:
+        branch = txn.success if all(map(self._holds, txn.compare)) else txn.failure
+        for op in branch:
             yield from self._executed(op.request_txn) if op.HasField("request_txn") else [op]
 
     def _holds(self, compare: pb.Compare) -> bool:

@@ -29,10 +29,15 @@ CODES = (
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 """The streams whose failures etcd counts. In kvorum a send fails only after a disconnect, which etcd does not count."""
+
+
+def _call_type(method: int) -> str:
+    return "stream" if method in (Method.WATCH, Method.RANGE_STREAM) else "unary"
+
+
 _NATIVE_LABELS = {0: 'method="unknown",type="unary"'} | {
-    int(method): f'method="{shape.path.rpartition("/")[2]}",type="{type}"'
+    int(method): f'method="{shape.path.rpartition("/")[2]}",type="{_call_type(method)}"'
     for method, shape in METHODS.items()
-    for type in ["stream" if method in (Method.WATCH, Method.RANGE_STREAM) else "unary"]
 }
 
 
