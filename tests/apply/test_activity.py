@@ -160,7 +160,8 @@ def test_all_time_is_collected_once_from_a_few_clients_in_each_tick(seed: int, m
     member.send(b"gateway 1", *(client(n, b"10.0.0.%d" % (n % 7)) for n in range(1, 400)))
     member.send(b"gateway 1", client(1, b""))
     for step in range(8 * IDLE_TICKS):
-        for n in [1, *rng.sample(range(1, 400), 12)] if step < 5 * IDLE_TICKS else []:
+        active = [1, *rng.sample(range(1, 400), 12)] if step < 5 * IDLE_TICKS else []
+        for n in active:
             seconds = rng.randrange(1, 9)
             clients.get(b"gateway 1", n, f"user {n % 3}").share.seconds += seconds
             model.update({b"10.0.0.%d" % (n % 7): seconds, b"user %d" % (n % 3): seconds})

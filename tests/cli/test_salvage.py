@@ -119,7 +119,12 @@ class Salvaged:
         for line in self.lines:
             names = [ast.literal_eval("b" + name) for name in re.findall(r'"(?:[^"\\]|\\.)*"', line)]
             if line.startswith(kind) and names:
-                end = names[1] if len(names) > 1 else b"\xff" if line.count('" on') else names[0] + b"\0"
+                if len(names) > 1:
+                    end = names[1]
+                elif line.count('" on'):
+                    end = b"\xff"
+                else:
+                    end = names[0] + b"\0"
                 if names[0] <= key < end:
                     return True
         return False
@@ -181,7 +186,8 @@ def random_member(path: Path, dice: random.Random) -> Member:
     member, keys = Member(path), [b"%03d" % number for number in range(40)]
     flushes = [0]
     for last in (False, False, False, False, True):
-        for _ in range(dice.randrange(30) if last else dice.randrange(10, 60)):
+        write_count = dice.randrange(30) if last else dice.randrange(10, 60)
+        for _ in range(write_count):
             member.write(*(random_request(dice, member.model, keys) for _ in range(dice.randrange(1, 4))))
         if last:
             break
@@ -219,7 +225,8 @@ def trial(tmp_path: Path, capsys, seed: int, rounds: int) -> Counter:
     member = random_member(tmp_path / f"member{seed}", dice)
     for number in range(rounds):
         path = shutil.copytree(member.path, tmp_path / f"copy{seed}-{number}")
-        for _ in range(dice.choice([1, 1, 2, 4]) if number else 0):
+        damage_count = dice.choice([1, 1, 2, 4]) if number else 0
+        for _ in range(damage_count):
             damage_a_file(path, dice)
         try:
             result = Salvaged(path, capsys)

@@ -26,7 +26,8 @@ MUTUAL_TLS = TLS | {"trusted-ca-file": "ca.pem"}
     ],
 )
 def test_only_addresses_of_this_machine_are_safe_without_encryption(url: str, is_exposed: bool) -> None:
-    assert exposed([Port("listen-native-url", url, encrypted=False)]) == ["--listen-native-url"] * is_exposed
+    expected = ["--listen-native-url"] if is_exposed else []
+    assert exposed([Port("listen-native-url", url, encrypted=False)]) == expected
     assert exposed([Port("listen-native-url", url, encrypted=True)]) == []
 
 

@@ -95,7 +95,8 @@ def test_a_wildcard_serves_the_families_that_the_machine_has(has_ipv6: bool, mon
     for url in ("tcp://0.0.0.0:0", "tcp://[::]:0"):
         with listeners.listening(url, 2) as listener:
             assert listener.family == (socket.AF_INET6 if has_ipv6 else socket.AF_INET)
-            for host in ("127.0.0.1", "::1") if has_ipv6 else ("127.0.0.1",):
+            hosts = ("127.0.0.1", "::1") if has_ipv6 else ("127.0.0.1",)
+            for host in hosts:
                 socket.create_connection((host, listener.getsockname()[1])).close()
 
 

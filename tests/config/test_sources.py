@@ -97,13 +97,12 @@ def test_the_sample_file_shows_every_setting_with_its_default() -> None:
     packaged = {"auto-reclaim": "true"}
     assert list(shown) == [setting.name for setting in SETTINGS]
     for name, value in shown.items():
-        text = (
-            ",".join(value)
-            if isinstance(value, list)
-            else str(value).lower()
-            if isinstance(value, bool)
-            else str(value)
-        )
+        if isinstance(value, list):
+            text = ",".join(value)
+        elif isinstance(value, bool):
+            text = str(value).lower()
+        else:
+            text = str(value)
         assert text == packaged.get(name, BY_NAME[name].default), name
     assert gather({"config-file": str(ROOT / "ops/kvorum.toml")}, {}) == packaged
 

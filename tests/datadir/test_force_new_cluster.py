@@ -45,7 +45,7 @@ def test_a_snapshot_that_the_log_does_not_begin_with_changes_nothing(owner: Owne
 
 def log(prev: int, last: int) -> SimpleNamespace:
     """A recovered log whose entries all have the term of the snapshots."""
-    return SimpleNamespace(prev=(prev, 3 * bool(prev)), terms=[(prev + 1, 3)] if last > prev else [], last_index=last)
+    return SimpleNamespace(prev=(prev, 3 if prev else 0), terms=[(prev + 1, 3)] if last > prev else [], last_index=last)
 
 
 @pytest.mark.parametrize("is_continued", [True, False])

@@ -30,10 +30,14 @@ class Thread:
 
     def spend(self, what, seconds):
         self.now += seconds
-        self.worked += seconds * (what == "runs")
-        self.cpu_wait += seconds * (what == "is preempted")
-        self.cost += seconds * (what in ("runs", "reads"))
-        self.usage.ru_inblock += 8 * (what == "reads")
+        if what == "runs":
+            self.worked += seconds
+        if what == "is preempted":
+            self.cpu_wait += seconds
+        if what in ("runs", "reads"):
+            self.cost += seconds
+        if what == "reads":
+            self.usage.ru_inblock += 8
         self.usage.ru_nvcsw += what in ("reads", "is paused")
         self.usage.ru_nivcsw += what == "is preempted"
 

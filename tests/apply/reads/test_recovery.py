@@ -178,7 +178,8 @@ def test_store_that_is_behind_refuses_calls_that_only_its_own_state_would_check(
     harness = Predecessor().successor()
     harness.attach(leader=2, term=5)
     harness.tick(WAIT)
-    harness.turn(ClientFrame(b"c", wire.encode(method, Kind.CALL, 0, 1, b"\x08\x01" * (method != Method.MEMBER_LIST))))
+    body = b"" if method == Method.MEMBER_LIST else b"\x08\x01"
+    harness.turn(ClientFrame(b"c", wire.encode(method, Kind.CALL, 0, 1, body)))
     assert harness.answers() == {1: (errors.Unavailable.code, recovery.BEHIND.encode())}
     assert not harness.sent_to_raft(ForwardRequest)
 

@@ -127,7 +127,8 @@ def test_too_many_at_once_are_refused() -> None:
 def test_clients_and_members_have_separate_limits(members: tuple[int, int]) -> None:
     harness = SenderHarness()
     for member in members:
-        for number in range(MEMBER_SNAPSHOTS_MAX if member else SIZES.exports):
+        limit = MEMBER_SNAPSHOTS_MAX if member else SIZES.exports
+        for number in range(limit):
             harness.begin(member=member * (number + 2))
         with pytest.raises(errors.Unavailable, match=TOO_MANY.text):
             harness.begin(member=member)

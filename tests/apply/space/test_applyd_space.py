@@ -247,7 +247,7 @@ def test_a_member_whose_own_log_is_full_refuses_writes(harness: ApplydHarness) -
         harness.turn(Status(harness.session, 1, 2, 0, full), Tick())
         harness.turn(ClientFrame(b"c", put(1, b"a")))
         assert harness.answers() == ({1: NO_SPACE} if full else {})
-        assert [each.memberID for each in harness.keyspace.alarms.listed()] == [1] * full
+        assert [each.memberID for each in harness.keyspace.alarms.listed()] == ([1] if full else [])
 
 
 def alarms_in(answer: tuple[int, bytes]) -> list[int]:

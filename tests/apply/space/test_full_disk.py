@@ -151,7 +151,7 @@ def test_a_defragmentation_without_space_reopens_the_store_unless_it_is_the_firs
         harness.turn(ClientFrame(b"c", DEFRAGMENT))
     harness.tick(10)
     assert (disk.defragmentations, harness.apply.space.defragmenter.needs_reopen) == (1, asked)
-    assert [status for status, _ in harness.answers().values()] == [Code.INTERNAL] * asked
+    assert [status for status, _ in harness.answers().values()] == ([Code.INTERNAL] if asked else [])
 
 
 def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:

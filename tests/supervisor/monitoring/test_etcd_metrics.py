@@ -71,8 +71,9 @@ def test_metrics_have_the_shape_of_etcd_s(run_dir: Path) -> None:
             samples.setdefault(sample.name, []).append(sample.labels)
     for name, type, labels, buckets in (row for row in ROWS if len(row) == 4):
         assert types[name] == type, name
-        for found in samples[f"{name}_count" if type == "histogram" else name]:
-            assert set(found) == set(labels.split(",")) - {"-"}, name
+        sample_name = f"{name}_count" if type == "histogram" else name
+        for sample_labels in samples[sample_name]:
+            assert set(sample_labels) == set(labels.split(",")) - {"-"}, name
         if type == "histogram":
             first, count = buckets.split(",")
             bounds = sorted({float(found["le"]) for found in samples[f"{name}_bucket"]})
