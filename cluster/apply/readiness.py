@@ -30,6 +30,7 @@ from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
 from cluster.ipc.message_types import AWAITS_NEW_ID, BEHIND, DISK_FULL, NO_TROUBLE, WAITING, WAITING_LONG
 from cluster.runtime import log
+from cluster.runtime.not_ready import NOT_READY
 from cluster.serving.availability import Availability, out_of_touch_ticks
 
 CATCHING_UP = "it has not caught up with a leader"
@@ -86,7 +87,7 @@ class Readiness:
 
     @property
     def refusal(self) -> str:
-        return f"kvorum: this member is not ready: {self.problem}"
+        return f"{NOT_READY}{self.problem}"
 
     @property
     def _waits(self) -> bool:

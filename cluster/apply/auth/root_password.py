@@ -19,6 +19,7 @@ from __future__ import annotations
 from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import Caller
 from cluster.runtime import log
+from cluster.runtime.not_ready import NOT_READY
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Kind, Method
@@ -42,7 +43,7 @@ class RootPassword:
     def require_open(self) -> None:
         """Raise Unavailable if the member is closed."""
         if self.is_closed:
-            raise errors.Unavailable(f"kvorum: this member is not ready: {CLOSED}")
+            raise errors.Unavailable(f"{NOT_READY}{CLOSED}")
 
     def advance(self) -> None:
         """Call it while `is_required`, if the store has applied a recent read index."""

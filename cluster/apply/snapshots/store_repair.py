@@ -82,7 +82,7 @@ class StoreRepair:
             self._relapse_until = time.monotonic() + RELAPSE_SECONDS
         else:
             self._relapse.unlink(missing_ok=True)
-        self.may_compact = ".sst" not in health.damage
+        self.may_compact = not _names_table(health.damage)
         self._metrics.store_rebuilding.set(float(bool(health.damage or self._rebuilt_at)))
         if not self._relapse.exists():
             try:
@@ -140,7 +140,7 @@ class StoreRepair:
 
     def interrupted(self, found: StoreDamaged) -> None:
         """Record damage that ends this process. Raises OSError."""
-        if not self.health.damage or (".sst" in str(found) and ".sst" not in self.health.damage):
+        if not self.health.damage or (_names_table(str(found)) and not _names_table(self.health.damage)):
             self._record(found)  # the next process must know of a damaged table
         elif time.monotonic() < self._relapse_until:
             self._relapse.touch()
@@ -173,3 +173,9 @@ class StoreRepair:
             damage.remove_aside(self._store)
         except OSError as error:
             log.warn(f"cannot delete a damaged store: {error}")
+
+
+def _names_table(report: str) -> bool:
+    """Whether the damage is in a table file. RocksDB says so only in its message, which is also what the note on disk
+    keeps."""
+    return ".sst" in report
