@@ -32,7 +32,7 @@ from cluster.datadir.member_file import Identity
 from cluster.datadir.observation import Etcd, Observation, Stage, observe_node, recorded_identity
 from cluster.datadir.unusable import UnusableDataDir as UnusableDataDir
 from cluster.datadir.unusable import cannot_use, cannot_write
-from cluster.runtime import log
+from cluster.runtime import atomic_file, log
 from cluster.runtime.exits import Exit, exit_for_setting
 from kvorum._files import sync_dir
 from storage.failpoint import hit
@@ -331,15 +331,7 @@ def lock(path: str) -> int:
 def replace_file(directory: str, name: str, text: str, *, durable: bool = True) -> None:
     """Replace the file `name`. A crash leaves the old or the new content; on return the new one is durable."""
     path = os.path.join(directory, name)
-    fd = os.open(f"{path}.new", os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    try:
-        rest = text.encode()
-        while rest:  # on a disk that fills up, a write is short, and only the next one fails
-            rest = rest[os.write(fd, rest) :]
-        if durable:
-            os.fsync(fd)
-    finally:
-        os.close(fd)
+    atomic_file.write(f"{path}.new", text.encode(), mode=0o600, sync=durable)
     hit(f"datadir.{name}.before_rename")
     os.rename(f"{path}.new", path)
     hit(f"datadir.{name}.after_rename")

@@ -18,6 +18,8 @@ import json
 import os
 from collections.abc import Mapping, Sequence
 
+from cluster.runtime import atomic_file
+
 Counts = dict[tuple[str, ...], list[int]]
 """Rows of numbers by key:
 
@@ -73,9 +75,7 @@ class CountsFile:
         counts = dict(self._earlier)
         add(counts, since_start)
         try:
-            with open(f"{self._file}.new", "w", encoding="utf-8") as opened:
-                opened.write(json.dumps(list(counts.items())))
-            os.replace(f"{self._file}.new", self._file)
+            atomic_file.replace(self._file, json.dumps(list(counts.items())).encode())
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 raise

@@ -9,15 +9,14 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
+from cluster.runtime import atomic_file
+
 _NAME = "crash-loops"
 
 
 def write(run_dir: str, processes: Iterable[str]) -> None:
     """Replace the list atomically. Raises OSError."""
-    path = os.path.join(run_dir, _NAME)
-    with open(f"{path}.new", "w", encoding="ascii") as file:
-        file.write(" ".join(processes))
-    os.replace(f"{path}.new", path)
+    atomic_file.replace(os.path.join(run_dir, _NAME), " ".join(processes).encode("ascii"))
 
 
 def read(run_dir: str) -> list[str]:

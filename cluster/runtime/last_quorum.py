@@ -11,13 +11,12 @@ member without a readable file starts unchecked.
 from __future__ import annotations
 
 import json
-import os
 import threading
 import time
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.runtime import log
+from cluster.runtime import atomic_file, log
 from kvorum._files import sync_dir
 
 _QUORUM, _SECOND_CLUSTER = "quorum.json", "second-cluster"
@@ -55,11 +54,8 @@ def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> No
     """`before` is what the file holds, if that is known. Raises OSError."""
     path, head = Path(data_dir, _QUORUM), f"[{quorum.time_ms:20}"
     if quorum[1:] != before[1:]:
-        with open(f"{path}.new", "w", opener=lambda name, flags: os.open(name, flags, 0o600)) as file:
-            file.write(f"{head}, {sorted(quorum.voters)}, {json.dumps([*quorum.urls.items()])}]\n")
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(f"{path}.new", path)
+        text = f"{head}, {sorted(quorum.voters)}, {json.dumps([*quorum.urls.items()])}]\n"
+        atomic_file.replace(str(path), text.encode(), mode=0o600, sync=True)
         sync_dir(data_dir)
     elif quorum.urls:  # a single member has nobody to compare the time with
         with open(path, "r+") as file:

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import os
 
+from cluster.runtime import atomic_file
+
 
 class SecretFile:
     def __init__(self, run_dir: str) -> None:
         self._path = os.path.join(run_dir, "secret")
 
     def write(self, secret: bytes) -> None:
-        temporary = f"{self._path}.new"
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(secret)
-        os.replace(temporary, self._path)
+        atomic_file.replace(self._path, secret, mode=0o600)
 
     def read(self) -> bytes:
         """The secret; b"" if none has been written."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 
-from cluster.runtime import log
+from cluster.runtime import atomic_file, log
 
 
 class StateFile:
@@ -21,9 +21,7 @@ class StateFile:
         if state == self._written:
             return
         try:
-            with open(self._temporary, "w", encoding="ascii") as file:
-                json.dump(state, file)
-            os.replace(self._temporary, self._path)
+            atomic_file.replace(self._path, json.dumps(state).encode("ascii"), temporary=self._temporary)
             self._written = state
         except OSError as error:
             self._failures.warn(f"cannot record {self._what} for monitoring: {error}")
