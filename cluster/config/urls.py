@@ -76,6 +76,11 @@ def peer_address(url: str) -> str:
     return parse_url("initial-cluster", url, PEER_SCHEMES).text()
 
 
+def without_scheme(url: str) -> str:
+    """Host and port, for comparing peer URLs. The scheme changes when a cluster gets encrypted."""
+    return url.partition("://")[2].removesuffix("/").lower()
+
+
 def for_clients(url: str) -> str:
     """The URL in the form that etcd's clients expect."""
     if listeners.path(url):

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from cluster.config.initial_cluster import DEFAULT_TOKEN, Member
 from cluster.config.node import NodeConfig
-from cluster.config.urls import for_clients
+from cluster.config.urls import for_clients, without_scheme
 
 
 class Owner(NamedTuple):
@@ -85,8 +85,8 @@ def differences(owner: Owner, config: NodeConfig) -> list[str]:
                 "this member was restored as a cluster of its own. For one cluster of several members, restore each "
                 "of them with --name, --initial-cluster and --initial-advertise-peer-urls"
             )
-    advertised = {_host_and_port(url.strip()) for url in config.initial_peer_urls_text.split(",") if url.strip()}
-    if advertised and advertised != set(map(_host_and_port, owner.member.addresses)):
+    advertised = {without_scheme(url.strip()) for url in config.initial_peer_urls_text.split(",") if url.strip()}
+    if advertised and advertised != set(map(without_scheme, owner.member.addresses)):
         found.append(
             f"--initial-advertise-peer-urls {ignored}. It began at {','.join(owner.member.peer_urls)}, and only "
             f"`member update {owner.member_id:x}` gives it other peer URLs"
@@ -134,14 +134,10 @@ def own_entry(config: NodeConfig) -> Member:
 
 def _overlap(one: Member, other: Member) -> bool:
     """Whether they share the name or an address."""
-    return one.name == other.name or not set(map(_host_and_port, one.addresses)).isdisjoint(
-        map(_host_and_port, other.addresses)
-    )
-
-
-def _host_and_port(url: str) -> str:
-    """Host and port. The scheme changes when a cluster gets encrypted."""
-    return url.partition("://")[2].removesuffix("/").lower()
+    if one.name == other.name:
+        return True
+    addresses = set(map(without_scheme, one.addresses))
+    return not addresses.isdisjoint(map(without_scheme, other.addresses))
 
 
 def _addresses(members: tuple[Member, ...]) -> set[tuple[str, ...]]:
