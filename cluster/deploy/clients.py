@@ -26,7 +26,9 @@ from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
 def credentials(site: Site) -> Iterator[Keep]:
     inventory, keyring = site.inventory, site.keyring
     tls, keys = Domain(site, CLIENTS_CA), CurveKeys(site)
-    wanted = {"root", *inventory.users, *[PROMETHEUS] * bool(inventory.monitoring)}
+    wanted = {"root", *inventory.users}
+    if inventory.monitoring:
+        wanted.add(PROMETHEUS)
     for name in sorted(keyring.clients - wanted - {PROMETHEUS}):
         site.note(f"{name} is not in kvorum_users, but keeps its access; docs/deploy.md says how to remove a user")
     for name in sorted(wanted | keyring.clients):
@@ -70,8 +72,9 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
         return
     if tls.supplied or not any(one.key for one in tls.active):
         if not is_usable or is_due(site, chain):
+            needed = "a new certificate" if is_usable else "a certificate"
             site.note(
-                f"etcd's clients need a {'new ' * is_usable}certificate of your CA, with the common name {name}: put "
+                f"etcd's clients need {needed} of your CA, with the common name {name}: put "
                 f"it into {keyring.path(f'clients/{name}')} as client.pem and client.key"
             )
         return

@@ -63,10 +63,12 @@ class CurveKeys:
     @property
     def for_clients(self) -> str:
         """The public key file that clients should have: the newest, once all members accept it."""
-        site, newest = self.site, public_key(self.active[-1])
-        accepted = [  # an earlier release does not read the next key
-            [public_key(text) for text in held(one)[: 2 if site.is_current(one) else 1]] for one in self.holders
-        ]
+        site = self.site
+        newest = public_key(self.active[-1])
+        accepted = []
+        for machine in self.holders:
+            keys_read = 2 if site.is_current(machine) else 1  # an earlier release does not read the next key
+            accepted.append([public_key(text) for text in held(machine)[:keys_read]])
         is_given = newest in map(public_key, self._of_clients)
         if not accepted or is_given or (site.is_complete and all(newest in keys for keys in accepted)):
             return public_file(self.active[-1])

@@ -401,7 +401,8 @@ def _supplied(variables: _Variables, ca: str, read: Callable[[str], str]) -> Sup
         raise Refusal(f"{paths[2]} is not the key of {paths[1]}")
     first = reading.certificates(as_bytes(chain))[0]
     if not first.serves or (ca == PEER_CA and not first.connects):
-        raise Refusal(f"{paths[1]} must be valid for server{' and client' * (ca == PEER_CA)} use")
+        uses = "server and client" if ca == PEER_CA else "server"
+        raise Refusal(f"{paths[1]} must be valid for {uses} use")
     if ca == PEER_CA and not reading.anchor(as_bytes(chain), as_bytes(bundle)):
         raise Refusal(f"no CA in {paths[0]} has signed {paths[1]}; put intermediate CAs after the certificate")
     return Supplied(bundle, chain, key)
@@ -414,7 +415,8 @@ def _permissions(user: str, given: object) -> tuple[str, ...]:
         raise Refusal(f"kvorum_users: {user} must map read, write or readwrite to key prefixes")
     kinds: dict[str, str] = {}
     for kind, prefixes in given.items():
-        for prefix in prefixes if isinstance(prefixes, list) else [prefixes]:
+        listed = prefixes if isinstance(prefixes, list) else [prefixes]
+        for prefix in listed:
             prefix = _prefix(user, prefix)
             kinds[prefix] = kind if kinds.get(prefix, kind) == kind else "readwrite"
     return tuple(sorted(f"{kind} {prefix}" for prefix, kind in kinds.items()))

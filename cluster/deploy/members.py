@@ -49,7 +49,7 @@ def check(site: Site) -> None:
                 raise Refusal(f"{one.alias}: {one.facts.data.path} has data, but not a member's: move it away")
         return
     unknown = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
-    hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" * bool(unknown)
+    hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" if unknown else ""
     problems = [
         f"the member {_label(member)} ({member.peer_urls[0]}) is not in the inventory. Add its host, or remove the "
         f"member with REMOVE={_label(member)}{hint}"
@@ -195,7 +195,7 @@ def _revive(site: Site, machine: Machine) -> Step:
     if _reasons(site, machine):
         return replace(_restart(site, machine), quorum=quorum, remedy=remedy)
     says = f"{'wait for' if is_running else 'start'} {machine.name}"
-    return Start(machine.alias, says, quorum, remedy=remedy * bool(site.keyring.record.cluster))
+    return Start(machine.alias, says, quorum, remedy=remedy if site.keyring.record.cluster else "")
 
 
 def _reasons(site: Site, machine: Machine) -> list[str]:
@@ -210,10 +210,13 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
 
 def _restart(site: Site, machine: Machine) -> Restart:
     """Waiting for `can-stop` would not help one or two voters, nor a cluster that has no quorum."""
-    says = f"restart {machine.name}{', the leader,' * site.leads(machine)} for {' and '.join(_reasons(site, machine))}"
+    who = f"{machine.name}, the leader," if site.leads(machine) else machine.name
+    says = f"restart {who} for {' and '.join(_reasons(site, machine))}"
     settled = config_of(site, machine), machine.directories, machine.revocation_lists
-    install, guarded = not site.is_current(machine), len(_voters(site)) > 2
-    return Restart(machine.alias, says, *settled, install, guarded, remedy=upgrades.way_back(site) * install)
+    install = not site.is_current(machine)
+    guarded = len(_voters(site)) > 2
+    remedy = upgrades.way_back(site) if install else ""
+    return Restart(machine.alias, says, *settled, install, guarded, remedy=remedy)
 
 
 def config_of(site: Site, machine: Machine) -> str:

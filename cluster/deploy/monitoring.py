@@ -76,7 +76,8 @@ def files(cluster: Monitored, host: MonitoringHost) -> Setup:
     """Raises MonitoringError."""
     if not _NAME.fullmatch(cluster.name):
         raise MonitoringError(f"the cluster's name {cluster.name!r} may have only letters, digits, '.', '_' and '-'")
-    return Setup((*_prometheus(cluster, host.prometheus_yml or ""), *_grafana(cluster, GRAFANA * host.grafana)))
+    grafana_service = GRAFANA if host.grafana else ""
+    return Setup((*_prometheus(cluster, host.prometheus_yml or ""), *_grafana(cluster, grafana_service)))
 
 
 def _prometheus(cluster: Monitored, settings: str) -> list[File]:
@@ -140,7 +141,8 @@ def _inserted(text: str, key: str, item: str) -> str:
     name, value = next((entry for entry in entries if entry[0].value == key), (None, None))
     if value is None and isinstance(root, yaml.MappingNode) and root.flow_style:
         at = text.index("{", root.start_mark.index) + 1
-        return f'{text[:at]}"{key}": [{item}]{", " * bool(entries)}{text[at:]}'
+        comma = ", " if entries else ""
+        return f'{text[:at]}"{key}": [{item}]{comma}{text[at:]}'
     if name is None or value is None:
         indent = " " * (entries[0][0].start_mark.column if entries else 0)
         gap = newline if text and not text.endswith("\n") else ""
@@ -149,7 +151,8 @@ def _inserted(text: str, key: str, item: str) -> str:
     if isinstance(value, yaml.SequenceNode) and not value.flow_style:
         return f"{text[:at]}- {item}{newline}{' ' * value.start_mark.column}{text[at:]}"
     if isinstance(value, yaml.SequenceNode):
-        return f"{text[: at + 1]}{item}{', ' * bool(value.value)}{text[at + 1 :]}"
+        comma = ", " if value.value else ""
+        return f"{text[: at + 1]}{item}{comma}{text[at + 1 :]}"
     if value.value:  # an explicit null
         return f"{text[:at]}[{item}]{text[value.end_mark.index :]}"
     indent = " " * (name.start_mark.column + 2)  # as in Debian's file, whose commented examples then fit below it

@@ -161,10 +161,13 @@ def _files(site: Site) -> Iterator[Step]:
         for file in (*(file for source in sources for file in source.files(one)), *_copies(site, one)):
             wanted.setdefault(file.path, file)
         if changed := tuple(file for file in wanted.values() if file.content != one.facts.files.get(file.path)):
-            names = ", ".join(
-                f"{file.path.rpartition('/')[2]}{' (removed)' * (file.content is None)}" for file in changed
-            )
+            names = ", ".join(map(_file_label, changed))
             yield Write(one.alias, f"write {names}", changed)
+
+
+def _file_label(file: File) -> str:
+    name = file.path.rpartition("/")[2]
+    return f"{name} (removed)" if file.content is None else name
 
 
 def _mounts(machine: Machine) -> File:

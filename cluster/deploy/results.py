@@ -19,6 +19,8 @@ def checks(site: Site) -> Iterator[Step]:
             yield CheckSnapshots(one.alias, "check the daily snapshots")
         if one.host.backup_agent is not None:
             yield CheckAgent(one.alias, "check that the continuous backup is current", backups.agent_metrics(one))
-    for alias in site.inventory.monitoring if site.is_complete else ():
+    if not site.is_complete:
+        return
+    for alias in site.inventory.monitoring:
         members, agents = watching.targets(site)
         yield CheckTargets(alias, "check the targets of Prometheus", (*members.values(), *agents.values()))

@@ -26,21 +26,22 @@ def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
     visible = source.with_name(re.sub(r"\.(ya?ml|ini|json|toml)$", "", source.name) + ".secrets")
     hidden = visible.with_name(f".{visible.name}")
     if configured:
-        found = Path(os.path.abspath(os.path.expanduser(configured)))
+        folder = Path(os.path.abspath(os.path.expanduser(configured)))
     else:
         existing = [path for path in (hidden, visible, *sorted(source.glob("*.secrets"))) if path.is_dir()]
         if len({path.resolve() for path in existing}) > 1:
             raise Refusal(f"both {existing[0]} and {existing[-1]} exist: move one away, or set kvorum_secrets")
-        found = existing[0] if existing else hidden
+        folder = existing[0] if existing else hidden
     above = source if source.is_dir() else source.parent
-    if found.is_relative_to(above) and not any(part.startswith(".") for part in found.relative_to(above).parts):
-        rename = shlex.join(["mv", str(found), str(found.with_name(f".{found.name}"))])
-        text = f"with {above} as its inventory, Ansible reads the passwords in {found} as hosts. Hide them: {rename}"
-        text += ", and change kvorum_secrets" * bool(configured)
+    if folder.is_relative_to(above) and not any(part.startswith(".") for part in folder.relative_to(above).parts):
+        rename = shlex.join(["mv", str(folder), str(folder.with_name(f".{folder.name}"))])
+        text = f"with {above} as its inventory, Ansible reads the passwords in {folder} as hosts. Hide them: {rename}"
+        if configured:
+            text += ", and change kvorum_secrets"
         if source.is_dir():
             raise Refusal(text)
         note(text)
-    return str(found)
+    return str(folder)
 
 
 def read(path: str) -> str:

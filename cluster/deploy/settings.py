@@ -43,7 +43,9 @@ def text_of(value: Value | None) -> str:
     """A value as on the command line."""
     if isinstance(value, list):
         return ",".join(map(str, value))
-    return "" if value is None else str(value).lower() if isinstance(value, bool) else str(value)
+    if isinstance(value, bool):
+        return str(value).lower()
+    return "" if value is None else str(value)
 
 
 def listed(settings: Settings, *names: str) -> tuple[str, ...]:
@@ -115,10 +117,12 @@ def render(own: str, inventory: Settings) -> str:
 def assign(own: str, values: Mapping[str, Value | None]) -> str:
     """Set these settings, or with None remove them."""
     present = {name: value for name, value in values.items() if value is not None}
-    edited = [
-        text if name not in values else _lines({name: present.pop(name)} if name in present else {})
-        for name, text in _statements(own)
-    ]
+    edited = []
+    for name, text in _statements(own):
+        if name not in values:
+            edited.append(text)
+        elif name in present:
+            edited.append(_lines({name: present.pop(name)}))
     return "".join(edited) + _lines(present)
 
 

@@ -73,7 +73,8 @@ class Machine:
         if not system.addresses:
             raise Refusal(f"{self.alias} has no address but loopback")
         address = (*found, *system.addresses)[0]
-        for name in (host.address,) if host.address else (address, *host.names):
+        candidates = (host.address,) if host.address else (address, *host.names)
+        for name in candidates:
             with contextlib.suppress(reading.CertificateError):  # an alias need not be a host name
                 if all(reading.covers(as_bytes(one.certificate), name) for one in host.supplied.values()):
                     return address, name

@@ -263,11 +263,13 @@ class Domain:
     def _hosts(self, machine: Machine, advertised: str) -> list[str]:
         """Peers check the address that a connection comes from, which can be any of the host's."""
         host, addresses = machine.host, machine.facts.system.addresses
-        found = []
+        names = []
         for name in (advertised, *addresses, host.alias, host.target, *host.certificate_names):
             with contextlib.suppress(CertificateError):  # an alias need not be a host name
-                found.append(reading.normal_host(name))
-        return found + ["localhost", "127.0.0.1"] * (self.ca == CLIENTS_CA)
+                names.append(reading.normal_host(name))
+        if self.ca == CLIENTS_CA:
+            names += ["localhost", "127.0.0.1"]
+        return names
 
 
 def _days(site: Site, chain: str) -> int:

@@ -23,7 +23,9 @@ READS = (
 
 def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
     """The targets stay as they are while a member is not seen: its alerts must not end because it is down."""
-    for alias in site.inventory.monitoring if site.view and site.is_complete else ():
+    if not site.view or not site.is_complete:
+        return
+    for alias in site.inventory.monitoring:
         facts = site.facts[alias]
         if facts.unreachable:
             continue
@@ -57,7 +59,7 @@ def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
         name=f"{site.keyring.name}-{site.keyring.record.id[:4]}",
         members=members,
         backup_agents=agents,
-        ca=ca * is_encrypted,
+        ca=ca if is_encrypted else b"",
         certificate=certificate,
         key=key,
         rules=shipped[0],
