@@ -102,13 +102,14 @@ class Database:
             return
         root, _ = BUCKET_VALUE.unpack_from(value)
         last = b""
-        for page, flags, count in self._leaves(root) if root else _inline(value[BUCKET_VALUE.size :]):
-            found = _elements(page, flags, count, 0)
-            for key, _ in found:
+        pages = self._leaves(root) if root else _inline(value[BUCKET_VALUE.size :])
+        for page, flags, count in pages:
+            entries = _elements(page, flags, count, 0)
+            for key, _ in entries:
                 if key <= last:
                     raise Damaged(f"{key!r} follows {last!r} in bucket {bucket!r}")
                 last = key
-            yield found
+            yield entries
 
     def entries(self, bucket: bytes) -> Iterator[Entry]:
         """Like `leaves`, but yields single entries."""

@@ -163,12 +163,19 @@ def _numeric_date(text: _Text) -> tuple[int | None, int, int] | None:
 def _day(numeric: tuple[int | None, int, int] | None, word: str, weekday: int | None, today: date) -> date:
     if numeric is None:
         if weekday is None:
-            return today - timedelta(days=word == "yesterday")
-        return today - timedelta(days=(today.weekday() - weekday) % 7 or 7 * (word == "last"))
+            return today - timedelta(days=1) if word == "yesterday" else today
+        days_ago = (today.weekday() - weekday) % 7
+        if days_ago == 0 and word == "last":
+            days_ago = 7
+        return today - timedelta(days=days_ago)
     year, month, day = numeric
     if year is None:  # in the past, except that a date just ahead is not taken for last year's
         months_ahead = month - today.month
-        year = today.year - (months_ahead > 1) + (months_ahead < -10)
+        year = today.year
+        if months_ahead > 1:
+            year -= 1
+        elif months_ahead < -10:
+            year += 1
     return date(year, month, day)
 
 
@@ -179,7 +186,9 @@ def _clock(clock: re.Match[str] | None) -> tuple[int, int, int, int]:
     if clock["half"]:
         if not 1 <= hour <= 12:
             raise ValueError("with AM or PM, the hour must be in 1..12")
-        hour = hour % 12 + 12 * (clock["half"] == "p")
+        hour %= 12
+        if clock["half"] == "p":
+            hour += 12
     return hour, int(clock["minute"]), int(clock["second"] or 0), int((clock["fraction"] or "").ljust(6, "0")[:6])
 
 

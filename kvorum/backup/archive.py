@@ -234,10 +234,12 @@ class Archive:
         self, snapshots: list[Snapshot], limit: Position | None, head: Head | None, linked: _Linked, *, keep: bool
     ) -> None:
         """Add the chains of consecutive snapshots, up to the first segment that passes `limit`."""
-        linkers, start = [Linker(snapshot) for snapshot in snapshots], snapshots[0].point.position
+        linkers = [Linker(snapshot) for snapshot in snapshots]
+        start = snapshots[0].point.position
         listing: list[StoredObject] = []
         is_cut = False
-        for segment, damage in _parsed(self._objects(snapshots[0].history, start), listing if keep else None):
+        segments = _parsed(self._objects(snapshots[0].history, start), listing if keep else None)
+        for segment, damage in segments:
             linked.reaches(segment)
             for linker in linkers:
                 linker.offer(segment, damage)

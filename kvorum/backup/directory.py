@@ -224,7 +224,10 @@ def _first_entries(folder: Path, start: str, count: int) -> list[str]:
     lowest = re.split(r"[^0-9A-Za-z]", start)[0]  # the key "a/" follows "a.b", although the name "a" does not
     with os.scandir(folder) as entries:
         for entry in entries:
-            if lowest <= entry.name < end and (key := entry.name + "/" * entry.is_dir()) >= start:
+            if not lowest <= entry.name < end:
+                continue
+            key = entry.name + "/" if entry.is_dir() else entry.name
+            if key >= start:
                 found.append(key)
                 if len(found) > count + count // 4:
                     found.sort()

@@ -59,7 +59,8 @@ class Writer:
         checksum = hashlib.sha256()
 
         def summed() -> Iterator[bytes]:
-            for chunk in encryption.encrypt(chunks, self._recipients) if self.encrypted else chunks:
+            stored = encryption.encrypt(chunks, self._recipients) if self.encrypted else chunks
+            for chunk in stored:
                 checksum.update(chunk)
                 yield chunk
 

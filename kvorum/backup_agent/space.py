@@ -75,7 +75,8 @@ class MemberSpace:
         """Update `need`. Raises KvorumError if no member responds, and OSError."""
         needs: list[Need] = []
         sharing: list[Need] = []
-        silent, failure = 0, errors.KvorumError("kvorum: no member reports its disk")
+        silent = 0
+        failure = errors.KvorumError("kvorum: no member reports its disk")
         with self._connect() as ask:
             entries = RollCall(ask, self._endpoints).take().entries
             for entry in (each for each in entries if each.endpoint):
@@ -84,10 +85,13 @@ class MemberSpace:
                         raise errors.Unreachable(entry.error)
                     status, is_shared = self._compare(ask, entry.endpoint)
                 except errors.KvorumError as error:
-                    silent, failure = silent + any(map(_is_local, entry.member.peerURLs)), error
+                    failure = error
+                    if any(map(_is_local, entry.member.peerURLs)):
+                        silent += 1
                 else:
                     needs.append(need_of(status))
-                    sharing += needs[-1:] * is_shared
+                    if is_shared:
+                        sharing.append(needs[-1])
         if not needs:
             raise failure
         self._endpoints = self._given + [each.endpoint for each in entries if each.endpoint]

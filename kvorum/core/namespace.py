@@ -100,7 +100,8 @@ class Namespace:
             case _:
                 for field, value in message.ListFields():
                     if field.message_type is not None and field.name != "header":
-                        for part in [value] if hasattr(value, "ListFields") else value:
+                        parts = [value] if hasattr(value, "ListFields") else value
+                        for part in parts:
                             self._remove(part)
 
     def _inside(self, keys: Iterable[bytes]) -> list[bytes]:

@@ -198,7 +198,8 @@ class _Versions:
             if not compacted and revision > end:
                 raise Failure(Exit.ERROR, f"the archive's history ends at revision {end}, before {revision}")
             last = last or end
-            for event, seconds in found.newest_first(min(last, self._oldest - 1) if self._oldest else last):
+            newest = min(last, self._oldest - 1) if self._oldest else last
+            for event, seconds in found.newest_first(newest):
                 if self._limit and self._out.items == self._limit:
                     self.more = True
                     break

@@ -148,11 +148,12 @@ def _empty_prefix(
         print(f"Compacting with revision {revision}")
         long_calls.call(cleanup, client, api.compact(revision, physical=True), "Compacting")
         print(f"Compacted with revision {revision}")
-    for endpoint in settings.endpoints if auto_defrag else ():
-        print(f'Defragmenting "{endpoint}"')
-        with settings.client(endpoint) as one:
-            long_calls.call(cleanup, one, api.defragment(), "Defragmenting")
-        print(f'Defragmented "{endpoint}"')
+    if auto_defrag:
+        for endpoint in settings.endpoints:
+            print(f'Defragmenting "{endpoint}"')
+            with settings.client(endpoint) as member:
+                long_calls.call(cleanup, member, api.defragment(), "Defragmenting")
+            print(f'Defragmented "{endpoint}"')
 
 
 def _delete(client: Client, prefix: str) -> int:

@@ -328,8 +328,10 @@ class Printer:
         def show(_: Message) -> None:
             if self.format == "fields":
                 self._header(answer.header)  # type: ignore[attr-defined]
-            for line in fields if self.format == "fields" else [simple] if simple else []:
-                self._line(line)
+                for line in fields:
+                    self._line(line)
+            elif simple:
+                self._line(simple)
 
         self._answer(answer, show)
 

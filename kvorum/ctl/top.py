@@ -81,8 +81,9 @@ def top(settings: Settings, once: bool, interval: float) -> None:
             now, shown = _next(surveyor, before, settings.hex)
             if not refresh:
                 print("\n".join(shown), flush=True)
-                code = Exit.BAD_CONNECTION if now is None else Exit.OK if now.complete else Exit.ERROR
-                raise click.exceptions.Exit(code)
+                if now is None:
+                    raise click.exceptions.Exit(Exit.BAD_CONNECTION)
+                raise click.exceptions.Exit(Exit.OK if now.complete else Exit.ERROR)
             _draw(shown)
             before, pause = now or before, interval
 

@@ -373,7 +373,11 @@ def _range(words: tuple[bytes, ...], prefix: bool, from_key: bool) -> tuple[byte
             flag = "--prefix" if prefix else "--from-key"
             raise Failure(Exit.BAD_ARGS, f"unexpected endkey argument with {flag} flag")
         return key, words[1]
-    return key, txn.prefix_range(key)[1] if prefix else b"\0" if from_key else b""
+    if prefix:
+        return key, txn.prefix_range(key)[1]
+    if from_key:
+        return key, b"\0"
+    return key, b""
 
 
 def _print_role(printer: Printer, name: str, answer: pb.AuthRoleGetResponse) -> None:

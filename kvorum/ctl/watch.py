@@ -184,7 +184,9 @@ def _print_cancelled(printer: Printer, error: Exception) -> None:
 def _show(printer: Printer, response: WatchResponse, command: Sequence[str]) -> None:
     """Print a response and run the command for each event. Raises click's Exit if the command fails."""
     printer.watch(response)
-    for event in response.events if command else ():
+    if not command:
+        return
+    for event in response.events:
         variables = {
             "ETCD_WATCH_REVISION": str(response.header.revision),
             "ETCD_WATCH_EVENT_TYPE": '"PUT"' if isinstance(event, PutEvent) else '"DELETE"',

@@ -22,8 +22,10 @@ class Entry(NamedTuple):
 
 
 def _fields(node: Node | None) -> dict[str | bytes, Node]:
+    if not isinstance(node, Map):
+        return {}
     fields: dict[str | bytes, Node] = {}
-    for key, value in node.pairs if isinstance(node, Map) else []:
+    for key, value in node.pairs:
         if fields.setdefault(key.text, value) is not value:
             raise FileError(key.line, f"the field {key.text!r} is repeated")
     return fields

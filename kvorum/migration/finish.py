@@ -161,9 +161,14 @@ def _record(kv: pb.KeyValue) -> bytes:
 def _differences(source: Keys, target: Keys) -> Iterator[str]:
     for key in sorted(source.keys() | target.keys()):
         ours, theirs = source.get(key), target.get(key)
-        if not same(ours, theirs):
-            where = "only in the target" if ours is None else "only in the source" if theirs is None else "differs"
-            yield f"{key!r} {where}"
+        if same(ours, theirs):
+            continue
+        if ours is None:
+            yield f"{key!r} only in the target"
+        elif theirs is None:
+            yield f"{key!r} only in the source"
+        else:
+            yield f"{key!r} differs"
 
 
 def _leases(copier: Copier, ids: set[int]) -> Iterator[str]:

@@ -274,18 +274,24 @@ def _disks(survey: Survey) -> Iterator[Problem]:
 
 
 def _certificates(survey: Survey) -> Iterator[Problem]:
-    for one in survey.members:
-        now = one.metrics.get("kvorum_time_seconds", 0.0)
-        for name, labels, ends in setup.labelled(one, "kvorum_certificate_ends_seconds"):
-            begins = one.metrics[name.replace("_ends_", "_begins_", 1)]
-            file, days = labels.get("file", ""), (ends - now) / 86400
+    for seen in survey.members:
+        now = seen.metrics.get("kvorum_time_seconds", 0.0)
+        for name, labels, ends in setup.labelled(seen, "kvorum_certificate_ends_seconds"):
+            begins = seen.metrics[name.replace("_ends_", "_begins_", 1)]
+            file = labels.get("file", "")
+            days = (ends - now) / 86400
             if ends - now < min(thresholds.CERTIFICATE_SECONDS, thresholds.CERTIFICATE_SHARE * (ends - begins)):
-                what = f"expires in {days:.0f} days" if days >= 1 else "expires today" if days > 0 else "has expired"
+                if days >= 1:
+                    what = f"expires in {days:.0f} days"
+                elif days > 0:
+                    what = "expires today"
+                else:
+                    what = "has expired"
                 remedy = (
                     "Replace the file; the member reads it again without a restart. If it holds several certificates, "
                     "`kvorum cert show` tells which one ends. Remove a CA that no client uses any more."
                 )
-                yield Problem(one.name, f"The certificate {file} {what}.", remedy)
+                yield Problem(seen.name, f"The certificate {file} {what}.", remedy)
 
 
 def _reloads(survey: Survey) -> Iterator[Problem]:

@@ -142,10 +142,14 @@ def _tolerance(now: Survey) -> str:
     return f"Failure tolerance: {spare}. The cluster keeps working if that many voting members fail."
 
 
-def role(now: Survey, one: Seen) -> str:
-    if one.status is None:
-        return "unknown" if one.misdirected else "silent" if one.has_started else "new"
-    return "leader" if one is now.leader else "learner" if one.status.isLearner else "follower"
+def role(now: Survey, member: Seen) -> str:
+    if member.status is None:
+        if member.misdirected:
+            return "unknown"
+        return "silent" if member.has_started else "new"
+    if member is now.leader:
+        return "leader"
+    return "learner" if member.status.isLearner else "follower"
 
 
 def _member_row(now: Survey, change: Change) -> list[str]:

@@ -258,7 +258,9 @@ class View(BaseView):
 
     def _announce(self, changed: Changes) -> None:
         """The callbacks run before the waiters are woken, so they have run when wait() returns."""
-        for callback in self._callbacks if changed else ():
+        if not changed:
+            return
+        for callback in self._callbacks:
             try:
                 callback(changed)
             except BaseException as error:

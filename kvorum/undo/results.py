@@ -24,7 +24,9 @@ class Difference(NamedTuple):
     @property
     def kind(self) -> Literal["added", "changed", "deleted"]:
         """How the key differs at the later revision."""
-        return "added" if self.old is None else "deleted" if self.new is None else "changed"
+        if self.old is None:
+            return "added"
+        return "deleted" if self.new is None else "changed"
 
 
 class Change(NamedTuple):
@@ -53,7 +55,12 @@ class Conflict(UndoError):
     """Somebody else has created, changed or deleted `key` since the plan was made. The undo has left it alone."""
 
     def __init__(self, key: bytes, expected_revision: int, revision: int) -> None:
-        verb = "deleted" if not revision else "changed" if expected_revision else "created"
+        if not revision:
+            verb = "deleted"
+        elif expected_revision:
+            verb = "changed"
+        else:
+            verb = "created"
         when = f" at revision {revision}" if revision else ""
         super().__init__(f"somebody else has {verb} the key {name(key)}{when}, after the plan was made")
         self.key = key

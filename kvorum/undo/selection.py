@@ -37,7 +37,8 @@ class Selection:
     def encode(self) -> str:
         """The form in a state file. Releases up to 0.4.0 compare it with their prefix in hexadecimal, so they resume
         the plan of a prefix and refuse that of one key."""
-        return _EXACT * self.exact + self.key.hex()
+        marker = _EXACT if self.exact else ""
+        return marker + self.key.hex()
 
     @classmethod
     def decode(cls, text: str) -> Selection:

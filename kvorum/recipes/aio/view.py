@@ -70,7 +70,9 @@ class View(BaseView):
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _announce(self, changed: Changes) -> None:
-        for callback in self._callbacks if changed else ():
+        if not changed:
+            return
+        for callback in self._callbacks:
             try:
                 if inspect.isawaitable(result := callback(changed)):
                     await result
