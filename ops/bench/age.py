@@ -25,6 +25,7 @@ from kvorum.backup.store import open_store
 from ops.bench import systems
 from ops.bench.backup import peak_mb
 from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import KVORUM, STEP_SECONDS_MAX, Member, created, peak_memory, running, stop
 from storage.engine import manifest
 from storage.engine.base import Batch
@@ -93,9 +94,9 @@ def _rows(title: str, young: Sequence[Cost], aged: Sequence[Cost]) -> list[Row]:
 def _alternate(rounds: int, young: Callable[[], Cost], aged: Callable[[], Cost]) -> tuple[list[Cost], list[Cost]]:
     costs: tuple[list[Cost], list[Cost]] = [], []
     for number in range(rounds):
-        for name, measure, found in [("young", young, costs[0]), ("aged", aged, costs[1])][:: -1 if number % 2 else 1]:
-            found.append(measure())
-            print(f"  {name:<5} {found[-1].seconds:.2f} s, {found[-1].peak_mb:.0f} MB")
+        for name, measure, measured in in_turn([("young", young, costs[0]), ("aged", aged, costs[1])], number):
+            measured.append(measure())
+            print(f"  {name:<5} {measured[-1].seconds:.2f} s, {measured[-1].peak_mb:.0f} MB")
     return costs
 
 

@@ -20,6 +20,7 @@ from kvorum.backup.archive import Archive
 from kvorum.backup.store import open_store
 from ops.bench.bursts import BURST_PUTS, burst, put_requests
 from ops.bench.figures import Options, Row
+from ops.bench.order import in_turn
 from ops.bench.systems import ROOT, running
 
 PAIRS, PHASE_SECONDS = 6, 2.0
@@ -58,7 +59,7 @@ def measure(endpoints: list[str], directory: str, pairs: int, phase_seconds: flo
         try:
             catch_up(client, directory)
             for number in range(pairs):
-                for active in (True, False)[:: -1 if number % 2 else 1]:
+                for active in in_turn((True, False), number):
                     agent.send_signal(signal.SIGCONT if active else signal.SIGSTOP)
                     rates[active].append(put_rate(client, requests, phase_seconds))
                     agent.send_signal(signal.SIGCONT)

@@ -17,6 +17,7 @@ import subprocess
 from typing import NamedTuple
 
 from ops.bench.figures import Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import ROOT, Cluster
 from ops.bench.workloads import IN_FLIGHT
 
@@ -68,12 +69,13 @@ def rate(language: Language, client: str, operation: str, where: str, quick: boo
 
 
 def table(cluster: Cluster, quick: bool) -> Table:
+    rounds = 1 if quick else ROUNDS
     rows = []
     for name, language in LANGUAGES.items():
         for operation in "put", "get":
             rates: dict[str, list[float]] = {"kvorum": [], "etcd": []}
-            for number in range(1 if quick else ROUNDS):
-                for client in list(rates)[:: -1 if number % 2 else 1]:
+            for number in range(rounds):
+                for client in in_turn(rates, number):
                     cluster.wait_quiet()
                     rates[client].append(rate(language, client, operation, endpoints(cluster, client, number), quick))
                     print(f"{name}, {operation}, {client}: {rates[client][-1]:,.0f}/s")

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import BOTH, KVORUM, STEP_SECONDS_MAX, Cluster, Member, cpu_seconds, created, run_command
 from tests import etcd_build
 
@@ -48,12 +49,13 @@ SIZES = {
 
 
 def run(options: Options) -> list[Table]:
+    rounds = 1 if options.quick else ROUNDS
     rows = []
     for name, full in SIZES.items():
         size = full._replace(keys=full.keys // 20) if options.quick else full
         seconds: dict[tuple[str, str], list[float]] = defaultdict(list)
-        for number in range(1 if options.quick else ROUNDS):
-            for system in BOTH[:: -1 if number % 2 else 1]:
+        for number in range(rounds):
+            for system in in_turn(BOTH, number):
                 for operation, spent in _round(system, size, options.directory).items():
                     seconds[system, operation].append(spent)
                     print(f"  {system:<6} {name:<16} {operation:<44} {spent:6.2f} s", flush=True)

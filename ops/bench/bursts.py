@@ -17,6 +17,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
 from kvorum.wire import Method
 from ops.bench.figures import Row
+from ops.bench.order import in_turn
 from ops.bench.workloads import IN_FLIGHT
 
 PREFIX, END = b"bench/", b"bench0"
@@ -59,6 +60,6 @@ def compare(title: str, without: kvorum.Client, with_: kvorum.Client, pairs: int
     requests = put_requests()
     rates: dict[kvorum.Client, list[float]] = {without: [], with_: []}
     for number in range(pairs + 1):
-        for client in (without, with_)[:: -1 if number % 2 else 1]:
+        for client in in_turn((without, with_), number):
             rates[client].append(BURST_PUTS / burst(client, requests))
     return Row(title, "/s", rates[without][1:], rates[with_][1:], more_is_better=True)  # The first pair connects.

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from ops.bench import loads, page, rounds, runs, section
 from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import BOTH, PUTS_IN_TXN, Cluster, Member, kill
 from ops.bench.workloads import Plan, Workload
 
@@ -147,7 +148,7 @@ def _measure(load: Load, plan: Plan, size: Size, clusters: dict[str, Cluster]) -
     revisions = {system: load.prepare(cluster.leader(), size) for system, cluster in clusters.items()}
     rates: dict[str, list[float]] = {system: [] for system in BOTH}
     for number in range(plan.rounds):
-        for system in list(clusters)[:: -1 if number % 2 else 1]:
+        for system in in_turn(clusters, number):
             cluster = clusters[system]
             if (number and load.name == "queue") or load.name == "mutex":
                 _compact(cluster.leader())

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from kvorum import etcd_pb2 as pb
 from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import PUTS_IN_TXN, QUIET_SECONDS, Cluster, Member, running, stop
 
 METHOD = (
@@ -146,7 +147,7 @@ def _lists(nodes: list[Cluster], keys: int, turns: int) -> list[Row]:
     for title in ways["etcd"]:
         took: dict[str, list[float]] = {name: [] for name in ways}
         for turn in range(turns):
-            for name in list(ways)[:: -1 if turn % 2 else 1]:
+            for name in in_turn(ways, turn):
                 took[name].append(_median_ms(ways[name][title]))
         rows.append(_row(title, "ms", took))
     return rows
@@ -156,7 +157,7 @@ def _grow(nodes: list[Cluster], keys: int, slices: range, seconds: dict[str, lis
     """Load slices of `keys` keys in turns. Returns each system's `seconds` plus the time that this took."""
     total = {node.system: sum(seconds.get(node.system, [])) for node in nodes}
     for number in slices:
-        for node in nodes[:: -1 if number % 2 else 1]:
+        for node in in_turn(nodes, number):
             total[node.system] += load(node, range(number * keys, (number + 1) * keys))
     return {name: [one] for name, one in total.items()}
 

@@ -19,6 +19,7 @@ from http.client import HTTPConnection
 from pathlib import Path
 
 from ops.bench.figures import Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import BOTH, running
 from tests.system.realclients.kubernetes import SOURCE, ApiServer, Json, program, send
 
@@ -104,7 +105,7 @@ def _start(systems: tuple[str, ...], nodes: int, options: Options) -> dict[str, 
             turn(connection, warmup_objects)
         found: dict[str, list[Took]] = {system: [] for system in systems}
         for number in range(turns):
-            for name in list(found)[:: 1 if number % 2 else -1]:
+            for name in in_turn(reversed(found), number):
                 found[name].append(turn(connections[name], objects))
     return found
 

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from ops.bench import loads
 from ops.bench.figures import Goal, Row
+from ops.bench.order import in_turn
 from ops.bench.systems import BOTH, Cluster, cpu_seconds, running, written_bytes
 from ops.bench.workloads import Plan, Workload
 
@@ -62,12 +63,12 @@ def alternate(plan: Plan, workload: Workload, clusters: dict[str, Cluster]) -> R
     """Give each cluster a turn in each of the plan's rounds. The order changes from round to round."""
     turns: dict[str, list[Turn]] = {name: [] for name in clusters}
     for number in range(plan.rounds):
-        for name in list(clusters)[:: -1 if number % 2 else 1]:
-            one = turn(replace(plan, seed=plan.seed + 1000 * number), workload, clusters[name])
-            turns[name].append(one)
+        for name in in_turn(clusters, number):
+            result = turn(replace(plan, seed=plan.seed + 1000 * number), workload, clusters[name])
+            turns[name].append(result)
             print(
-                f"  {name:<6} {workload.title:<28} {one.per_second:>9,.1f}/s  p50 {one.p50_ms:7.2f} ms",
-                f" p99 {one.p99_ms:7.2f} ms  CPU {one.cpu_us:7,.0f} µs  written {one.written_kb:7.1f} KB",
+                f"  {name:<6} {workload.title:<28} {result.per_second:>9,.1f}/s  p50 {result.p50_ms:7.2f} ms",
+                f" p99 {result.p99_ms:7.2f} ms  CPU {result.cpu_us:7,.0f} µs  written {result.written_kb:7.1f} KB",
                 flush=True,
             )
     return Rounds(turns)

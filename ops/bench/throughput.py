@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ops.bench import loads, scale
 from ops.bench.figures import Goal, Options, Row, Table
+from ops.bench.order import in_turn
 from ops.bench.systems import running
 from ops.bench.workloads import IN_FLIGHT, Plan, Workload
 
@@ -86,20 +87,21 @@ def run(options: Options) -> list[Table]:
 
 def measure(members: int, options: Options) -> list[Row]:
     plan = Plan(keys=2000, warmup_seconds=0.1) if options.quick else Plan(keys=KEYS, warmup_seconds=WARMUP_SECONDS)
+    rounds = 1 if options.quick else ROUNDS
     chosen = [load for load in LOADS if members > 1 or load.on_one_member]
     found: dict[tuple[int, str], list[loads.Measured]] = {}
     with running("etcd", members, options.directory) as etcd, running("kvorum", members, options.directory) as kvorum:
         for cluster in etcd, kvorum:
             loads.fill(plan, cluster)
             cluster.wait_quiet()
-        for round_ in range(1 if options.quick else ROUNDS):
+        for round_ in range(rounds):
             print(f"members: {members}, round {round_ + 1}")
             for number, load in enumerate(chosen):
                 timed = replace(plan, window_seconds=0.2 if options.quick else load.seconds)
                 turns = 1 if options.quick else load.turns
                 for turn in range(round_ * turns, (round_ + 1) * turns):
                     seeded = replace(timed, seed=2 + 100 * turn + number)
-                    for column in load.columns[:: -1 if turn % 2 else 1]:
+                    for column in in_turn(load.columns, turn):
                         cluster = etcd if column == "etcd" else kvorum
                         measured = loads.measure(seeded, load.workload, cluster, native=column == "native")
                         found.setdefault((number, column), []).append(measured)
