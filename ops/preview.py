@@ -169,8 +169,10 @@ def _fill(panel: dict[str, Any], prometheus: str, period: Mapping[str, float], v
         if target.get("format", "time_series") != "time_series":
             raise PreviewError(f"the preview does not support the query format {target['format']!r}")
         query, legend = (_expand(target.get(key, ""), variables) for key in ("expr", "legendFormat"))
-        for series in _query(prometheus, query, {"time": period["end"]} if target.get("instant") else period):
-            labels, points = series["metric"], series.get("values") or [series["value"]]
+        when = {"time": period["end"]} if target.get("instant") else period
+        for series in _query(prometheus, query, when):
+            labels = series["metric"]
+            points = series.get("values") or [series["value"]]
             name = _series_name(legend, labels, query)
             panel["series"].append({"refId": target.get("refId"), "name": name, "labels": labels, "points": points})
 

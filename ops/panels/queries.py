@@ -19,7 +19,8 @@ def rate(counter: str) -> str:
 
 def quantile(share: float, histogram: str, by: str = "", window: str = "$__rate_interval") -> str:
     """Without observations, it has no value. `histogram` is a selector of the buckets."""
-    return f"histogram_quantile({share}, sum by ({by}{', ' * bool(by)}le) (rate({histogram}[{window}]))) >= 0"
+    labels = f"{by}, le" if by else "le"
+    return f"histogram_quantile({share}, sum by ({labels}) (rate({histogram}[{window}]))) >= 0"
 
 
 def busiest(counter: str, label: str) -> str:

@@ -33,7 +33,7 @@ def row(tree: Path, package: Installed) -> str:
     for path in package.licences:
         (tree / place).mkdir(parents=True, exist_ok=True)
         shutil.copyfile(path, tree / place / path.name)
-    return _row(package.name, package.version, "conda-forge", package.licence, place * bool(package.licences))
+    return _row(package.name, package.version, "conda-forge", package.licence, place if package.licences else "")
 
 
 def _of_python(tree: Path) -> Iterator[str]:

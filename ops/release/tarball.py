@@ -15,11 +15,13 @@ def write(directory: Path, target: Path, top: str = "", shared: Collection[str] 
     Shallow files come first, so that a reader finds release.json at once. A `target` in .gz is compressed.
     """
     paths = sorted(directory.rglob("*"), key=lambda path: (path.parent != directory, path))
+    if top:
+        paths.insert(0, directory)
     draft = target.with_name(f".{target.name}.new")
     with draft.open("wb") as file:
         stream = gzip.GzipFile("", "wb", 6, file, mtime=0) if target.suffix == ".gz" else file
         with stream, tarfile.open(fileobj=stream, mode="w", format=tarfile.GNU_FORMAT) as tar:
-            for path in [directory] * bool(top) + paths:
+            for path in paths:
                 _add(tar, path, Path(top, path.relative_to(directory)).as_posix(), shared)
     draft.replace(target)
 

@@ -96,7 +96,12 @@ def split(words: list[str]) -> tuple[list[str], dict[str, str | None]]:
             flags[_SHORT[word[:2]]] = word[2:].removeprefix("=")
         else:
             flag, equals, value = _SHORT.get(word, word).partition("=")
-            flags[flag] = value if equals else "true" if flag in _SWITCHES else next(rest, None)
+            if equals:
+                flags[flag] = value
+            elif flag in _SWITCHES:
+                flags[flag] = "true"
+            else:
+                flags[flag] = next(rest, None)
     return arguments, flags
 
 

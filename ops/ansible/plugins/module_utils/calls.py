@@ -83,9 +83,10 @@ def set_user(client: Any, step: Json) -> None:
     wanted = {prefix_range(prefix): kind for kind, _, prefix in (one.partition(" ") for one in step["permissions"])}
     for (key, end), kind in wanted.items():
         client.grant_permission(name, kind, key, end)
-    for _, key, end in client.get_role(name) if name != "root" else ():
-        if (key, end) not in wanted:
-            client.revoke_permission(name, key, end)
+    if name != "root":
+        for _, key, end in client.get_role(name):
+            if (key, end) not in wanted:
+                client.revoke_permission(name, key, end)
     client.grant_role(name, name)
 
 

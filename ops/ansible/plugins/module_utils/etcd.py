@@ -66,8 +66,10 @@ def _running(unit: str) -> Json | None:
 
 
 def _open_files(control_group: str) -> set[str]:
+    if not control_group:
+        return set()
     files = set()
-    for process in glob.glob("/proc/[0-9]*") if control_group else ():
+    for process in glob.glob("/proc/[0-9]*"):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # it has ended meanwhile
             if re.search(f"(?m):{re.escape(control_group)}(/|$)", read(f"{process}/cgroup") or ""):
                 for descriptor in glob.glob(f"{process}/fd/*"):
