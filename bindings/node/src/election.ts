@@ -1,10 +1,9 @@
 import { type Bytes, checkOptions } from "./arguments";
-import type { Client } from "./client";
 import { CALL_OPTIONS, type CallOptions, persist } from "./deadline";
 import { CompactedError } from "./errors";
 import { type KeyRange, prefix } from "./keys";
 import { Lock } from "./lock";
-import { QUEUE_OPTIONS, QueueEntry, type QueueOptions, queuePrefix, type QueueScope } from "./queue";
+import { QUEUE_OPTIONS, type QueueClient, QueueEntry, type QueueOptions, queuePrefix, type QueueScope } from "./queue";
 import type { KeyValue } from "./results";
 import { op } from "./txn";
 
@@ -39,7 +38,7 @@ export class Leadership extends Lock {
 }
 
 export class Election {
-  readonly #client: Client;
+  readonly #client: QueueClient;
   readonly #scope: QueueScope;
   readonly #name: Bytes;
   readonly #keys: KeyRange;

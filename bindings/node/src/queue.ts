@@ -3,8 +3,17 @@
  * key with the lowest create revision is first. A contender watches only its own key and the one before it.
  */
 import { type Bytes, bytes, invalid, milliseconds } from "./arguments";
-import type { Client } from "./client";
-import { abortable, ignore, linkedController, MAX_TIMER, onAbort, persist, refreshOnRead, sleep } from "./deadline";
+import {
+  abortable,
+  type CallOptions,
+  ignore,
+  linkedController,
+  MAX_TIMER,
+  onAbort,
+  persist,
+  refreshOnRead,
+  sleep,
+} from "./deadline";
 import {
   AmbiguousError,
   ClosedError,
@@ -16,14 +25,24 @@ import {
   Text,
   UnavailableError,
 } from "./errors";
-import { prefix } from "./keys";
+import { type Keys, prefix } from "./keys";
 import { Lease } from "./lease";
-import type { KeyValue } from "./results";
-import { compare, Comparison, op } from "./txn";
+import type { RangeOptions } from "./requests";
+import type { KeyValue, RangeResult } from "./results";
+import { compare, Comparison, op, type Txn } from "./txn";
+import type { Watch, WatchOptions } from "./watch";
+
+/** The calls of a client that queues, locks and elections need. */
+export interface QueueClient {
+  range(keys: Keys, options?: RangeOptions & CallOptions): Promise<RangeResult>;
+  txn(): Txn;
+  watch(keys: Keys, options?: WatchOptions): Promise<Watch>;
+  lease(ttl: number, options?: CallOptions): Promise<Lease>;
+}
 
 /** The client or view in which a queue lives. */
 export interface QueueScope {
-  client: Client;
+  client: QueueClient;
   /** The prefix of the view's keys. */
   namespace: Buffer;
   /** The client's timeout for a call. */
@@ -64,7 +83,7 @@ export function queuePrefix(name: Bytes): Buffer {
 }
 
 export class QueueEntry {
-  readonly client: Client;
+  readonly client: QueueClient;
   readonly key: Buffer;
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
