@@ -165,6 +165,7 @@ MODULES = {
         "cluster.raft.reads",
         "cluster.raft.ready",
         "cluster.replica.crash_detector",
+        "cluster.replica.health",
         "cluster.replica.leader_contact",
         "cluster.replica.log_retention",
         "cluster.replica.request_ids",

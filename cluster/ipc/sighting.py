@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from cluster.config.initial_cluster import DEFAULT_TOKEN, member_id
 from cluster.config.node import NodeConfig
+from cluster.config.urls import without_scheme
 from kvorum import etcd_pb2 as pb
 
 
@@ -80,10 +81,5 @@ def has_own_token(config: NodeConfig, sighting: Sighting) -> bool:
 
 
 def _has_listed_address(config: NodeConfig, members: Mapping[int, str]) -> bool:
-    listed = {_host_and_port(url) for member in config.members for url in member.peer_urls}
-    return any(_host_and_port(url) in listed for urls in members.values() for url in urls.split(","))
-
-
-def _host_and_port(url: str) -> str:
-    """The scheme changes when a cluster gets encrypted."""
-    return url.partition("://")[2].removesuffix("/").lower()
+    listed = {without_scheme(url) for member in config.members for url in member.peer_urls}
+    return any(without_scheme(url) in listed for urls in members.values() for url in urls.split(","))

@@ -25,6 +25,7 @@ from urllib.parse import parse_qs
 from cluster import version
 from cluster.runtime.health_checks import PROBES, HealthChecks
 from kvorum import etcd_pb2 as pb
+from kvorum.overview.not_ready import NOT_READY
 
 READINESS_SECONDS = 1.0
 CHECK_SECONDS_MAX = 5.0
@@ -197,7 +198,7 @@ def _check_readiness() -> Steps[str]:
     if not (yield UnreadyQuery()):
         return ""
     failure, status = yield StatusQuery()
-    return str(failure or (status.not_ready and f"kvorum: this member is not ready: {status.not_ready}"))
+    return str(failure or (status.not_ready and NOT_READY + status.not_ready))
 
 
 def _alarms_in(status: pb.StatusResponse) -> list[str]:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from kvorum import etcd_pb2 as pb
 from kvorum._manual import RUNBOOK
 from kvorum.overview import setup, thresholds
+from kvorum.overview.not_ready import NOT_READY
 from kvorum.overview.survey import Seen, Survey
 
 
@@ -164,7 +165,6 @@ def _obstacles(one: Seen, status: pb.StatusResponse) -> Iterator[Problem]:
         yield Problem("", f"Writes are refused: {cause}.", remedy)
 
 
-_NOT_READY = "kvorum: this member is not ready: "
 _NO_SPACE = "kvorum: no space: "
 _OBSTACLES = {
     "live_data": (
@@ -203,8 +203,8 @@ def _reads(survey: Survey) -> Iterator[Problem]:
             remedy = "Check its log. If this persists, restart it."
             yield Problem(one.name, f"It answers, but a read failed: {one.read_error}.", remedy)
         for text in status.errors:
-            if text.startswith(_NOT_READY):
-                cause = f"It sends its clients to the other members: {text.removeprefix(_NOT_READY)}."
+            if text.startswith(NOT_READY):
+                cause = f"It sends its clients to the other members: {text.removeprefix(NOT_READY)}."
                 yield Problem(one.name, cause, f'See "A member that is not ready" in {RUNBOOK}.')
             elif text.startswith("kvorum: ") and not text.startswith((_NO_SPACE, _DAMAGED)):
                 yield Problem(one.name, f"It reports: {text.removeprefix('kvorum: ')}.", "Wait until it has finished.")

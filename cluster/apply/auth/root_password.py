@@ -19,9 +19,9 @@ from __future__ import annotations
 from cluster.apply.proposer.builder import Session
 from cluster.apply.proposer.callers import Caller
 from cluster.runtime import log
-from cluster.runtime.not_ready import NOT_READY
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
+from kvorum.overview.not_ready import NOT_READY
 from kvorum.wire import Kind, Method
 from storage.state.auth import ROOT
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import http.client
 import os
-import socket
 import threading
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
@@ -20,7 +19,7 @@ from google.protobuf.message import Message
 from cluster.gateway.has_leader import HasLeader
 from cluster.gateway.http.handlers import ResponseWriter
 from cluster.gateway.internal_calls import InternalCalls
-from cluster.runtime import crash_loops
+from cluster.runtime import crash_loops, metrics_socket
 from cluster.runtime.health_checks import HealthChecks
 from cluster.serving import pages
 from cluster.serving.pages import TEXT, Page, Steps
@@ -182,15 +181,8 @@ class MetricsFetcher:
                 self._fetched.put((callback, page))
 
     def _page(self) -> Page:
-        connection = http.client.HTTPConnection("localhost", timeout=FETCH_SECONDS)
-        connection.sock = socket.socket(socket.AF_UNIX)
-        connection.sock.settimeout(FETCH_SECONDS)
         try:
-            connection.sock.connect(self._path)
-            connection.request("GET", "/metrics")
-            response = connection.getresponse()
-            return response.status, response.headers.get("Content-Type", TEXT), response.read()
+            response, body = metrics_socket.get(self._path, "/metrics", FETCH_SECONDS)
         except (OSError, http.client.HTTPException) as error:
             return 503, TEXT, f"the supervisor of this node is not responding: {error}\n".encode()
-        finally:
-            connection.close()
+        return response.status, response.headers.get("Content-Type", TEXT), body

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
-from cluster.config.urls import peer_address
+from cluster.config.urls import peer_address, without_scheme
 from cluster.ipc.change_request import ChangeRequest, check_urls
 from cluster.raft.core import Raft
 from cluster.raft.membership import ChangeKind
@@ -115,5 +115,4 @@ def _by_id(members: Iterable[pb.Member]) -> list[pb.Member]:
 
 
 def _host_and_port(url: str) -> str:
-    """The scheme changes when a cluster gets encrypted."""
-    return peer_address(url).partition("://")[2].lower()
+    return without_scheme(peer_address(url))

@@ -1,8 +1,0 @@
-"""The error of a member that is not ready."""
-
-from __future__ import annotations
-
-from typing import Final
-
-NOT_READY: Final = "kvorum: this member is not ready: "
-"""The reason follows it. Released clients recognize the error by this text (kvorum/overview/diagnosis.py)."""

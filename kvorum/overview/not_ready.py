@@ -1,0 +1,8 @@
+"""The error of a member that is not ready, for the server that sends it and the diagnosis that reads it. Pure."""
+
+from __future__ import annotations
+
+from typing import Final
+
+NOT_READY: Final = "kvorum: this member is not ready: "
+"""The reason follows it. Released clients recognize the error by this text."""
