@@ -17,6 +17,7 @@ from cluster.deploy import commands, settings
 from cluster.deploy.facts import AGENT_UNIT, BACKUP_TIMER, CONFIG, Etcd, Facts
 from cluster.deploy.inventory import ETCD, Inventory
 from cluster.deploy.keyring import Keyring, Recovery
+from cluster.deploy.run import Run
 from cluster.deploy.site import Site
 from cluster.deploy.steps import Disable, Keep, Refusal, SetAside, StartEtcd, Step, StopEtcd, Unconfirmed
 
@@ -41,8 +42,8 @@ def check(site: Site) -> None:
         )
     if site.holders and (begun := site.keyring.recovery.request) != inventory.recovery:
         raise Refusal(f"kvorum may have served already. Continue with:\n{commands.line(inventory, begun)}")
-    assert inventory.source
-    expected, unit = inventory.source.etcd_members, inventory.from_unit
+    assert site.run.source
+    expected, unit = site.run.source.etcd_members, inventory.from_unit
     for alias, etcd in found.items():
         if etcd.member not in expected:
             raise Refusal(f"{unit} on {alias} is not a member of the etcd at FROM_ETCD: check that and FROM_UNIT")
@@ -57,21 +58,21 @@ def check(site: Site) -> None:
 
 def stop(site: Site) -> list[Step]:
     """No step is left once the source is the final state."""
-    inventory = site.inventory
+    inventory, run = site.inventory, site.run
     running = [alias for alias, etcd in members(site.facts).items() if etcd.running]
-    assert running or inventory.is_rehearsal or (inventory.source and inventory.source.is_final)
+    assert running or run.is_rehearsal or (run.source and run.source.is_final)
     return [StopEtcd(alias, f"stop and disable {inventory.from_unit}", inventory.from_unit) for alias in running]
 
 
 def with_final_state(site: Site, move: Recovery) -> Recovery:
-    source = site.inventory.source
+    source = site.run.source
     return replace(move, source=source, revision=source.revision) if source and source.is_final else move
 
 
 # ---- the way back
 
 
-def check_undo(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> None:
+def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> None:
     """Raises Refusal or Unconfirmed."""
     having = [host.alias for host in inventory.hosts if facts[host.alias].data]
     if not any(one.is_retired for one in members(facts).values()):
@@ -87,7 +88,7 @@ def check_undo(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyrin
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
     if having:
         _check_hosts_of_undo(facts)
-    if having and not (inventory.consent or inventory.is_rehearsal):
+    if having and not (run.consent or run.is_rehearsal):
         reached = max((str(one.view.revision) for one in facts.values() if one.view), key=int, default="unknown")
         raise Unconfirmed(
             f"etcd, at revision {keyring.recovery.revision}, replaces kvorum, whose revision is {reached}. etcd lacks "

@@ -15,7 +15,7 @@ from cluster.config.settings import BY_NAME, ConfigError
 from cluster.deploy import settings
 from cluster.deploy.codec import as_bytes
 from cluster.deploy.facts import HOME
-from cluster.deploy.keyring import Source, request_of
+from cluster.deploy.keyring import request_of
 from cluster.deploy.settings import Value
 from cluster.deploy.steps import Refusal
 from kvorum.backup.store import is_bucket
@@ -27,10 +27,6 @@ PREVIOUS = "previous"
 """The value of PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
 """In the value of PACKAGE, it stands between a file and the checksum that the package must have."""
-CONFIRMED, UNATTENDED = "confirmed", "unattended"
-"""The operator has given the cluster's name; or the run has no terminal at which to ask for it."""
-SKIPPED = "skipped"
-"""In place of a recovery's ID: the one that the run asks for was complete before."""
 PEER_CA, CLIENTS_CA = "peer-ca", "clients-ca"
 PROMETHEUS = "prometheus"
 """The name of the monitoring host's client certificate."""
@@ -133,23 +129,17 @@ class Host:
 
 @dataclass(frozen=True)
 class Inventory:
-    """What a run is to achieve.
+    """What a run is to achieve. It is the same in every round; run.py has what changes.
 
     Attributes:
       hosts: the members, sorted.
       users: the permissions of each, as "KIND PREFIX".
-      source: what `restore` or etcd contains, once it has been read. With `survivor`, the configured bucket.
       from_etcd, from_unit, etcd_hosts: etcd's endpoints, its unit, and its hosts that are not among `hosts`.
       prepare: stop before the switch.
       confirm: what the operator has given as the cluster's name.
       path, arguments: the inventory's file, and Ansible's parsed command line, for commands.py.
       goes_back: the package is the one before the last change, and repeating the run must not go forward again.
-      former_package: the value of PACKAGE that undoes this run's change of package, or "" if that is not known.
       is_pinned: PACKAGE has a checksum, as in a printed command.
-      consent: CONFIRMED, UNATTENDED, or "" before the question.
-      is_checked: a recovery has passed the checks of the whole run.
-      is_rehearsal: the steps are only predicted.
-      chosen: the ID of the recovery that this run carries out, or SKIPPED. It is "" until the first round has chosen.
     """
 
     hosts: tuple[Host, ...]
@@ -164,7 +154,6 @@ class Inventory:
     retire: bool = False
     take_over: bool = False
     restore: Backup | None = None
-    source: Source | None = None
     again: bool = False
     survivor: str = ""
     path: str = "hosts.yml"
@@ -176,12 +165,7 @@ class Inventory:
     prepare: bool = False
     confirm: str = ""
     goes_back: bool = False
-    former_package: str = ""
     is_pinned: bool = False
-    consent: str = ""
-    is_checked: bool = False
-    is_rehearsal: bool = False
-    chosen: str = ""
 
     @property
     def buckets(self) -> list[str]:

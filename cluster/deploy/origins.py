@@ -76,6 +76,8 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
 
 def requested(site: Site) -> Iterator[Keep]:
     """Record the rotations that the operator asks for. One that is under way is not begun again. Raises Refusal."""
+    if site.run.is_granted:
+        return
     inventory, keyring = site.inventory, site.keyring
     peers, clients, keys = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
     if inventory.rotate and site.unreachable:  # it may not have finished the last rotation

@@ -27,6 +27,7 @@ from cluster.deploy.facts import MOUNTS, RECOVERED, Facts
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, Inventory
 from cluster.deploy.keyring import CURVE, Keyring
 from cluster.deploy.prediction import Prediction
+from cluster.deploy.run import Run
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import File, Keep, Refusal, Step, Write, private
 from cluster.deploy.trust import Domain
@@ -38,62 +39,74 @@ ROUNDS_MAX = 1000
 @dataclass(frozen=True)
 class Plan:
     """The steps are all `Keep`, or all on hosts. Without steps the run is over, and `problems` says what it has not
-    achieved; without problems, `checks` test the result. `following` is the inventory for the next round: a request for
-    a rotation is granted only once."""
+    achieved; without problems, `checks` test the result. `following` is for the next round."""
 
     steps: tuple[Step, ...]
-    following: Inventory
+    following: Run
     notes: tuple[str, ...] = ()
     problems: tuple[str, ...] = ()
     checks: tuple[Step, ...] = ()
 
 
 def plan(
-    inventory: Inventory, facts: Mapping[str, Facts], secrets: Mapping[str, str], now: float, shipped: watching.Shipped
+    inventory: Inventory,
+    run: Run,
+    facts: Mapping[str, Facts],
+    secrets: Mapping[str, str],
+    now: float,
+    shipped: watching.Shipped,
 ) -> Plan:
     """Raises Refusal."""
     keyring = Keyring(inventory.secrets, secrets)
-    if inventory.undo:
-        if not inventory.is_checked:
-            etcd_move.check_undo(inventory, facts, keyring)
-        return Plan(tuple(etcd_move.way_back(inventory, facts, keyring)), granted(inventory))
+    if inventory.undo or run.falls_back:
+        if not run.is_checked:
+            etcd_move.check_undo(inventory, run, facts, keyring)
+        return Plan(tuple(etcd_move.way_back(inventory, facts, keyring)), granted(run))
     checks.check_systems(inventory, facts)
-    site = Site(recovery.without_guarded_agents(inventory, keyring), facts, keyring, now)
+    site = Site(recovery.without_guarded_agents(inventory, keyring), run, facts, keyring, now)
     _check(site)
-    if recovery.is_new(site) and not inventory.is_checked:
+    if recovery.is_new(site) and not run.is_checked:
         recovery_checks.check_request(site, inventory.buckets)
-        inventory = replace(inventory, is_checked=True)
-        if not inventory.is_rehearsal:
-            for _ in rehearse(replace(inventory, prepare=False), facts, secrets, now, shipped):
+        run = replace(run, is_checked=True)
+        if not run.is_rehearsal:
+            for _ in rehearse(replace(inventory, prepare=False), run, facts, secrets, now, shipped):
                 pass  # a refusal in any later round comes now
         recovery_checks.confirm(site)
-    elif recovery.is_pending(site) and not inventory.is_checked:
-        inventory = replace(inventory, is_checked=True)
+    elif recovery.is_pending(site) and not run.is_checked:
+        run = replace(run, is_checked=True)
         recovery_checks.confirm_resumption(site)
     if steps := tuple[Step, ...](origins.establish(site)):
-        return Plan(steps, inventory, tuple(site.notes))
-    if inventory.recovery and not inventory.chosen:
+        return Plan(steps, run, tuple(site.notes))
+    if inventory.recovery and not run.chosen:
         chosen, steps = recovery.choose(site)
-        inventory = replace(inventory, chosen=chosen)
+        run = replace(run, chosen=chosen)
         if steps:
-            return Plan(steps, inventory, tuple(site.notes))
-        planned = plan(inventory, facts, secrets, now, shipped)
+            return Plan(steps, run, tuple(site.notes))
+        planned = plan(inventory, run, facts, secrets, now, shipped)
         return replace(planned, notes=tuple(dict.fromkeys((*site.notes, *planned.notes))))
-    return _next_stage(site, granted(inventory), shipped)
+    return _next_stage(site, granted(run), shipped)
 
 
 def rehearse(
-    inventory: Inventory, facts: Mapping[str, Facts], secrets: Mapping[str, str], now: float, shipped: watching.Shipped
+    inventory: Inventory,
+    run: Run,
+    facts: Mapping[str, Facts],
+    secrets: Mapping[str, str],
+    now: float,
+    shipped: watching.Shipped,
 ) -> Iterator[Plan]:
     """The plans of a whole run in which every step succeeds. Raises Refusal."""
-    state, inventory = Prediction(dict(facts), dict(secrets), inventory.package), replace(inventory, is_rehearsal=True)
+    state = Prediction(dict(facts), dict(secrets), inventory.package)
+    run = replace(run, is_rehearsal=True)
     for _ in range(ROUNDS_MAX):
-        yield (planned := plan(inventory, facts, state.secrets, now, shipped))
+        yield (planned := plan(inventory, run, facts, state.secrets, now, shipped))
         if not planned.steps:
             return
         for step in planned.steps:
             state.apply(step)
-        inventory, facts = planned.following, facts if is_local(planned.steps) else state.facts
+        run = planned.following
+        if not is_local(planned.steps):
+            facts = state.facts
     raise Refusal(f"the plan does not end; its last step is: {planned.steps[-1].says}")
 
 
@@ -108,7 +121,7 @@ def _check(site: Site) -> None:
         upgrades.check(site)
 
 
-def _next_stage(site: Site, following: Inventory, shipped: watching.Shipped) -> Plan:
+def _next_stage(site: Site, following: Run, shipped: watching.Shipped) -> Plan:
     inventory, facts = site.inventory, site.facts
     if inventory.prepare and recovery.is_prepared(site):
         return Plan((), following, tuple(site.notes))
@@ -138,8 +151,9 @@ def _next_stage(site: Site, following: Inventory, shipped: watching.Shipped) -> 
     return Plan((), following, tuple(site.notes), tuple(sorted(problems)), () if problems else (*results.checks(site),))
 
 
-def granted(inventory: Inventory) -> Inventory:
-    return replace(inventory, rotate=(), retire=False, is_checked=True)
+def granted(run: Run) -> Run:
+    """The run once it has come to its stages."""
+    return replace(run, is_checked=True, is_granted=True)
 
 
 def is_local(steps: Iterable[Step]) -> bool:

@@ -19,9 +19,10 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from cluster.deploy import etcd_move, members, restoring, survivor
-from cluster.deploy.inventory import CONFIRMED, SKIPPED, Inventory
+from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import PREPARATION, Keyring, Recovery
 from cluster.deploy.origins import random_text
+from cluster.deploy.run import CONFIRMED, SKIPPED
 from cluster.deploy.site import Site
 from cluster.deploy.steps import Keep, Step
 
@@ -31,15 +32,15 @@ def is_new(site: Site) -> bool:
     inventory, recorded = site.inventory, site.keyring.recovery
     if not inventory.recovery:
         return False
-    if inventory.chosen:  # the first round has decided for the whole run
-        return inventory.chosen not in (recorded.id, SKIPPED)
+    if site.run.chosen:  # the first round has decided for the whole run
+        return site.run.chosen not in (recorded.id, SKIPPED)
     if not recorded.is_asked_for_by(inventory.recovery):
         return True
     if inventory.survivor:  # the same command, after the survivor's cluster has lost its majority too
         return site.is_recovered and not site.view
     if inventory.from_etcd:  # etcd's data is outdated as soon as kvorum has served
         return not _has_started(site) and recorded.founders != members.founders(site)
-    if inventory.source and recorded.source and inventory.source.checksum != recorded.source.checksum:
+    if site.run.source and recorded.source and site.run.source.checksum != recorded.source.checksum:
         return True  # another snapshot under the same name
     if _has_started(site):  # it is repeated only on request, or if its result is lost
         return inventory.again or not any(one.facts.data for one in site.machines)
@@ -69,11 +70,11 @@ def _has_started(site: Site) -> bool:
 
 
 def choose(site: Site) -> tuple[str, tuple[Keep, ...]]:
-    """The recovery that this run carries out (`Inventory.chosen`), and the step that records a new one."""
+    """The recovery that this run carries out (`Run.chosen`), and the step that records a new one."""
     inventory, keyring = site.inventory, site.keyring
     if not is_new(site):
         return SKIPPED if keyring.recovery.done else keyring.recovery.id, ()
-    used = max(keyring.recovery.revision, site.revision, inventory.source.highest if inventory.source else 0)
+    used = max(keyring.recovery.revision, site.revision, site.run.source.highest if site.run.source else 0)
     wanted = Recovery(random_text(), inventory.recovery, site.mark, revision=used + restoring.BUMP, time=site.now)
     if not inventory.survivor:
         wanted = restoring.planned(site, wanted)
@@ -114,7 +115,7 @@ def finish(site: Site) -> Iterator[Keep]:
         # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
         revision = recorded.revision if recorded.source else max(recorded.revision, site.revision)
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, done=True, revision=revision)))
-    elif recorded.guarded_archives and site.inventory.consent == CONFIRMED and not site.inventory.recovery:
+    elif recorded.guarded_archives and site.run.consent == CONFIRMED and not site.inventory.recovery:
         says = f"let the backups continue in {', '.join(recorded.guarded_archives)}"
         yield Keep("", says, site.keyring.with_recovery(replace(recorded, guarded_archives=())))
 
@@ -124,7 +125,7 @@ def finish(site: Site) -> Iterator[Keep]:
 
 def is_foreign(site: Site) -> bool:
     """Whether RESTORE names data that is known to be another cluster's."""
-    source, own = site.inventory.source, site.keyring.record.cluster
+    source, own = site.run.source, site.keyring.record.cluster
     if not (site.inventory.restore and source and own):
         return False
     return bool(source.etcd_members) or source.cluster not in ("", own.lstrip("0"))
@@ -135,10 +136,10 @@ def _archives_to_guard(site: Site) -> tuple[str, ...]:
     inventory, guarded = site.inventory, site.keyring.recovery.guarded_archives
     if inventory.survivor:  # its data stays what it was
         return guarded
-    if inventory.consent == CONFIRMED:
+    if site.run.consent == CONFIRMED:
         return ()
     if not is_foreign(site):  # a snapshot does not record its cluster, so it may be one of the foreign data
-        return () if inventory.source and inventory.source.cluster else guarded
+        return () if site.run.source and site.run.source.cluster else guarded
     archives = {*guarded, *(host.archive for host in inventory.hosts)}
     return tuple(sorted(archives - {"", str(inventory.restore)}))
 

@@ -46,9 +46,9 @@ def check_round(site: Site) -> None:
 
 def _is_displaced(site: Site) -> bool:
     """Whether the secrets directory has ceased to record the recovery that this run has chosen and shown."""
-    inventory, keyring = site.inventory, site.keyring
+    chosen, keyring = site.run.chosen, site.keyring
     recorded = keyring.prepared if recovery.is_new(site) else keyring.recovery
-    return bool(inventory.chosen) and inventory.chosen != recorded.id
+    return bool(chosen) and chosen != recorded.id
 
 
 def _check_leftovers(site: Site) -> None:
@@ -80,8 +80,8 @@ def check_request(site: Site, buckets: list[str]) -> None:
     if site.inventory.survivor:
         survivor.check_request(site)
         return
-    assert site.inventory.source
-    needed = checks.FREE_BYTES_MIN + ROOM * site.inventory.source.size
+    assert site.run.source
+    needed = checks.FREE_BYTES_MIN + ROOM * site.run.source.size
     for one in site.machines:
         free = one.facts.system.free_bytes
         if free < needed and PREPARED not in one.facts.files:  # a new preparation replaces the last one
@@ -122,7 +122,7 @@ def confirm(site: Site) -> None:
     inventory, lines = site.inventory, list(_description(site))
     has_data = any(one.facts.data for one in site.machines) or bool(inventory.from_etcd)
     is_risky = has_data or recovery.is_foreign(site) or bool(_majority_elsewhere(site))
-    if is_risky and not (inventory.consent or inventory.prepare or inventory.is_rehearsal):
+    if is_risky and not (site.run.consent or inventory.prepare or site.run.is_rehearsal):
         raise Unconfirmed("\n".join(lines))
     for line in lines:
         site.note(line)
@@ -140,7 +140,7 @@ def confirm_resumption(site: Site) -> None:
 
 
 def _description(site: Site) -> Iterator[str]:
-    inventory, source = site.inventory, site.inventory.source
+    inventory, source = site.inventory, site.run.source
     if inventory.from_etcd:
         assert source
         hosts = etcd_move.members(site.facts)

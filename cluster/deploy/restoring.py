@@ -20,7 +20,7 @@ BUMP = 10**9
 
 def planned(site: Site, wanted: Recovery) -> Recovery:
     """Complete a new recovery, or continue the one that is prepared if that has the same result."""
-    source, record, prepared = site.inventory.source, site.keyring.record, site.keyring.prepared
+    source, record, prepared = site.run.source, site.keyring.record, site.keyring.prepared
     assert source
     wanted = replace(wanted, source=source, founders=members.founders(site))
     if site.inventory.from_etcd:  # nothing is lost, so revisions continue

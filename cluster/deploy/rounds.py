@@ -33,11 +33,8 @@ from cluster.deploy import (
 )
 from cluster.deploy.facts import PREPARED, Facts
 from cluster.deploy.inventory import (
-    CONFIRMED,
     PINNED,
     PREVIOUS,
-    SKIPPED,
-    UNATTENDED,
     Backup,
     Given,
     Inventory,
@@ -46,6 +43,7 @@ from cluster.deploy.inventory import (
     validate,
 )
 from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
+from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Run
 from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
 MOMENT_SECONDS = 12 * 3600
@@ -54,9 +52,12 @@ MOMENT_SECONDS = 12 * 3600
 
 @dataclass
 class Progress:
-    """What the rounds of one run pass on. Most fields are those of Inventory.
+    """What the rounds of one run pass on. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
 
     Attributes:
+      granted: the run is checked, and no ROTATE or RETIRE is waiting for its turn.
+      source, chosen, former_package: as in `Run`. The last is None until it is worked out.
+      is_unattended: there was no terminal for the question.
       answer: what the operator has typed at the question, or None.
       may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
       failure: why the run is on that way back.
@@ -141,19 +142,26 @@ def _keyring(inventory: Inventory) -> Keyring:
 
 
 def _inventory(request: Request, response: Response) -> Inventory:
-    progress = response.progress
-    inventory = validate(request.given, secrets_directory.read, lambda path: Package(path, "", "", ""))
-    secrets = secrets_directory.locate(request.given.source, inventory.secrets, response.notes.append)
-    inventory = replace(inventory, secrets=secrets, chosen=progress.chosen)
-    keyring = _keyring(inventory)
-    inventory = replace(inventory, consent=_consent(inventory, keyring, progress))
-    named, history = inventory.package.path, previous_package.load(keyring.files)
-    goes_back = named == PREVIOUS or named.endswith(PINNED + history.previous)
-    inventory = replace(inventory, package=request.package or _package(named, history), goes_back=goes_back)
-    inventory = replace(inventory, is_pinned=PINNED in named)
-    if inventory.restore:
-        inventory = replace(inventory, restore=_with_access(inventory.restore))
-    return planner.granted(inventory) if progress.granted else inventory
+    """The validated variables, completed from the controller's files. Raises Refusal and OSError."""
+    written = validate(request.given, secrets_directory.read, lambda path: Package(path, "", "", ""))
+    secrets = secrets_directory.locate(request.given.source, written.secrets, response.notes.append)
+    keyring = Keyring(secrets, secrets_directory.load(secrets))
+    _check_name(written.confirm or request.progress.answer, keyring)
+    named = written.package.path
+    history = previous_package.load(keyring.files)
+    return replace(
+        written,
+        secrets=secrets,
+        package=request.package or _package(named, history),
+        goes_back=named == PREVIOUS or named.endswith(PINNED + history.previous),
+        is_pinned=PINNED in named,
+        restore=_with_access(written.restore) if written.restore else None,
+    )
+
+
+def _check_name(typed: str | None, keyring: Keyring) -> None:
+    if typed is not None and typed.strip() != keyring.name:
+        raise Refusal(f"{typed!r} is not the name of this cluster, {keyring.name}. Nothing was changed")
 
 
 def _package(named: str, history: previous_package.History) -> Package:
@@ -180,13 +188,23 @@ def _with_access(backup: Backup) -> Backup:
     )
 
 
-def _consent(inventory: Inventory, keyring: Keyring, progress: Progress) -> str:
-    given = inventory.confirm or progress.answer
-    if given is None:
-        return UNATTENDED if progress.is_unattended else ""
-    if given.strip() != keyring.name:
-        raise Refusal(f"{given!r} is not the name of this cluster, {keyring.name}. Nothing was changed")
-    return CONFIRMED
+# ---- what the run has learned
+
+
+def _run(inventory: Inventory, progress: Progress) -> Run:
+    run = Run(consent=_consent(inventory, progress), chosen=progress.chosen)
+    if progress.granted:
+        run = planner.granted(run)
+    if progress.failure:
+        return replace(run, falls_back=True, is_checked=True)
+    return replace(run, source=progress.source)
+
+
+def _consent(inventory: Inventory, progress: Progress) -> str:
+    """`_inventory` has refused any name but the cluster's."""
+    if inventory.confirm or progress.answer is not None:
+        return CONFIRMED
+    return UNATTENDED if progress.is_unattended else ""
 
 
 def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
@@ -194,7 +212,7 @@ def _source(request: Request, inventory: Inventory, response: Response) -> Sourc
     known = request.progress.source
     if inventory.from_etcd:
         return _source_of_etcd(request, inventory)
-    if known or inventory.chosen:
+    if known or request.progress.chosen:
         return known
     if inventory.survivor:
         return _newest_in_buckets(inventory, response)
@@ -251,7 +269,7 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
             if failure:
                 raise Refusal(failure)
             progress.source = _source(request, inventory, response)
-            _plan(request, replace(inventory, source=progress.source), response)
+            _plan(request, inventory, response)
             return
         except Unconfirmed as unconfirmed:
             cluster = f"the cluster of {request.given.source} ({_keyring(inventory).name})"
@@ -262,7 +280,7 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
                 raise
             progress.failure, progress.may_fall_back = _text_of(error), False
             response.notes.append(f"the move has failed, so etcd is started again: {progress.failure}")
-    _plan(request, replace(inventory, undo=True, is_checked=True), response)
+    _plan(request, inventory, response)
     if not response.steps:
         lost = [
             f"{alias} is unreachable: run with UNDO=yes when it is back" for alias in _unreachable(request, inventory)
@@ -299,11 +317,14 @@ def _plan(request: Request, inventory: Inventory, response: Response) -> None:
     changed = history if inventory.goes_back else history.after(inventory.package, request.facts)
     if progress.former_package is None:
         progress.former_package = "" if inventory.goes_back else _former_package(changed)
-    inventory = replace(inventory, former_package=progress.former_package)
+    run = replace(_run(inventory, progress), former_package=progress.former_package)
     while True:
-        plan = planner.plan(inventory, request.facts, secrets_directory.load(inventory.secrets), time.time(), shipped)
-        inventory = plan.following
-        progress.granted, progress.chosen = inventory == planner.granted(inventory), inventory.chosen
+        secrets = secrets_directory.load(inventory.secrets)
+        plan = planner.plan(inventory, run, request.facts, secrets, time.time(), shipped)
+        run = plan.following
+        is_waiting = bool(inventory.rotate or inventory.retire) and not run.is_granted
+        progress.granted = run.is_checked and not is_waiting
+        progress.chosen = run.chosen
         response.notes += [note for note in plan.notes if note not in response.notes]
         if not planner.is_local(plan.steps):
             break
@@ -320,9 +341,9 @@ def _plan(request: Request, inventory: Inventory, response: Response) -> None:
     response.verifying, response.problems = not plan.steps, list(plan.problems)
     progress.may_fall_back |= any(isinstance(one, StopEtcd) for one in steps)
     if plan.problems:  # the run fails without a summary, but its recovery may still have to be undone
-        response.notes += summary.of_recovery(inventory, request.facts)
+        response.notes += summary.of_recovery(inventory, run, request.facts)
     if not steps:
-        response.summary = list(summary.lines(inventory, request.facts, _keyring(inventory)))
+        response.summary = list(summary.lines(inventory, run, request.facts, _keyring(inventory)))
 
 
 def _former_package(history: previous_package.History) -> str:
@@ -333,7 +354,8 @@ def _former_package(history: previous_package.History) -> str:
 
 def _show_plan(request: Request, inventory: Inventory, response: Response) -> None:
     secrets = secrets_directory.load(inventory.secrets)
-    for plan in planner.rehearse(inventory, request.facts, secrets, time.time(), monitoring_files.shipped()):
+    run = _run(inventory, response.progress)
+    for plan in planner.rehearse(inventory, run, request.facts, secrets, time.time(), monitoring_files.shipped()):
         response.notes += [note for note in plan.notes if note not in response.notes]
         response.done += map(_described, plan.steps)
         response.problems = list(plan.problems)

@@ -18,6 +18,7 @@ from cluster.deploy.codec import as_bytes
 from cluster.deploy.facts import CONFIG, HOME, RECOVERED, Facts, Member, View
 from cluster.deploy.inventory import Host, Inventory
 from cluster.deploy.keyring import Keyring
+from cluster.deploy.run import Run
 from cluster.deploy.settings import Settings, Value, host_of, listed
 from cluster.deploy.steps import Refusal
 
@@ -163,14 +164,17 @@ class Machine:
 class Site:
     """Everything that a round knows. `notes` collects what the operator should read."""
 
-    def __init__(self, inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring, now: float) -> None:
+    def __init__(
+        self, inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring, now: float
+    ) -> None:
         """Raises Refusal."""
         self.inventory, self.facts, self.keyring, self.now = inventory, facts, keyring, now
+        self.run = run
         self.notes: list[str] = []
         hosts = sorted(inventory.hosts, key=lambda host: host.alias)
         self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
         reachable = [host for host in hosts if host not in self.unreachable]
-        is_preparing = not inventory.chosen or inventory.chosen == keyring.prepared.id
+        is_preparing = not run.chosen or run.chosen == keyring.prepared.id
         self.is_restoring = keyring.is_restoring or (bool(inventory.restore or inventory.from_etcd) and is_preparing)
         """Whether the cluster is about to get its data from a backup or from etcd, or has just got it."""
         self.model = _model([(host, facts[host.alias]) for host in reachable], self.is_restoring)

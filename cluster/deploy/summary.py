@@ -9,14 +9,15 @@ from contextlib import suppress
 
 from cluster.deploy import clients, commands
 from cluster.deploy.facts import Facts
-from cluster.deploy.inventory import SKIPPED, Inventory
+from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import Keyring
+from cluster.deploy.run import SKIPPED, Run
 
 CONNECT_SECONDS = 2.0
 
 
-def lines(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> Iterator[str]:
-    if inventory.undo:
+def lines(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> Iterator[str]:
+    if inventory.undo or run.falls_back:
         yield "etcd runs again, with its data from before the move. kvorum is stopped."
     elif inventory.prepare:
         yield "Every host has restored the data. Nothing was stopped or replaced. To switch, run:"
@@ -24,7 +25,7 @@ def lines(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) ->
     else:
         yield from _usage(inventory, facts, keyring)
         yield from _guarded_archives(inventory, keyring)
-        yield from of_recovery(inventory, facts)
+        yield from of_recovery(inventory, run, facts)
 
 
 def _usage(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> Iterator[str]:
@@ -59,8 +60,8 @@ def skipped(inventory: Inventory) -> Iterator[str]:
         yield "To restore it again, add AGAIN=yes"
 
 
-def of_recovery(inventory: Inventory, facts: Mapping[str, Facts]) -> Iterator[str]:
-    if inventory.chosen == SKIPPED:
+def of_recovery(inventory: Inventory, run: Run, facts: Mapping[str, Facts]) -> Iterator[str]:
+    if run.chosen == SKIPPED:
         yield from skipped(inventory)
         if options := _undo(inventory, facts):
             yield "To undo it, and lose all that was written since, run:"

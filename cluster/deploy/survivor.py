@@ -59,7 +59,7 @@ def check_request(site: Site) -> None:
 
 
 def describe(site: Site) -> Iterator[str]:
-    survivor, archived = named(site), site.inventory.source
+    survivor, archived = named(site), site.run.source
     yield (
         f"{survivor.alias} continues alone from {_logged(survivor)}, and the other hosts join it. Writes that only the "
         "lost members had are lost"

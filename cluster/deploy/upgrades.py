@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 
 from cluster.deploy import commands
 from cluster.deploy.facts import BACKUPS
-from cluster.deploy.inventory import SKIPPED, Package
+from cluster.deploy.inventory import Package
+from cluster.deploy.run import SKIPPED
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal, Snapshot, Step
 
@@ -53,7 +54,7 @@ def _check_outdated_command(site: Site) -> None:
     """A printed command names the package of its time. Run after an upgrade, it must not take the members back."""
     inventory = site.inventory
     only_confirms = bool(inventory.confirm) and not inventory.recovery
-    if not inventory.is_pinned or not (inventory.chosen == SKIPPED or only_confirms):
+    if not inventory.is_pinned or not (site.run.chosen == SKIPPED or only_confirms):
         return
     if site.holders and not any(map(site.is_current, site.holders)):
         raise Refusal(
@@ -95,6 +96,6 @@ def way_back(site: Site) -> str:
     others = [one.facts for one in site.holders if one.facts.version and not site.is_current(one)]
     if not others and not any(one.facts.snapshots for one in site.machines):
         return ""
-    former = site.inventory.former_package or UNKNOWN_PACKAGE
+    former = site.run.former_package or UNKNOWN_PACKAGE
     which = f"kvorum {others[0].version}, which the other members run" if others else "the former package"
     return f"If the upgrade is the cause, go back to {which}:\n{commands.line(site.inventory, PACKAGE=former)}"

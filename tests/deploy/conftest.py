@@ -3,7 +3,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.deploy.inventory import UNATTENDED
+from cluster.deploy.run import UNATTENDED
 from tests.deploy.playbook import BUCKET, Playbook
 from tests.deploy.world import World
 

@@ -10,8 +10,9 @@ import pytest
 
 from cluster.deploy import steps
 from cluster.deploy.facts import Unit
-from cluster.deploy.inventory import SKIPPED, UNATTENDED, Backup
+from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Keyring, Source
+from cluster.deploy.run import SKIPPED, UNATTENDED
 from tests.deploy.world import Interrupted, World, change_data, hosts, lose, refused, restarts
 
 pytestmark = pytest.mark.xdist_group("planner")

@@ -12,6 +12,7 @@ from cluster.deploy.facts import CONFIG, ETC, MEMBER_UNIT, PREPARED, RECOVERED, 
 from cluster.deploy.inventory import Host, Inventory, Package
 from cluster.deploy.keyring import Keyring
 from cluster.deploy.prediction import Prediction
+from cluster.deploy.run import Run
 from cluster.deploy.trust import anchor, is_pair, parsed
 
 DAY = 86400
@@ -33,7 +34,7 @@ class World(Prediction):
         """Without `consent`, the operator is at a terminal, and a question ends the run."""
         super().__init__({f"h{number}": blank(number) for number in range(1, 10)}, {}, PACKAGE)
         self.inventory = Inventory(tuple(Host(f"h{n}") for n in range(1, members + 1)), PACKAGE, "/hosts.secrets")
-        self.want(consent=consent)
+        self.consent = consent
         self.now, self.dead, self.counts = 1.8e9, set(), Counter()
         self.founding, self.said, self.notes, self.checked, self.restored = None, [], [], [], set()
         self.prepared, self.etcd_revision, self.returns_to_etcd = {}, 50, False
@@ -93,12 +94,13 @@ class World(Prediction):
             for alias in (*self.aliases, *self.inventory.monitoring, *self.inventory.etcd_hosts)
         }
 
-    def run(self, dice=None, **requests):
-        """With `dice`, the run may end at any point. Returns the problems."""
+    def run(self, dice=None, source=None, **requests):
+        """With `dice`, the run may end at any point. `source` is what the backup contains. Returns the problems."""
         inventory, self.said, self.notes = replace(self.inventory, **requests), [], []
+        run = Run(source=source, consent=self.consent)
         for _ in range(200):
-            plan = planner.plan(inventory, self.observe(), self.secrets, self.now, ("rules", {"a.json": "{}"}))
-            self.ended_with = inventory = plan.following
+            plan = planner.plan(inventory, run, self.observe(), self.secrets, self.now, ("rules", {"a.json": "{}"}))
+            self.ended_with = run = plan.following
             self.notes += plan.notes
             if not plan.steps:
                 self.checked = [f"{step.host}: {step.says}" for step in plan.checks]
