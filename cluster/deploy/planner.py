@@ -13,6 +13,7 @@ from cluster.deploy import (
     etcd_move,
     members,
     origins,
+    phases,
     recovery,
     recovery_checks,
     restoring,
@@ -26,6 +27,7 @@ from cluster.deploy.curve_keys import CurveKeys
 from cluster.deploy.facts import MOUNTS, RECOVERED, Facts
 from cluster.deploy.inventory import CLIENTS_CA, PEER_CA, Inventory
 from cluster.deploy.keyring import CURVE, Keyring
+from cluster.deploy.phases import Phase
 from cluster.deploy.prediction import Prediction
 from cluster.deploy.run import Run
 from cluster.deploy.site import Machine, Site
@@ -64,27 +66,29 @@ def plan(
         return Plan(tuple(etcd_move.way_back(inventory, facts, keyring)), granted(run))
     checks.check_systems(inventory, facts)
     site = Site(recovery.without_guarded_agents(inventory, keyring), run, facts, keyring, now)
-    _check(site)
-    if recovery.is_new(site) and not run.is_checked:
+    copies.check(site)
+    phase = phases.of(site)
+    _check(site, phase)
+    if phase is Phase.PREPARING and not run.is_checked:
         recovery_checks.check_request(site, inventory.buckets)
         run = replace(run, is_checked=True)
         if not run.is_rehearsal:
             for _ in rehearse(replace(inventory, prepare=False), run, facts, secrets, now, shipped):
                 pass  # a refusal in any later round comes now
         recovery_checks.confirm(site)
-    elif recovery.is_pending(site) and not run.is_checked:
+    elif phase is Phase.SWITCHING and not run.is_checked:
         run = replace(run, is_checked=True)
         recovery_checks.confirm_resumption(site)
     if steps := tuple[Step, ...](origins.establish(site)):
         return Plan(steps, run, tuple(site.notes))
     if inventory.recovery and not run.chosen:
-        chosen, steps = recovery.choose(site)
+        chosen, steps = recovery.choose(site, phase)
         run = replace(run, chosen=chosen)
         if steps:
             return Plan(steps, run, tuple(site.notes))
         planned = plan(inventory, run, facts, secrets, now, shipped)
         return replace(planned, notes=tuple(dict.fromkeys((*site.notes, *planned.notes))))
-    return _next_stage(site, granted(run), shipped)
+    return _next_stage(site, phase, granted(run), shipped)
 
 
 def rehearse(
@@ -110,28 +114,27 @@ def rehearse(
     raise Refusal(f"the plan does not end; its last step is: {planned.steps[-1].says}")
 
 
-def _check(site: Site) -> None:
-    copies.check(site)
-    if site.inventory.from_etcd and (recovery.is_pending(site) or recovery.is_moving(site)) and not site.unreachable:
+def _check(site: Site, phase: Phase) -> None:
+    if site.inventory.from_etcd and phase is not Phase.NONE and not site.unreachable:
         etcd_move.check(site)  # first, because a wrong unit also makes etcd's ports look like another program's
     checks.check_site(site)
-    recovery_checks.check_round(site)
-    if not recovery.is_pending(site):
+    recovery_checks.check_round(site, phase)
+    if not phase.awaits_data:
         members.check(site)
         upgrades.check(site)
 
 
-def _next_stage(site: Site, following: Run, shipped: watching.Shipped) -> Plan:
+def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Shipped) -> Plan:
     inventory, facts = site.inventory, site.facts
-    if inventory.prepare and recovery.is_prepared(site):
-        return Plan((), following, tuple(site.notes))
+    if inventory.prepare and phase is Phase.PREPARING and not restoring.unprepared(site, site.keyring.prepared):
+        return Plan((), following, tuple(site.notes))  # only the switch is left
     stages: tuple[Callable[[Site], Iterable[Step]], ...] = (
         origins.requested,
         clients.credentials,  # before the members' files, so that clients trust a certificate before it is served
         copies.record,
-        _install,
+        lambda site: _install(site, phase),
         _files,
-        recovery.steps,
+        lambda site: recovery.steps(site, phase),
         members.found,
         upgrades.snapshot,
         members.revive,
@@ -160,9 +163,9 @@ def is_local(steps: Iterable[Step]) -> bool:
     return any(isinstance(step, Keep) for step in steps)
 
 
-def _install(site: Site) -> Iterable[Step]:
+def _install(site: Site, phase: Phase) -> Iterable[Step]:
     """A survivor serves before any other host is installed."""
-    return () if site.inventory.survivor and recovery.is_pending(site) else members.install(site)
+    return () if site.inventory.survivor and phase.awaits_data else members.install(site)
 
 
 def _files(site: Site) -> Iterator[Step]:

@@ -6,6 +6,8 @@
     switch    record it in recovery.json, and swap the data; or let the survivor continue alone (survivor.py)
               The planner's usual stages then start and join the members
 
+phases.py tells each round how far a recovery has come.
+
 Until recovery.json is written, the present cluster is untouched and still counts, so a preparation can be abandoned.
 From then on, the file RECOVERED marks the hosts of the new cluster. A host gets it only while it has no data, or once
 its data is the new cluster's. So data without that mark is the former cluster's at any moment: it is never started
@@ -18,61 +20,20 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC, datetime
 
-from cluster.deploy import etcd_move, members, restoring, survivor
+from cluster.deploy import etcd_move, restoring, survivor
 from cluster.deploy.inventory import Inventory
 from cluster.deploy.keyring import PREPARATION, Keyring, Recovery
 from cluster.deploy.origins import random_text
+from cluster.deploy.phases import Phase
 from cluster.deploy.run import CONFIRMED, SKIPPED
 from cluster.deploy.site import Site
 from cluster.deploy.steps import Keep, Step
 
 
-def is_new(site: Site) -> bool:
-    """Whether the run asks for a recovery that has not begun to switch."""
-    inventory, recorded = site.inventory, site.keyring.recovery
-    if not inventory.recovery:
-        return False
-    if site.run.chosen:  # the first round has decided for the whole run
-        return site.run.chosen not in (recorded.id, SKIPPED)
-    if not recorded.is_asked_for_by(inventory.recovery):
-        return True
-    if inventory.survivor:  # the same command, after the survivor's cluster has lost its majority too
-        return site.is_recovered and not site.view
-    if inventory.from_etcd:  # etcd's data is outdated as soon as kvorum has served
-        return not _has_started(site) and recorded.founders != members.founders(site)
-    if site.run.source and recorded.source and site.run.source.checksum != recorded.source.checksum:
-        return True  # another snapshot under the same name
-    if _has_started(site):  # it is repeated only on request, or if its result is lost
-        return inventory.again or not any(one.facts.data for one in site.machines)
-    return recorded.founders != members.founders(site)  # an unfinished restore cannot continue with other hosts
-
-
-def is_pending(site: Site) -> bool:
-    """Whether the hosts have yet to get the data of a recovery, so that their present members must be left alone."""
-    recorded = site.keyring.recovery
-    if is_new(site):
-        return True
-    if recorded.source:
-        return not _has_started(site) and bool(restoring.unswitched(site, recorded))
-    # Until a survivor continues alone, the old cluster can still return. A run without the option lets it.
-    return bool(recorded.id) and not site.is_recovered and site.inventory.recovery == recorded.request
-
-
-def is_moving(site: Site) -> bool:
-    """Whether a move from etcd has begun to switch, and no member has started. Until then, etcd must stay stopped."""
-    source = site.keyring.recovery.source
-    return source is not None and source.is_final and not site.keyring.record.cluster and not _has_started(site)
-
-
-def _has_started(site: Site) -> bool:
-    """Whether the restored cluster can have served. From then on, its members must not be restored one by one."""
-    return site.keyring.recovery.done or any(one.facts.unit().enabled and one.facts.data for one in site.holders)
-
-
-def choose(site: Site) -> tuple[str, tuple[Keep, ...]]:
+def choose(site: Site, phase: Phase) -> tuple[str, tuple[Keep, ...]]:
     """The recovery that this run carries out (`Run.chosen`), and the step that records a new one."""
     inventory, keyring = site.inventory, site.keyring
-    if not is_new(site):
+    if phase is not Phase.PREPARING:
         return SKIPPED if keyring.recovery.done else keyring.recovery.id, ()
     used = max(keyring.recovery.revision, site.revision, site.run.source.highest if site.run.source else 0)
     wanted = Recovery(random_text(), inventory.recovery, site.mark, revision=used + restoring.BUMP, time=site.now)
@@ -81,16 +42,13 @@ def choose(site: Site) -> tuple[str, tuple[Keep, ...]]:
     return wanted.id, (Keep("", f"record the request {wanted.request}", keyring.with_recovery(wanted, PREPARATION)),)
 
 
-def is_prepared(site: Site) -> bool:
-    """Whether only the switch is left."""
-    return is_new(site) and not restoring.unprepared(site, site.keyring.prepared)
-
-
-def steps(site: Site) -> Iterator[Step]:
-    if is_new(site):
+def steps(site: Site, phase: Phase) -> Iterator[Step]:
+    if phase is Phase.PREPARING:
         yield from _prepare(site)
-    elif is_pending(site):
-        yield from survivor.steps(site) if site.inventory.survivor else restoring.switch(site)
+    elif phase is Phase.SWITCHING and site.inventory.survivor:
+        yield from survivor.steps(site)
+    elif phase is Phase.SWITCHING:
+        yield from restoring.switch(site)
 
 
 def _prepare(site: Site) -> Iterator[Step]:

@@ -8,6 +8,7 @@ from cluster.deploy import checks, clients, commands, etcd_move, recovery, resto
 from cluster.deploy.facts import PREPARED
 from cluster.deploy.inventory import CLIENTS_CA
 from cluster.deploy.keyring import PREPARATION, Source
+from cluster.deploy.phases import Phase
 from cluster.deploy.site import Site
 from cluster.deploy.steps import Refusal, Unconfirmed
 
@@ -15,39 +16,39 @@ ROOM = 3
 """While it runs, a restore needs this multiple of the backup's size."""
 
 
-def check_round(site: Site) -> None:
+def check_round(site: Site, phase: Phase) -> None:
     """What must hold in every round of any run. Raises Refusal."""
     inventory = site.inventory
-    if not (recovery.is_pending(site) or recovery.is_moving(site)):
+    if phase is Phase.NONE:
         _check_leftovers(site)
     elif not inventory.recovery:
         recorded = site.keyring.recovery
         command = commands.resume(inventory, recorded, checksum=restoring.package_of(site, recorded))
         raise Refusal(f"a restore is unfinished. Continue it with:\n{command}")
-    elif _is_displaced(site):
+    elif _is_displaced(site, phase):
         raise Refusal(
             f"{inventory.recovery} was cancelled, or another run has recorded its own recovery in "
             f"{site.keyring.directory}. This run switches to nothing that it has not shown: when no other one is "
             "active, repeat the command"
         )
     elif inventory.survivor:
-        survivor.check(site, is_new=recovery.is_new(site))
+        survivor.check(site, phase)
     elif site.unreachable:
         names = ", ".join(host.alias for host in site.unreachable)
         raise Refusal(f"a restore needs all hosts, but {names} is unreachable: take lost hosts out of the inventory")
-    elif inventory.from_etcd and not recovery.is_new(site) and not etcd_move.has_stopped(site.facts):
+    elif inventory.from_etcd and phase is not Phase.PREPARING and not etcd_move.has_stopped(site.facts):
         raise Refusal(
             "etcd runs again, so the state that was taken from it is outdated. Before you repeat the move, run:\n"
             f"{commands.line(inventory, inventory.recovery, UNDO='yes')}"
         )
-    if inventory.prepare and not recovery.is_new(site):
+    if inventory.prepare and phase is not Phase.PREPARING:
         raise Refusal(f"{inventory.recovery} has switched already, so there is nothing to prepare without AGAIN=yes")
 
 
-def _is_displaced(site: Site) -> bool:
+def _is_displaced(site: Site, phase: Phase) -> bool:
     """Whether the secrets directory has ceased to record the recovery that this run has chosen and shown."""
     chosen, keyring = site.run.chosen, site.keyring
-    recorded = keyring.prepared if recovery.is_new(site) else keyring.recovery
+    recorded = keyring.prepared if phase is Phase.PREPARING else keyring.recovery
     return bool(chosen) and chosen != recorded.id
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from cluster.deploy import commands, members, restoring, situations, upgrades
 from cluster.deploy.facts import MEMBER_UNIT, RECOVERED
+from cluster.deploy.phases import Phase
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Disable, File, Force, Refusal, Step
 
@@ -24,11 +25,11 @@ def named(site: Site) -> Machine:
     return found
 
 
-def check(site: Site, *, is_new: bool) -> None:
+def check(site: Site, phase: Phase) -> None:
     """What must hold until it continues alone. Raises Refusal."""
     survivor = named(site)
-    if not is_new and site.members == (survivor.member,):  # an interrupted run has made it the only member
-        return
+    if phase is not Phase.PREPARING and site.members == (survivor.member,):
+        return  # an interrupted run has made it the only member
     if site.caller:
         raise Refusal(
             f"SURVIVOR is refused, because a quorum serves at {site.caller.alias}. REMOVE=NAME replaces a lost member"

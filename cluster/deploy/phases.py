@@ -1,0 +1,83 @@
+"""Where a recovery stands in this round (recovery.py has the course). Pure.
+
+    NONE ──▶ PREPARING ──▶ SWITCHING ──▶ NONE
+                               └──▶ LEAVING_ETCD ──▶ NONE
+
+The phase is not recorded. Each round derives it from the request, the secrets directory and the hosts.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from cluster.deploy import members, restoring
+from cluster.deploy.run import SKIPPED
+from cluster.deploy.site import Site
+
+
+class Phase(Enum):
+    PREPARING = auto()
+    """The run asks for a recovery that has not begun to switch. The present cluster still counts."""
+    SWITCHING = auto()
+    """recovery.json records it, but a host has yet to swap its data, or the survivor to continue alone."""
+    LEAVING_ETCD = auto()
+    """Every host has etcd's final state, and no member has started. Until one has, etcd must stay stopped."""
+    NONE = auto()
+    """There is no recovery, or the planner's usual stages do what is left of it."""
+
+    @property
+    def awaits_data(self) -> bool:
+        """Whether the hosts have yet to get the recovery's data, so that their present members must be left alone."""
+        return self in (Phase.PREPARING, Phase.SWITCHING)
+
+
+def of(site: Site) -> Phase:
+    """A new request comes first: it supersedes a recorded recovery, however far that has come."""
+    if _asks_for_new_recovery(site):
+        return Phase.PREPARING
+    recorded = site.keyring.recovery
+    if recorded.source is None:  # there is none, or it is a survivor's
+        # Until a survivor continues alone, the old cluster can still return. A run without the option lets it.
+        if recorded.id and not site.is_recovered and site.inventory.recovery == recorded.request:
+            return Phase.SWITCHING
+        return Phase.NONE
+    if _may_have_served(site):
+        return Phase.NONE
+    if restoring.unswitched(site, recorded):
+        return Phase.SWITCHING
+    if recorded.source.is_final and not site.keyring.record.cluster:
+        return Phase.LEAVING_ETCD
+    return Phase.NONE
+
+
+def _asks_for_new_recovery(site: Site) -> bool:
+    """Otherwise the run asks for none, or means the one in recovery.json."""
+    request, recorded = site.inventory.recovery, site.keyring.recovery
+    if not request:
+        return False
+    if site.run.chosen:  # the first round has decided for the whole run
+        return site.run.chosen not in (recorded.id, SKIPPED)
+    return not recorded.is_asked_for_by(request) or _begins_again(site)
+
+
+def _begins_again(site: Site) -> bool:
+    """Whether the command of the recorded recovery, given once more, means a new one."""
+    inventory, recorded = site.inventory, site.keyring.recovery
+    if inventory.survivor:  # the survivor's cluster has lost its majority too
+        return site.is_recovered and not site.view
+    has_other_hosts = recorded.founders != members.founders(site)  # an unfinished restore cannot continue with them
+    if inventory.from_etcd:  # etcd's data is outdated as soon as kvorum has served
+        return has_other_hosts and not _may_have_served(site)
+    source = site.run.source
+    if source and recorded.source and source.checksum != recorded.source.checksum:
+        return True  # another snapshot under the same name
+    if _may_have_served(site):  # it is repeated only on request, or if its result is lost
+        return inventory.again or not any(machine.facts.data for machine in site.machines)
+    return has_other_hosts
+
+
+def _may_have_served(site: Site) -> bool:
+    """Of the restored cluster. From then on, its members must not be restored one by one."""
+    if site.keyring.recovery.done:
+        return True
+    return any(holder.facts.unit().enabled and holder.facts.data for holder in site.holders)
