@@ -73,7 +73,8 @@ def plan(
         recovery_checks.check_request(site, inventory.buckets)
         run = replace(run, is_checked=True)
         if not run.is_rehearsal:
-            for _ in rehearse(replace(inventory, prepare=False), run, facts, secrets, now, shipped):
+            whole = replace(inventory, prepare=False)  # PREPARE would end the rehearsal before the switch
+            for _ in rehearse(whole, run, facts, secrets, now, shipped):
                 pass  # a refusal in any later round comes now
         recovery_checks.confirm(site)
     elif phase is Phase.SWITCHING and not run.is_checked:
@@ -86,6 +87,7 @@ def plan(
         run = replace(run, chosen=chosen)
         if steps:
             return Plan(steps, run, tuple(site.notes))
+        # There is nothing to record, so this round goes on. The site and the phase depend on the choice.
         planned = plan(inventory, run, facts, secrets, now, shipped)
         return replace(planned, notes=tuple(dict.fromkeys((*site.notes, *planned.notes))))
     return _next_stage(site, phase, granted(run), shipped)
@@ -103,7 +105,8 @@ def rehearse(
     state = Prediction(dict(facts), dict(secrets), inventory.package)
     run = replace(run, is_rehearsal=True)
     for _ in range(ROUNDS_MAX):
-        yield (planned := plan(inventory, run, facts, state.secrets, now, shipped))
+        planned = plan(inventory, run, facts, state.secrets, now, shipped)
+        yield planned
         if not planned.steps:
             return
         for step in planned.steps:

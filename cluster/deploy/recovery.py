@@ -32,14 +32,27 @@ from cluster.deploy.steps import Keep, Step
 
 def choose(site: Site, phase: Phase) -> tuple[str, tuple[Keep, ...]]:
     """The recovery that this run carries out (`Run.chosen`), and the step that records a new one."""
-    inventory, keyring = site.inventory, site.keyring
-    if phase is not Phase.PREPARING:
-        return SKIPPED if keyring.recovery.done else keyring.recovery.id, ()
-    used = max(keyring.recovery.revision, site.revision, site.run.source.highest if site.run.source else 0)
-    wanted = Recovery(random_text(), inventory.recovery, site.mark, revision=used + restoring.BUMP, time=site.now)
-    if not inventory.survivor:
-        wanted = restoring.planned(site, wanted)
-    return wanted.id, (Keep("", f"record the request {wanted.request}", keyring.with_recovery(wanted, PREPARATION)),)
+    recorded = site.keyring.recovery
+    if phase is Phase.PREPARING:
+        wanted = _requested(site)
+        files = site.keyring.with_recovery(wanted, PREPARATION)
+        return wanted.id, (Keep("", f"record the request {wanted.request}", files),)
+    if recorded.done:
+        return SKIPPED, ()
+    return recorded.id, ()
+
+
+def _requested(site: Site) -> Recovery:
+    source = site.run.source
+    highest_used = max(site.keyring.recovery.revision, site.revision, source.highest if source else 0)
+    wanted = Recovery(
+        id=random_text(),
+        request=site.inventory.recovery,
+        previous=site.mark,
+        revision=highest_used + restoring.BUMP,
+        time=site.now,
+    )
+    return wanted if site.inventory.survivor else restoring.planned(site, wanted)
 
 
 def steps(site: Site, phase: Phase) -> Iterator[Step]:
@@ -52,23 +65,35 @@ def steps(site: Site, phase: Phase) -> Iterator[Step]:
 
 
 def _prepare(site: Site) -> Iterator[Step]:
-    inventory, keyring, wanted = site.inventory, site.keyring, site.keyring.prepared
-    if inventory.from_etcd and (final := etcd_move.with_final_state(site, wanted)) != wanted:
+    """Each round takes the first branch that has work. A survivor needs only the last one.
+
+    A move restores twice: it prepares the trial, stops etcd, takes the final state, and prepares that.
+    """
+    keyring, wanted = site.keyring, site.keyring.prepared
+    is_move = bool(site.inventory.from_etcd)
+    if is_move and (final := etcd_move.with_final_state(site, wanted)) != wanted:
         says = f"take etcd's final state, revision {final.revision}"
         yield Keep("", says, keyring.with_recovery(final, PREPARATION))
-    elif wanted.source and restoring.unprepared(site, wanted):
-        yield from restoring.prepare(site, wanted, restoring.unprepared(site, wanted))
-    elif inventory.from_etcd and (stops := etcd_move.stop(site)):
+    elif wanted.source and (machines := restoring.unprepared(site, wanted)):
+        yield from restoring.prepare(site, wanted, machines)
+    elif is_move and (stops := etcd_move.stop(site)):
         yield from stops
     else:
-        stamp = datetime.fromtimestamp(site.now, UTC).strftime("%Y%m%dT%H%M%SZ")
-        begun = replace(wanted, time=site.now, stamp=stamp, guarded_archives=_archives_to_guard(site))
-        yield Keep("", f"switch to {wanted.request}", keyring.with_recovery(begun))
+        yield _begin_switch(site, wanted)
+
+
+def _begin_switch(site: Site, wanted: Recovery) -> Keep:
+    """Writes recovery.json, which ends Phase.PREPARING."""
+    stamp = datetime.fromtimestamp(site.now, UTC).strftime("%Y%m%dT%H%M%SZ")
+    begun = replace(wanted, time=site.now, stamp=stamp, guarded_archives=_archives_to_guard(site))
+    return Keep("", f"switch to {wanted.request}", site.keyring.with_recovery(begun))
 
 
 def finish(site: Site) -> Iterator[Keep]:
+    """Record that a recovery is done. A later run with CONFIRM, and without a recovery, frees its guarded archives."""
     recorded = site.keyring.recovery
-    if not recorded.done and site.view and site.is_recovered and not any(one.is_former for one in site.machines):
+    has_former_data = any(machine.is_former for machine in site.machines)
+    if not recorded.done and site.view and site.is_recovered and not has_former_data:
         says = f"record that {recorded.request} has taken effect"
         # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
         revision = recorded.revision if recorded.source else max(recorded.revision, site.revision)
@@ -103,6 +128,7 @@ def _archives_to_guard(site: Site) -> tuple[str, ...]:
 
 
 def without_guarded_agents(inventory: Inventory, keyring: Keyring) -> Inventory:
+    """What the stages work towards: the request, but with no backup agent that would write to a guarded archive."""
     guarded = keyring.recovery.guarded_archives
     hosts = [replace(host, backup_agent=None) if host.archive in guarded else host for host in inventory.hosts]
     return replace(inventory, hosts=tuple(hosts))

@@ -183,21 +183,18 @@ def _package(named: str, history: previous_package.History) -> Package:
 
 
 def _with_access(backup: Backup) -> Backup:
-    return (
-        replace(backup, environment=sources.own_settings()) if backup.is_bucket and not backup.environment else backup
-    )
+    """A bucket for which the inventory has no settings is read with the controller's."""
+    if backup.is_bucket and not backup.environment:
+        return replace(backup, environment=sources.own_settings())
+    return backup
 
 
 # ---- what the run has learned
 
 
 def _run(inventory: Inventory, progress: Progress) -> Run:
-    run = Run(consent=_consent(inventory, progress), chosen=progress.chosen)
-    if progress.granted:
-        run = planner.granted(run)
-    if progress.failure:
-        return replace(run, falls_back=True, is_checked=True)
-    return replace(run, source=progress.source)
+    run = Run(source=progress.source, consent=_consent(inventory, progress), chosen=progress.chosen)
+    return planner.granted(run) if progress.granted else run
 
 
 def _consent(inventory: Inventory, progress: Progress) -> str:
@@ -220,15 +217,17 @@ def _source(request: Request, inventory: Inventory, response: Response) -> Sourc
         return None
     if backup.host and backup.host not in request.fetched:
         raise Refusal(f"cannot restore {backup}: {request.facts[backup.host].unreachable}")
-    keyring, path = _keyring(inventory), request.fetched.get(backup.host) or os.path.expanduser(backup.location)
-    earlier, key = _earlier_source(request, inventory, keyring), keyring.path(BACKUP_KEY)
+    keyring = _keyring(inventory)
+    path = request.fetched.get(backup.host) or os.path.expanduser(backup.location)
+    earlier = _earlier_source(request, inventory, keyring)
+    key = keyring.path(BACKUP_KEY)
     return sources.inspect(backup, path, key, earlier, response.notes.append, request.given.began or None)
 
 
 def _newest_in_buckets(inventory: Inventory, response: Response) -> Source | None:
     buckets = (_with_access(bucket(location, inventory.hosts)) for location in inventory.buckets)
-    found = [source for one in buckets if (source := sources.newest_in(one, response.notes.append))]
-    return max(found, key=lambda source: source.highest, default=None)
+    ends = [source for backup in buckets if (source := sources.newest_in(backup, response.notes.append))]
+    return max(ends, key=lambda source: source.highest, default=None)
 
 
 def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) -> Source | None:
@@ -236,16 +235,20 @@ def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) ->
     recorded, prepared = keyring.recovery, keyring.prepared
     has_moment = inventory.restore is not None and bool(inventory.restore.moment)
     is_complete = all(
-        request.facts[one.alias].files.get(PREPARED, "").startswith(prepared.id) for one in inventory.hosts
+        request.facts[host.alias].files.get(PREPARED, "").startswith(prepared.id) for host in inventory.hosts
     )
     was_interrupted = not is_complete and time.time() - prepared.time < MOMENT_SECONDS
     if prepared.request == inventory.recovery and has_moment and was_interrupted:
         return prepared.source
-    is_wanted_again = recorded.done and (inventory.again or not any(one.data for one in request.facts.values()))
-    return recorded.source if recorded.is_asked_for_by(inventory.recovery) and not is_wanted_again else None
+    has_data = any(facts.data for facts in request.facts.values())
+    is_wanted_again = recorded.done and (inventory.again or not has_data)
+    if recorded.is_asked_for_by(inventory.recovery) and not is_wanted_again:
+        return recorded.source
+    return None
 
 
 def _source_of_etcd(request: Request, inventory: Inventory) -> Source | None:
+    """A trial snapshot while etcd runs, and its final state once all of it has stopped."""
     known = request.progress.source
     if not _takes_from_etcd(inventory) or (known and known.is_final):
         return known
@@ -262,14 +265,11 @@ def _takes_from_etcd(inventory: Inventory) -> bool:
 
 
 def _plan_or_fall_back(request: Request, inventory: Inventory, response: Response) -> None:
-    progress, failure = response.progress, request.failure
+    progress = response.progress
     if not progress.failure:
         progress.may_fall_back = _may_fall_back(request, inventory)
         try:
-            if failure:
-                raise Refusal(failure)
-            progress.source = _source(request, inventory, response)
-            _plan(request, inventory, response)
+            _go_on(request, inventory, response)
             return
         except Unconfirmed as unconfirmed:
             cluster = f"the cluster of {request.given.source} ({_keyring(inventory).name})"
@@ -278,14 +278,28 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
         except (Refusal, OSError) as error:
             if not progress.may_fall_back:
                 raise
-            progress.failure, progress.may_fall_back = _text_of(error), False
+            progress.failure = _text_of(error)
+            progress.may_fall_back = False
             response.notes.append(f"the move has failed, so etcd is started again: {progress.failure}")
-    _plan(request, inventory, response)
+    _fall_back(request, inventory, response)
+
+
+def _go_on(request: Request, inventory: Inventory, response: Response) -> None:
+    """Plan towards the inventory. Raises Unconfirmed, Refusal and OSError."""
+    if request.failure:
+        raise Refusal(request.failure)
+    response.progress.source = _source(request, inventory, response)
+    _plan(request, inventory, _run(inventory, response.progress), response)
+
+
+def _fall_back(request: Request, inventory: Inventory, response: Response) -> None:
+    """Plan the way back to etcd. At its end, raises Refusal with the failure that has led to it."""
+    run = replace(_run(inventory, response.progress), source=None, falls_back=True, is_checked=True)
+    _plan(request, inventory, run, response)
     if not response.steps:
-        lost = [
-            f"{alias} is unreachable: run with UNDO=yes when it is back" for alias in _unreachable(request, inventory)
-        ]
-        raise Refusal("\n".join([progress.failure, *response.summary, *lost]))
+        aliases = _unreachable(request, inventory)
+        lost = [f"{alias} is unreachable: run with UNDO=yes when it is back" for alias in aliases]
+        raise Refusal("\n".join([response.progress.failure, *response.summary, *lost]))
 
 
 def _unreachable(request: Request, inventory: Inventory) -> list[str]:
@@ -308,42 +322,59 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
     return any(one.etcd and one.etcd.is_retired for one in facts)
 
 
-def _plan(request: Request, inventory: Inventory, response: Response) -> None:
+def _plan(request: Request, inventory: Inventory, run: Run, response: Response) -> None:
     if request.check:
-        _show_plan(request, inventory, response)
+        _show_plan(request, inventory, run, response)
         return
-    progress, shipped = response.progress, monitoring_files.shipped()
+    progress = response.progress
+    shipped = monitoring_files.shipped()
     history = previous_package.load(_keyring(inventory).files)
-    changed = history if inventory.goes_back else history.after(inventory.package, request.facts)
+    new_history = history if inventory.goes_back else history.after(inventory.package, request.facts)
     if progress.former_package is None:
-        progress.former_package = "" if inventory.goes_back else _former_package(changed)
-    run = replace(_run(inventory, progress), former_package=progress.former_package)
+        progress.former_package = "" if inventory.goes_back else _former_package(new_history)
+    run = replace(run, former_package=progress.former_package)
+    plan = _plan_for_hosts(request, inventory, run, shipped, response)
+    if new_history != history and plan.steps and not inventory.prepare:
+        secrets_directory.keep(inventory.secrets, new_history.files())
+    _hand_over(request, inventory, plan, response)
+
+
+def _plan_for_hosts(
+    request: Request, inventory: Inventory, run: Run, shipped: watching.Shipped, response: Response
+) -> planner.Plan:
+    """Carry out the plans that only change the secrets directory, and return the first other one."""
     while True:
         secrets = secrets_directory.load(inventory.secrets)
         plan = planner.plan(inventory, run, request.facts, secrets, time.time(), shipped)
         run = plan.following
         is_waiting = bool(inventory.rotate or inventory.retire) and not run.is_granted
-        progress.granted = run.is_checked and not is_waiting
-        progress.chosen = run.chosen
+        response.progress.granted = run.is_checked and not is_waiting
+        response.progress.chosen = run.chosen
         response.notes += [note for note in plan.notes if note not in response.notes]
         if not planner.is_local(plan.steps):
-            break
+            return plan
         if len(response.done) > planner.ROUNDS_MAX:
             raise Refusal(f"the plan does not end; its last step is: {response.done[-1]}")
         for step in plan.steps:
             assert isinstance(step, Keep)
             secrets_directory.keep(inventory.secrets, step.files)
             response.done.append(_described(step))
-    if changed != history and plan.steps and not inventory.prepare:
-        secrets_directory.keep(inventory.secrets, changed.files())
-    steps = plan.steps or (() if request.verified else plan.checks)
-    response.steps = [{"kind": type(one).__name__, **dataclasses.asdict(one)} for one in steps]
-    response.verifying, response.problems = not plan.steps, list(plan.problems)
-    progress.may_fall_back |= any(isinstance(one, StopEtcd) for one in steps)
+
+
+def _hand_over(request: Request, inventory: Inventory, plan: planner.Plan, response: Response) -> None:
+    """The playbook gets the plan's steps. When there are none, it gets the checks once, and then the summary."""
+    steps = plan.steps
+    if not steps and not request.verified:
+        steps = plan.checks
+    response.steps = [{"kind": type(step).__name__, **dataclasses.asdict(step)} for step in steps]
+    response.verifying = not plan.steps
+    response.problems = list(plan.problems)
+    if any(isinstance(step, StopEtcd) for step in steps):
+        response.progress.may_fall_back = True
     if plan.problems:  # the run fails without a summary, but its recovery may still have to be undone
-        response.notes += summary.of_recovery(inventory, run, request.facts)
+        response.notes += summary.of_recovery(inventory, plan.following, request.facts)
     if not steps:
-        response.summary = list(summary.lines(inventory, run, request.facts, _keyring(inventory)))
+        response.summary = list(summary.lines(inventory, plan.following, request.facts, _keyring(inventory)))
 
 
 def _former_package(history: previous_package.History) -> str:
@@ -352,9 +383,8 @@ def _former_package(history: previous_package.History) -> str:
     return commands.package(history.find(history.previous) or upgrades.UNKNOWN_PACKAGE, history.previous)
 
 
-def _show_plan(request: Request, inventory: Inventory, response: Response) -> None:
+def _show_plan(request: Request, inventory: Inventory, run: Run, response: Response) -> None:
     secrets = secrets_directory.load(inventory.secrets)
-    run = _run(inventory, response.progress)
     for plan in planner.rehearse(inventory, run, request.facts, secrets, time.time(), monitoring_files.shipped()):
         response.notes += [note for note in plan.notes if note not in response.notes]
         response.done += map(_described, plan.steps)
@@ -368,12 +398,12 @@ def _described(step: Step) -> str:
 
 
 def _contexts(inventory: Inventory, progress: Progress) -> dict[str, dict[str, Any]]:
-    """A host of etcd alone has none, unless the run is a move."""
+    """By alias, what a host needs for its observations and steps. One that only runs etcd has a part only in a move."""
     keyring = _keyring(inventory)
     common: dict[str, Any] = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
     common["programs"] = [*inventory.package.programs, monitoring.INSTALLER]
     contexts: dict[str, dict[str, Any]] = {alias: {**common, "reads": watching.READS} for alias in inventory.monitoring}
-    is_checking = bool(inventory.recovery) and not progress.chosen
+    is_checking = bool(inventory.recovery) and not progress.chosen  # a recovery's first checks need more facts
     for host in inventory.hosts:
         contexts.setdefault(host.alias, dict(common)).update(
             is_member=True,

@@ -176,7 +176,8 @@ class Site:
         reachable = [host for host in hosts if host not in self.unreachable]
         is_preparing = not run.chosen or run.chosen == keyring.prepared.id
         self.is_restoring = keyring.is_restoring or (bool(inventory.restore or inventory.from_etcd) and is_preparing)
-        """Whether the cluster is about to get its data from a backup or from etcd, or has just got it."""
+        """Whether the cluster is about to get its data from a backup or from etcd, or has just got it. Like
+        `is_recovered`, it decides how the hosts are read, so the round's phase (phases.py) depends on it."""
         self.model = _model([(host, facts[host.alias]) for host in reachable], self.is_restoring)
         model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
         seen, recovery = [facts[host.alias] for host in reachable], keyring.recovery
