@@ -123,7 +123,7 @@ def packages_of(*folders: str) -> list[str]:
 
 
 def manual() -> list[tuple[str, list[str]]]:
-    """The manual as `data_files`. kvorum/_manual.py finds it there."""
+    """The manual as `data_files`. kvorum/_shared/manual.py finds it there."""
     paths = sorted(path.relative_to(ROOT) for pattern in MANUAL for path in ROOT.glob(pattern))
     return [(("share/doc/kvorum" / path.parent).as_posix(), [path.as_posix()]) for path in paths]
 

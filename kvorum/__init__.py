@@ -16,7 +16,7 @@ The package has five layers. Imports go only down, and the server uses only the 
     clients and recipes   sync/ and aio/, above keyfiles/, undo/ and recipes/, which see a client through
                           core/interfaces.py
     client core           core/ (logic without I/O), txn, results, transport, _grpc/
-    shared libraries      backup/ (archives), overview/ (cluster health), _cli/, _http, _bbolt and small helpers
+    shared libraries      backup/ (archives), overview/ (cluster health), _shared/ (small helpers)
     protocol              etcd_pb2, errors, wire, json_codec, keys
 
 `import kvorum` loads only this file. ZeroMQ is loaded when `kvorum.client` is first used, because the server also uses

@@ -23,9 +23,7 @@ PACKAGES = ("kvorum", "cluster", "storage", "native")
 
 CLIENT_LAYERS = {
     "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
-    "shared libraries": (
-        "_files _time_marks _durations _printable _spelling _manual _program _bbolt _http _cli backup overview"
-    ),
+    "shared libraries": "_shared backup overview",
     "client core": (
         "_deprecation _callbacks _iterators results txn core _waiting _resolver _tls _grpc transport _etcd3 _lookup "
         "_fallback"

@@ -45,7 +45,7 @@ from cluster.runtime.member_list import MemberListFile
 from cluster.runtime.metrics import ApplyMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.runtime.secret_file import SecretFile
-from kvorum._files import free_bytes
+from kvorum._shared.filesystem import free_bytes
 from native import compile
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged

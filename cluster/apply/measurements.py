@@ -26,7 +26,7 @@ from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
 from cluster.runtime.usage import usage_of
 from kvorum import etcd_pb2 as pb
-from kvorum._files import free_bytes
+from kvorum._shared.filesystem import free_bytes
 from kvorum.errors import Code
 from kvorum.wire import Method
 from storage.keyspace import Keyspace

@@ -22,7 +22,7 @@ from cluster.certificates.reading import Certificate, CertificateError
 from cluster.cli import cert_secret
 from cluster.runtime.exits import Exit
 from cluster.startup import service
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 
 FILE_BYTES_MAX = 16 << 20
 _EXTENSIONS = (".pem", ".crt", ".cer")

@@ -18,8 +18,8 @@ from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.decision import decide
 from cluster.datadir.observation import Stage, Wal, observe, recorded_identity
 from cluster.runtime.exits import Exit
-from kvorum._cli import progress
-from kvorum._files import sync_dir
+from kvorum._shared.cli import progress
+from kvorum._shared.filesystem import sync_dir
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse

@@ -9,7 +9,7 @@ from itertools import takewhile
 from typing import Any, NoReturn
 
 from cluster.runtime.exits import Exit
-from kvorum._spelling import closest
+from kvorum._shared.spelling import closest
 
 
 class Parser(argparse.ArgumentParser):

@@ -22,7 +22,7 @@ from cluster.apply.proposer import high_water
 from cluster.cli import export
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.runtime.exits import Exit
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace

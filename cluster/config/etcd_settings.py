@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from cluster.config.settings import BY_NAME, ConfigError, Setting
 from cluster.config.values import Warn, boolean
-from kvorum._spelling import closest
+from kvorum._shared.spelling import closest
 
 NO_DISCOVERY = "there is no discovery service; name the members in --initial-cluster, or in DNS with --discovery-srv"
 

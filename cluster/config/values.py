@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable
 
 from cluster.config.settings import ConfigError
-from kvorum._durations import nanoseconds
+from kvorum._shared.durations import nanoseconds
 
 Get = Callable[[str], str]
 """Returns the unparsed value of a setting."""

@@ -34,7 +34,7 @@ from cluster.datadir.unusable import UnusableDataDir as UnusableDataDir
 from cluster.datadir.unusable import cannot_use, cannot_write
 from cluster.runtime import atomic_file, log
 from cluster.runtime.exits import Exit, exit_for_setting
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
 
 PREDECESSOR_SECONDS_MAX = 10.0

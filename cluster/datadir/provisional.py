@@ -20,7 +20,7 @@ from pathlib import Path
 from cluster.datadir import member_file
 from cluster.datadir.files import EPOCH, FILES, MEMBER, PROVISIONAL, REFUSED, SUCCESSOR
 from cluster.datadir.observation import observe
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
 from storage.snapshot import store_dir
 

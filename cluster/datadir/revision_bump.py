@@ -26,7 +26,7 @@ from itertools import chain
 from pathlib import Path
 
 from cluster.datadir import whole_log
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine

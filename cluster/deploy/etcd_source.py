@@ -12,7 +12,7 @@ from cluster.deploy import sources
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from kvorum.backup import snapshot_file
 
 

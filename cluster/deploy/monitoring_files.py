@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum._manual import locate
+from kvorum._shared.manual import locate
 
 _RULES = "ops/prometheus/rules.yml"
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from cluster.certificates import files
 from cluster.deploy.codec import as_bytes, as_text
 from cluster.deploy.steps import Refusal
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 
 FILE_BYTES_MAX = 1 << 20
 

@@ -16,8 +16,8 @@ from pathlib import Path
 from cluster.deploy.inventory import Backup
 from cluster.deploy.keyring import Source
 from cluster.deploy.steps import Refusal
-from kvorum._bbolt import Damaged, Database
-from kvorum._cli import times
+from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import times
 from kvorum.backup import choice, encryption, past, point, snapshot_file
 from kvorum.backup.archive import Archive, ArchiveError, Catalogue
 from kvorum.backup.objects import StoreError

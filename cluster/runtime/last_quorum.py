@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.runtime import atomic_file, log
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 
 _QUORUM, _SECOND_CLUSTER = "quorum.json", "second-cluster"
 WRITE_SECONDS = 0.5

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
 from typing import NamedTuple, Protocol
 
-from kvorum._files import is_in_memory
+from kvorum._shared.filesystem import is_in_memory
 from storage.sizes import memory
 from storage.sizes.memory import MIB, MINIMUM_BYTES
 

@@ -26,7 +26,7 @@ from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
 from cluster.runtime import log
 from cluster.startup.entry import enter
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from native.edge import TlsError
 
 RENEWAL_DAYS = 45

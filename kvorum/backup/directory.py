@@ -20,7 +20,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,

@@ -17,7 +17,7 @@ import statistics
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
 
-from kvorum._time_marks import ERROR_FACTOR
+from kvorum._shared.time_marks import ERROR_FACTOR
 from kvorum.backup.layout import Position, Snapshot
 from kvorum.backup.targets import Target, Unavailable
 

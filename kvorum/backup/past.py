@@ -17,7 +17,7 @@ from pathlib import Path
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from kvorum.backup import point, snapshot_file
 from kvorum.backup.archive import Archive
 

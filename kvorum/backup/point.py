@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from kvorum.backup import choice, snapshot_file
 from kvorum.backup.archive import ATTEMPTS, Archive, Catalogue, Chain, DamagedPiece
 from kvorum.backup.layout import History, Point

@@ -6,7 +6,7 @@ import hashlib
 import os
 from functools import partial
 
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 
 _CHECKSUM_BYTES = 32
 _READ_BYTES = 1 << 20

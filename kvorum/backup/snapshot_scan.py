@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from kvorum._bbolt import LEAF, LEAF_ELEMENT, PAGE, Damaged
+from kvorum._shared.bbolt import LEAF, LEAF_ELEMENT, PAGE, Damaged
 from kvorum.backup.layout import Position
 
 PAGE_BYTES = 4096

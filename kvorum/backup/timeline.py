@@ -1,4 +1,4 @@
-"""Finds the place of a time in one history of an archive, by the rule of kvorum/_time_marks.py.
+"""Finds the place of a time in one history of an archive, by the rule of kvorum/_shared/time_marks.py.
 
     snapshot │ segment │ segment │ m  m  m │ segment │ head
                                       ▲ T
@@ -18,8 +18,8 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import NamedTuple
 
-from kvorum import _time_marks
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import time_marks
 from kvorum.backup.archive import Archive, Chain
 from kvorum.backup.layout import Point, Segment
 
@@ -86,7 +86,7 @@ class _Range:
         """The beginning of each run of changes without marks, by its end."""
 
     def locate(self) -> Found | Beyond | None:
-        cut = _time_marks.cut(self._marks(), _AFTER, self._time_ms)
+        cut = time_marks.cut(self._marks(), _AFTER, self._time_ms)
         if cut.last == _BEFORE:
             return None
         if cut.first == _AFTER:
@@ -102,7 +102,7 @@ class _Range:
         start_ms, lowest = _ms(snapshot.point), _last_mark(snapshot.resume)
         if lowest and start_ms <= self._time_ms:
             start_ms = min(start_ms, lowest)
-        elif lowest and following[1] > lowest - _time_marks.BACK_MS:
+        elif lowest and following[1] > lowest - time_marks.BACK_MS:
             start_ms = min(start_ms, following[1])
         yield _BEFORE, start_ms
         yield following
@@ -112,7 +112,7 @@ class _Range:
         reached, previous = self._chain.snapshot.point, None
         for segment in self._archive.segments(self._chain):
             before, after = _ms(reached), _ms(segment.end)
-            if before <= self._time_ms < after or after <= before - _time_marks.BACK_MS:
+            if before <= self._time_ms < after or after <= before - time_marks.BACK_MS:
                 yield from self._inside(reached, previous, segment)
             yield _place(segment.end), _ms(segment.end)
             reached, previous = segment.end, segment
@@ -133,7 +133,7 @@ class _Range:
                     is_unmarked = True
         if is_unmarked:
             standing = _last_mark(self._archive.body(previous).resume if previous else snapshot.witness)
-            if standing >= _ms(start) + _time_marks.BACK_MS:
+            if standing >= _ms(start) + time_marks.BACK_MS:
                 self._unmarked[first_mark or _place(segment.end)] = _place(start)
 
 

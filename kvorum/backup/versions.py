@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.backup import point
 from kvorum.backup.archive import Archive, Chain, DamagedPiece
 

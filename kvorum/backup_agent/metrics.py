@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Literal, NamedTuple, get_args
 
-from kvorum._http import LimitedServer, Response
+from kvorum._shared.http import LimitedServer, Response
 from kvorum.backup_agent.readiness import Readiness
 
 if TYPE_CHECKING:

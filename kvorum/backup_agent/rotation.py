@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from kvorum.backup import snapshot_file
 from kvorum.backup.directory import if_supported
 from kvorum.backup_agent.space import MemberSpace

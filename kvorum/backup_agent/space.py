@@ -24,7 +24,7 @@ from urllib.parse import urlsplit
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._files import free_bytes
+from kvorum._shared.filesystem import free_bytes
 from kvorum.overview.diagnosis import size
 from kvorum.overview.roster import Ask, RollCall
 from kvorum.overview.thresholds import DISK_SPARE_BYTES

@@ -6,9 +6,10 @@ from flask import Flask, Response, render_template
 from markupsafe import Markup
 from werkzeug.exceptions import HTTPException
 
-from kvorum import _durations, errors
-from kvorum._cli import times
-from kvorum._printable import printable
+from kvorum import errors
+from kvorum._shared import durations
+from kvorum._shared.cli import times
+from kvorum._shared.printable import printable
 from kvorum.console import changes, cluster, context, history, keys, leases, values
 from kvorum.console.context import Console, NeedsKvorum
 from kvorum.console.guard import Guard
@@ -48,7 +49,7 @@ def create(console: Console, secret: str) -> Guard:
         size=size,
         commas="{:,}".format,
         count_of=_count_of,
-        duration=_durations.show,
+        duration=durations.show,
         time=lambda seconds: times.show(seconds)[:19].replace("T", " "),
         lease=lambda id: f"{id % 2**64:016x}",
         prose=lambda text: Markup(look.prose(text)),

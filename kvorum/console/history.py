@@ -14,7 +14,7 @@ from flask import Blueprint, abort, redirect, render_template
 from flask.typing import ResponseReturnValue
 
 from kvorum import errors
-from kvorum._cli import times
+from kvorum._shared.cli import times
 from kvorum.console import values
 from kvorum.console.context import (
     console,

@@ -7,7 +7,7 @@ import json
 import re
 from typing import Literal, NamedTuple
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 
 SHOWN_BYTES = 64 << 10
 SHOWN_BINARY_BYTES = 8 << 10

@@ -8,7 +8,7 @@ import sys
 
 import click
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.ctl.options import given_flags
 
 _CONNECTION = (

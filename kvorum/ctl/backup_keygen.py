@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from kvorum.backup.encryption import generate_key
 from kvorum.backup.objects import MissingExtra
 from kvorum.ctl.errors import Exit, Failure

@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from kvorum._program import find_server
+from kvorum._shared.program import find_server
 from kvorum.ctl.backup_options import identity_option
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Command, Settings, with_settings

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvorum import errors
-from kvorum._cli import progress, times
-from kvorum._printable import printable
-from kvorum._time_marks import BACK_MS
+from kvorum._shared.cli import progress, times
+from kvorum._shared.printable import printable
+from kvorum._shared.time_marks import BACK_MS
 from kvorum.core import browse
 from kvorum.core.browse import DiskUsage, Usage, Version
 from kvorum.ctl import archives, go_format

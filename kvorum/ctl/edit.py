@@ -19,7 +19,7 @@ import click
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Bytes, Command, Settings, with_settings

@@ -8,7 +8,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterable, Iterator, Mapping
 
-from kvorum._spelling import closest
+from kvorum._shared.spelling import closest
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.ctl import unsupported_flags
 from kvorum.ctl.errors import Exit, Failure

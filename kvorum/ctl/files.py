@@ -8,8 +8,8 @@ from pathlib import Path
 
 import click
 
-from kvorum._cli import progress, times
-from kvorum._printable import printable
+from kvorum._shared.cli import progress, times
+from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand

@@ -18,7 +18,7 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum import txn
-from kvorum._cli import progress
+from kvorum._shared.cli import progress
 from kvorum.core import api
 from kvorum.core.call import Call
 from kvorum.core.client_urls import ClientUrl

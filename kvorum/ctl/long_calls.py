@@ -14,7 +14,7 @@ from typing import TypeVar
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._cli import progress
+from kvorum._shared.cli import progress
 from kvorum.core import api
 from kvorum.core.call import Call
 from kvorum.ctl.options import Settings

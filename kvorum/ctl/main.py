@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from kvorum import __version__, errors
-from kvorum._spelling import closest
+from kvorum._shared.spelling import closest
 from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Group, global_options

@@ -12,7 +12,7 @@ import click
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._cli import progress
+from kvorum._shared.cli import progress
 from kvorum.ctl import go_format, statefulset
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure

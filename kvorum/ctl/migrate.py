@@ -15,7 +15,7 @@ from time import monotonic
 import click
 
 from kvorum import errors
-from kvorum._cli.progress import StatusLine
+from kvorum._shared.cli.progress import StatusLine
 from kvorum.core.client_urls import Tls
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import ListOption

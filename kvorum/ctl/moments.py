@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from kvorum._cli import times
+from kvorum._shared.cli import times
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Revision
 from kvorum.overview.addresses import is_etcd

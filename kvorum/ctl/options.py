@@ -20,7 +20,8 @@ from typing import Any, TypeVar
 import click
 from click.core import ParameterSource
 
-from kvorum import _durations, errors
+from kvorum import errors
+from kvorum._shared import durations
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from kvorum.core.login import Token
 from kvorum.core.protocols import DEFAULT_CLIENT_PORT, DEFAULT_ENDPOINT, NO_TLS, is_native
@@ -212,8 +213,8 @@ class Duration(click.ParamType[float]):
         if isinstance(value, float):
             return value
         try:
-            found = _durations.seconds(str(value))
-        except _durations.NoDuration:
+            found = durations.seconds(str(value))
+        except durations.NoDuration:
             self.fail(f"{value!r} is not a duration like 5s, 250ms or 1m30s", param, ctx)
         except ValueError as error:
             self.fail(f"{value!r} {error}", param, ctx)

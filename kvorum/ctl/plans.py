@@ -15,8 +15,8 @@ from typing import Any, NamedTuple
 import click
 
 from kvorum import errors
-from kvorum._cli import progress
-from kvorum._printable import printable
+from kvorum._shared.cli import progress
+from kvorum._shared.printable import printable
 from kvorum.ctl import go_format
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Settings

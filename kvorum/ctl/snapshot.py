@@ -20,9 +20,9 @@ from google.protobuf.message import DecodeError
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
-from kvorum._cli import progress
-from kvorum._files import sync_dir
+from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import progress
+from kvorum._shared.filesystem import sync_dir
 from kvorum.backup import daily_record, snapshot_file
 from kvorum.backup.directory import if_supported
 from kvorum.backup_agent.rotation import Rotation

@@ -11,7 +11,7 @@ from typing import Any, cast
 import click
 
 from kvorum import etcd_pb2 as pb
-from kvorum._cli import progress, times
+from kvorum._shared.cli import progress, times
 from kvorum.core.interfaces import SyncClient
 from kvorum.ctl import archives, plans
 from kvorum.ctl.errors import Exit, Failure, warn

@@ -9,7 +9,7 @@ import click
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from kvorum.ctl import go_format, passwords
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings

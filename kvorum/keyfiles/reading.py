@@ -9,7 +9,7 @@ import json
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.keyfiles import dumps, json_tree, tree, yaml_tree
 from kvorum.keyfiles.dumps import Entry
 from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar

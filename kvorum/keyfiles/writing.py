@@ -12,7 +12,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.keyfiles import tree
 
 __all__: list[str] = []

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum._manual import RUNBOOK
+from kvorum._shared.manual import RUNBOOK
 from kvorum.overview import setup, thresholds
 from kvorum.overview.not_ready import NOT_READY
 from kvorum.overview.survey import Seen, Survey

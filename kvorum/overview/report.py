@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.overview.callers import Rates, busiest_callers
 from kvorum.overview.diagnosis import disk_free, lag, problems
 from kvorum.overview.survey import Survey

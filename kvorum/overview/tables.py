@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.errors import Code
 from kvorum.overview import setup
 from kvorum.overview.callers import Rates, busiest_callers

@@ -8,8 +8,9 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from kvorum import _durations, errors
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import durations
 from kvorum.core import changes
 from kvorum.recipes.steps import Steps
 from kvorum.undo.reading import newest
@@ -48,7 +49,7 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_a
         raise UnknownTime(f"cannot look up the revision of a time ({error.text}): {advice}") from None
     ahead, behind = found.now_ms / 1000 - time.time(), sent - found.now_ms / 1000
     if found.now_ms and max(ahead, behind) > SKEW_SECONDS:
-        skew = f"{_durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
+        skew = f"{durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
         warn(f"the cluster's clock is {skew} this machine's, and the times of its revisions may be wrong by as much")
     if found.latest_revision:
         first = f"revision {found.earliest_revision}" if found.earliest_revision else "an unknown revision"

@@ -6,7 +6,7 @@ from typing import Literal, NamedTuple
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 
 __all__ = ["Action", "Change", "Conflict", "Difference", "UndoError"]
 

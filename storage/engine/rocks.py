@@ -54,7 +54,7 @@ from typing import TypeVar, cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
-from kvorum._files import free_bytes
+from kvorum._shared.filesystem import free_bytes
 from storage import formats, row_keys
 from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Probe, Rows

@@ -27,7 +27,7 @@ from pathlib import Path
 
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
-from kvorum import _files
+from kvorum._shared import filesystem
 from storage.engine import blob_files, blob_garbage, manifest
 from storage.engine.blob_garbage import BlobBytes
 from storage.engine.blob_sizes import BlobSizes
@@ -158,7 +158,7 @@ class Compactions:
     def _last_uncompressed(self) -> int:
         """0 without space for a step of the largest file, so that the recovery from a full disk does no extra work."""
         store, files = Path(self._db.path()), self.listing().files
-        if _files.free_bytes(store) - self._reserve_bytes < 2 * max((file.size for file in files), default=0):
+        if filesystem.free_bytes(store) - self._reserve_bytes < 2 * max((file.size for file in files), default=0):
             return 0
         return max((file.number for file in files if blob_files.is_uncompressed(store / file.name)), default=0)
 
@@ -186,7 +186,7 @@ class Compactions:
         uncounted = (uncompressed - data_bytes - self._overhead) * on_disk
         waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
         allowance = blob_garbage.allowance(
-            min(blobs.live, int(data_bytes * on_disk)) + self.table_bytes(), _files.free_bytes(self._db.path())
+            min(blobs.live, int(data_bytes * on_disk)) + self.table_bytes(), filesystem.free_bytes(self._db.path())
         )
         if uncounted > allowance // 2:
             self._collection = self._thread.submit(self._count_garbage, data_bytes)
@@ -204,7 +204,7 @@ class Compactions:
                 for table in tables
                 if table["level"] in upper or (table["start_key"] <= one.end and one.start <= table["end_key"])
             )
-            if size <= min(one.bytes_max, _files.free_bytes(self._db.path()) - self._reserve_bytes):
+            if size <= min(one.bytes_max, filesystem.free_bytes(self._db.path()) - self._reserve_bytes):
                 self.waste.forget(one.start, one.end)
                 self._collection = self._thread.submit(self._compact, one.start, one.end, _to_last_level())
                 return
@@ -240,7 +240,7 @@ class Compactions:
             while files and files[0].number <= last and not (self._interrupted or self._closing):
                 if step < files[0].number:
                     step = blob_garbage.last_of_step(
-                        files, last, _files.free_bytes(self._db.path()) - self._reserve_bytes
+                        files, last, filesystem.free_bytes(self._db.path()) - self._reserve_bytes
                     )
                 # RocksDB takes a share of the current number of files, and rounds down.
                 cutoff = min(1.0, (sum(file.number <= step for file in files) + 0.5) / len(files))

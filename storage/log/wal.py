@@ -36,7 +36,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final, NamedTuple, NoReturn
 
-from kvorum import _files
+from kvorum._shared import filesystem
 from native import segments
 from native._wal import ffi, lib
 from native.segments import Damaged, dump, verify
@@ -533,7 +533,7 @@ def sync_names_above(directory: Path) -> None:
     while not os.path.ismount(above):
         above = above.parent
         try:
-            _files.sync_dir(above)
+            filesystem.sync_dir(above)
         except PermissionError:
             return  # not this user's directory, so kvorum has not created it
 

@@ -33,7 +33,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from native import segments
 from storage import formats, row_keys, store_state
 from storage.engine.copies import DATA_SUFFIXES

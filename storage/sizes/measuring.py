@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum._files import is_in_memory, total_bytes
+from kvorum._shared.filesystem import is_in_memory, total_bytes
 from storage.sizes.disk import DISK_BYTES_MIN, DiskSizes
 from storage.sizes.memory import SIZES
 

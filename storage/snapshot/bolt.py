@@ -13,7 +13,7 @@ each level. The metas come first in the file and point to the root, so there are
 pages, and `pages` builds them in the order of the file. Both must find the same entries. So a database can be sent
 while it is generated, and its size is known from the beginning.
 
-kvorum/_bbolt.py defines the layout of a page and reads such files. Pure.
+kvorum/_shared/bbolt.py defines the layout of a page and reads such files. Pure.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from kvorum._bbolt import (
+from kvorum._shared.bbolt import (
     BRANCH,
     BRANCH_ELEMENT,
     BUCKET,

@@ -23,8 +23,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._files import sync_dir
-from kvorum._manual import locate
+from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.manual import locate
 from storage import row_keys, store_state
 from storage.engine import blob_files, manifest, rocks_tables
 from storage.engine.copies import data_files

@@ -30,7 +30,7 @@ from itertools import chain
 from typing import Final
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Entry
+from kvorum._shared.bbolt import Entry
 from storage import protobuf, row_keys, tags
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace

@@ -32,7 +32,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from kvorum._files import free_bytes, sync_dir
+from kvorum._shared.filesystem import free_bytes, sync_dir
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
 from storage.sizes.measuring import disk_sizes

@@ -17,7 +17,7 @@ import hashlib
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace

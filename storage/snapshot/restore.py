@@ -28,7 +28,7 @@ from typing import Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database, Entry
+from kvorum._shared.bbolt import Damaged, Database, Entry
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.log.entry import RESTORED

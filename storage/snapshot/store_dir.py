@@ -17,7 +17,7 @@ import os
 import re
 from pathlib import Path
 
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
 
 

@@ -8,7 +8,7 @@ storage.state.journal writes the marks from the times in log entries, so all mem
 ring of its newest marks: level 0 is precise, and level 1 reaches further back. Compaction does not affect them.
 
 When a wrong clock is corrected, time goes back. The marks ascend between such steps, so each run can be searched, and
-kvorum._time_marks chooses among the runs. Pure.
+kvorum._shared.time_marks chooses among the runs. Pure.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import struct
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from kvorum._time_marks import BACK_MS, Cut, cut
+from kvorum._shared.time_marks import BACK_MS, Cut, cut
 from storage.engine.base import Batch, Engine
 
 ROWS, ROWS_END = b"w", b"x"

@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum import _durations
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import durations
 from kvorum.ctl import go_format, txn_parser
 from kvorum.ctl.errors import Failure
 from kvorum.ctl.kv import operation
@@ -64,7 +64,7 @@ def test_octal_escapes_are_bytes() -> None:
 )
 def test_durations_are_written_as_go_writes_them(written: str, nanoseconds: int) -> None:
     assert go_format.duration(nanoseconds) == written
-    assert _durations.nanoseconds(written) == pytest.approx(nanoseconds)
+    assert durations.nanoseconds(written) == pytest.approx(nanoseconds)
 
 
 @pytest.mark.parametrize(

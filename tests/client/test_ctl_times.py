@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from kvorum import _durations
-from kvorum._cli import times
+from kvorum._shared import durations
+from kvorum._shared.cli import times
 
 NOON = 1798286400  # 2026-12-26T12:00:00Z, a Saturday
 HOUR, DAY = 3600, 86400
@@ -139,7 +139,7 @@ def test_the_description_has_the_offset_and_the_age() -> None:
 def test_durations() -> None:
     forms = {30 * DAY: ["30days", "30 Days", "30D", "P30D", "4w 2d"], 5400: ["1,5h", "1 hour and 30 mins", "PT1H30M"]}
     for seconds, texts in forms.items():
-        assert {_durations.seconds(text) for text in texts} == {seconds}
+        assert {durations.seconds(text) for text in texts} == {seconds}
     for text, reason in {"1 month": "30d", "9" * 400 + "s": "292 years"}.items():
         with pytest.raises(ValueError, match=reason):
-            _durations.seconds(text)
+            durations.seconds(text)

@@ -4,7 +4,7 @@ import itertools
 
 import pytest
 
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from kvorum.core.api import Request
 from kvorum.core.snapshot import SnapshotReader
 from native._wal import lib

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum._time_marks import Cut, cut
+from kvorum._shared.time_marks import Cut, cut
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from cluster.config.node import resolve
 from cluster.datadir import data_dir
 from cluster.datadir.restore import from_snapshot, space
 from cluster.runtime.exits import Exit
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from storage.log import wal
 from storage.sizes.disk import DiskSizes
 from tests.backup.archived import Archived

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from kvorum._cli import progress
+from kvorum._shared.cli import progress
 
 
 class Terminal(io.StringIO):

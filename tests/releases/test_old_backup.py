@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.backup import encryption
 from kvorum.backup.archive import Archive
 from kvorum.backup.snapshot_scan import SnapshotScan

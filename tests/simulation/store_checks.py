@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import chain, combinations
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.wire import Method
 from storage.keyspace import Keyspace, Result, Scan, WriteTxn
 from storage.snapshot import export

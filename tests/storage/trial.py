@@ -33,7 +33,7 @@ import storage.mvcc.survivors
 import storage.state.cleaning
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.wire import Method
 from storage import proposal_format, row_keys, store_state
 from storage.engine.base import Engine

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from tests.support.stores import Store
 
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from cluster.ipc.origins import Origin
 from cluster.runtime import log
-from kvorum._printable import printable
+from kvorum._shared.printable import printable
 from kvorum.errors import Code
 from kvorum.wire import METHODS, Method
 from native.call_tracker import SlowCall

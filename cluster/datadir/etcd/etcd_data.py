@@ -87,7 +87,7 @@ def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
 
 def _checked_state(files: Files) -> State:
     from cluster.datadir.etcd import etcd_state  # loads protobuf
-    from kvorum._bbolt import Damaged
+    from kvorum._shared.bbolt import Damaged
     from kvorum.backup import snapshot_file
 
     holder = f"{files.database.parents[1]} holds the data of an etcd"

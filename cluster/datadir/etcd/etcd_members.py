@@ -23,7 +23,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from cluster.datadir.etcd.etcd_wal import Entry, fields
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 
 ADD, REMOVE, UPDATE, ADD_LEARNER = range(4)
 

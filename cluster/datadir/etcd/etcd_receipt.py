@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from cluster.datadir.etcd.etcd_files import Files
 from cluster.datadir.files import RECEIPT
-from kvorum._files import sync_dir
+from kvorum._shared.filesystem import sync_dir
 
 NAME = RECEIPT
 EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
@@ -72,7 +72,7 @@ def identify(files: Files, receipt: Receipt | None) -> Data:
 
 def _read(files: Files, stamp: str) -> Data:
     from cluster.datadir.etcd import etcd_state  # loads protobuf
-    from kvorum._bbolt import Damaged
+    from kvorum._shared.bbolt import Damaged
     from kvorum.backup import snapshot_file
 
     with open(files.database, "rb") as file:

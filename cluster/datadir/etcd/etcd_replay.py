@@ -17,7 +17,7 @@ from typing import Any
 
 from cluster.datadir.etcd.etcd_wal import fields
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 
 _ID, _V2, _PUT, _DELETE, _TXN, _GRANT, _REVOKE, _ALARM, _HEADER = 1, 2, 4, 5, 6, 8, 9, 10, 100
 _ENABLE, _DISABLE = 1000, 1011

@@ -19,7 +19,7 @@ from cluster.datadir.etcd import etcd_members, etcd_replay
 from cluster.datadir.etcd.etcd_files import Files
 from cluster.datadir.etcd.etcd_members import Members
 from cluster.datadir.etcd.etcd_wal import CONF_CHANGE, NORMAL, Entry, Wal, fields
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from storage import row_keys
 from storage.snapshot.export import DELETIONS
 

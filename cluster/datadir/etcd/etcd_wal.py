@@ -19,7 +19,7 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from native._wal import lib
 
 NORMAL, CONF_CHANGE = 0, 1

@@ -33,7 +33,7 @@ from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.startup import join
 from cluster.startup.entry import enter
-from kvorum._cli import times
+from kvorum._shared.cli import times
 from kvorum.backup import point
 from kvorum.backup.archive import Archive
 from kvorum.backup.layout import Point

@@ -34,8 +34,8 @@ from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.datadir.restore.space import Space
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
-from kvorum._cli import progress, times
+from kvorum._shared.bbolt import Database
+from kvorum._shared.cli import progress, times
 from kvorum.backup import choice, encryption, layout, point
 from kvorum.backup.archive import Archive, ArchiveError, DamagedPiece
 from kvorum.backup.objects import StoreError, StoreUnavailable

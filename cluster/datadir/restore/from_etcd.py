@@ -30,7 +30,7 @@ from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
 from cluster.startup.entry import enter
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from kvorum.backup import snapshot_file
 
 

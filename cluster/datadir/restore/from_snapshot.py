@@ -36,8 +36,8 @@ from cluster.datadir.restore.initial_members import stale_members
 from cluster.datadir.restore.space import Shortage, Space
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from kvorum._bbolt import Damaged, Database
-from kvorum._cli import progress
+from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.cli import progress
 from kvorum.backup import snapshot_file
 from storage.engine.rocks import RocksEngine
 from storage.log.entry import RESTORED

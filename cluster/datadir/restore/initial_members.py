@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from cluster.config.node import NodeConfig
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 
 _REMEDY = (
     "Machines with different lists would form different clusters. Give the flag "

@@ -27,8 +27,8 @@ from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Database
-from kvorum._files import free_bytes
+from kvorum._shared.bbolt import Damaged, Database
+from kvorum._shared.filesystem import free_bytes
 from kvorum.backup import snapshot_file
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments

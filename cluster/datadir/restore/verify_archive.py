@@ -24,7 +24,7 @@ from cluster.datadir.restore import from_archive
 from cluster.datadir.restore.from_snapshot import Options, Refused
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from kvorum.backup import choice, point
 from kvorum.backup.archive import ATTEMPTS, READ_AHEAD_SEGMENTS, Archive, ArchiveError, Catalogue, Chain, DamagedPiece
 from kvorum.backup.layout import Point, Segment

@@ -1,4 +1,4 @@
-"""The HTTP server of the metrics port: kvorum/_http.py with the node's limits, pages, log and TLS."""
+"""The HTTP server of the metrics port: kvorum/_shared/http.py with the node's limits, pages, log and TLS."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from cluster.runtime import log
 from cluster.serving.pages import headers_of
 from cluster.supervisor.monitoring import signpost
 from cluster.supervisor.monitoring.tls import TlsFiles
-from kvorum._http import LimitedServer, Response
+from kvorum._shared.http import LimitedServer, Response
 
 if TYPE_CHECKING:
     from cluster.supervisor.monitoring.node_pages import NodePages

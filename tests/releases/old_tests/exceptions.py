@@ -223,14 +223,16 @@ OF_INTERNALS = {
 
 _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes.memory:SIZES.exports"}
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
+_SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
 MOVED = {
     "0.3.0": {
         "cluster.apply.session.store_health": "cluster.apply.proposer.store_health",
         "cluster.monitoring.status_page": "cluster.supervisor.monitoring.status_page",
         **_SNAPSHOTS_MAX,
+        **_SHARED,
     },
-    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR,
-    "0.5.0": _DATA_DIR,
+    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED,
+    "0.5.0": _DATA_DIR | _SHARED,
 }
 """Private modules, and private names as module:name, that tests of public behaviour import, each with its present
 name. An alias keeps those tests running."""

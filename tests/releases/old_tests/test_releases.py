@@ -92,7 +92,8 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
                 pkgutil.resolve_name(old if ":" in old else f"{old}:")
         for old in (*MOVED.get(release, ()), *STUBBED.get(release, ())):
             module, _, name = old.partition(":")
-            users = (path for path in tree.glob("tests/**/*.py") if f"from {module} import" in path.read_text())
+            statement = re.compile("from {} import|from {} import {}".format(module, *module.rsplit(".", 1)))
+            users = (path for path in tree.glob("tests/**/*.py") if statement.search(path.read_text()))
             assert any(not name or old in imported(path, module) for path in users), old
         for exceptions, running_files in (
             (FAILING, {"node", "java", *files - OF_INTERNALS.keys()}),

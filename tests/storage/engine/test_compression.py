@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.apply.space.defragmenter import sizes
-from kvorum import _files
 from kvorum import etcd_pb2 as pb
+from kvorum._shared import filesystem
 from storage import formats, row_keys, store_state
 from storage.engine import blob_files, blob_garbage
 from storage.engine.base import Batch
@@ -97,7 +97,7 @@ def test_a_defragmentation_compresses_if_a_step_fits_on_the_disk(tmp_path, monke
         fill(store_of(engine, formats.STORE_DESCRIBED), engine, 1)
         engine.share_values(formats.STORE_COMPRESSED)
         free = engine._compactions._reserve_bytes + spare_files * engine.blob_bytes().total
-        monkeypatch.setattr(_files, "free_bytes", lambda path: free)
+        monkeypatch.setattr(filesystem, "free_bytes", lambda path: free)
         defragment(engine)
         [file] = engine._compactions.listing().files
         assert blob_files.is_uncompressed(tmp_path / file.name) != compresses

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.wire import Method
 from storage import formats, proposal_format, row_keys
 from storage.engine import references, rocks_handles

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import _files
+from kvorum._shared import filesystem
 from native import segments
 from native._wal import lib
 from storage.log.configuration import is_configuration
@@ -65,11 +65,11 @@ def test_a_leftover_that_cannot_be_removed_fails_the_opening_and_frees_the_lock(
 
 
 def test_a_new_log_tolerates_an_unreadable_parent_but_not_a_failed_sync(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(_files, "sync_dir", failing(errno.EIO))
+    monkeypatch.setattr(filesystem, "sync_dir", failing(errno.EIO))
     with pytest.raises(OSError, match="Input/output"):
         open_journal(tmp_path)
     assert segments.listing(tmp_path).segments == []
-    monkeypatch.setattr(_files, "sync_dir", failing(errno.EACCES))
+    monkeypatch.setattr(filesystem, "sync_dir", failing(errno.EACCES))
     open_journal(tmp_path)[0].close()
     assert segments.listing(tmp_path).segments == [1]
 

@@ -6,7 +6,7 @@ import pytest
 
 import storage.mvcc.range_tombstones
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from storage import row_keys
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged, Entry
+from kvorum._shared.bbolt import Damaged, Entry
 from storage import row_keys
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace

@@ -6,7 +6,7 @@ import random
 from contextlib import closing
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.snapshot import export, restore

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Damaged
+from kvorum._shared.bbolt import Damaged
 from storage import row_keys
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine

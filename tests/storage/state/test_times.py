@@ -9,7 +9,7 @@ from dataclasses import astuple
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from kvorum._time_marks import Cut
+from kvorum._shared.time_marks import Cut
 from storage.keyspace import Keyspace
 from storage.mvcc import limits
 from storage.proposal_format import pack_proposal, time_record

@@ -16,7 +16,7 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
-from kvorum._bbolt import Database
+from kvorum._shared.bbolt import Database
 from kvorum.backup import encryption
 from kvorum.backup.archive import Archive
 from kvorum.backup.store import open_store

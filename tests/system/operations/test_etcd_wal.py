@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from cluster.datadir.etcd import etcd_files, etcd_state, etcd_wal
-from kvorum._bbolt import Damaged, Database
+from kvorum._shared.bbolt import Damaged, Database
 from native._wal import lib
 from tests.system.operations.etcd_swaps import LAZY, VERSIONS, b64, running
 

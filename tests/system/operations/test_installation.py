@@ -96,7 +96,7 @@ def check_node(commands: Path, *, editable: bool = False) -> None:
 
 
 def check_manual(commands: Path) -> None:
-    runbook = run(commands / "python", "-c", "from kvorum._manual import RUNBOOK; print(RUNBOOK)").strip()
+    runbook = run(commands / "python", "-c", "from kvorum._shared.manual import RUNBOOK; print(RUNBOOK)").strip()
     assert runbook == str(commands.parent / "share/doc/kvorum/docs/operations.md")
 
 

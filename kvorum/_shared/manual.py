@@ -12,7 +12,7 @@ def locate(page: str) -> str:
     setup.py installs the manual into share/doc/kvorum/ under the installation prefix, an ancestor of this file.
     """
     above = Path(__file__).resolve().parents
-    if os.path.isfile(above[1] / page):
+    if os.path.isfile(above[2] / page):
         return page
     paths = (str(prefix / "share/doc/kvorum" / page) for prefix in above)
     return next(filter(os.path.isfile, paths), page)

@@ -10,8 +10,8 @@ from typing import Any
 
 import click
 
-from kvorum import _durations
-from kvorum._cli import dates
+from kvorum._shared import durations
+from kvorum._shared.cli import dates
 
 HELP = "a time such as '2026-12-26 14:05 UTC', 09:14:39 or @1798286400, or an age such as '10m ago'"
 
@@ -51,8 +51,8 @@ def _instant(text: str, now: float) -> float:
             raise ValueError(f"is not a time, but a number: write @{text} for Unix time, or an age such as {text}m")
         return float(f"{number[2]}.{number[3] or 0}") / _EPOCH_UNITS.get(len(number[2]), 1)
     try:
-        return now - _durations.seconds(re.sub(r"(?i)^(now ?)?- ?| ago$", "", text))
-    except _durations.NoDuration:
+        return now - durations.seconds(re.sub(r"(?i)^(now ?)?- ?| ago$", "", text))
+    except durations.NoDuration:
         return dates.instant(text, now)
 
 
@@ -64,7 +64,7 @@ def show(seconds: float) -> str:
 def describe(seconds: float, now: float | None = None) -> str:
     """The instant with its offset and its age, such as `2026-12-26T13:05:00+01:00 (10m ago)`. parse() accepts it."""
     age = (time.time() if now is None else now) - seconds
-    distance = f"{_durations.show(age)} ago" if age >= 0 else f"{_durations.show(-age)} from now"
+    distance = f"{durations.show(age)} ago" if age >= 0 else f"{durations.show(-age)} from now"
     return f"{_local(seconds, 'milliseconds' if seconds % 1 else 'seconds')} ({distance})"
 
 

@@ -1,0 +1,1 @@
+"""Small libraries that the client, the tools and the server share. Private (docs/python.md)."""
