@@ -294,7 +294,7 @@ def _go_on(request: Request, inventory: Inventory, response: Response) -> None:
 
 def _fall_back(request: Request, inventory: Inventory, response: Response) -> None:
     """Plan the way back to etcd. At its end, raises Refusal with the failure that has led to it."""
-    run = replace(_run(inventory, response.progress), source=None, falls_back=True, is_checked=True)
+    run = replace(_run(inventory, request.progress), source=None, falls_back=True, is_checked=True)
     _plan(request, inventory, run, response)
     if not response.steps:
         aliases = _unreachable(request, inventory)
