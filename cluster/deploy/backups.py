@@ -18,18 +18,21 @@ _ARCHIVE_ACCESS = f"/etc/systemd/system/{AGENT_UNIT}.d/deploy.conf"
 
 
 def backups(site: Site) -> Iterator[Step]:
-    for one in (one for one in voters(site) if one.serves):
-        access = _access(site, one)
-        daily = {"KVORUMCTL_ENDPOINTS": one.endpoint} | access if one.host.daily_backups else None
-        yield from _defaults_of_kvorumctl(one, {"KVORUMCTL_ENDPOINTS": one.endpoint} | access)
-        if _is_ours(one):
-            yield from _unit(one, BACKUP_TIMER, DAILY, daily, "daily snapshots", _FIRST_SNAPSHOT)
-        agent = one.host.backup_agent
+    for machine in voters(site):
+        if not machine.serves:
+            continue
+        access = _access(site, machine)
+        connection = {"KVORUMCTL_ENDPOINTS": machine.endpoint} | access
+        yield from _defaults_of_kvorumctl(machine, connection)
+        if _is_ours(machine):
+            daily = connection if machine.host.daily_backups else None
+            yield from _unit(machine, BACKUP_TIMER, DAILY, daily, "daily snapshots", _FIRST_SNAPSHOT)
+        agent = machine.host.backup_agent
         if agent is not None:  # it learns the other members from its own
-            agent = {"KVORUMCTL_ENDPOINTS": one.endpoint, "BACKUP_METRICS": agent_metrics(one)} | access | agent
-            if one.facts.unit(AGENT_UNIT).restarting:  # the checks at the end fail, with its log
-                site.note(f"the backup agent on {one.alias} keeps exiting")
-        yield from _unit(one, AGENT_UNIT, AGENT, agent, "the backup agent", ())
+            agent = {"KVORUMCTL_ENDPOINTS": machine.endpoint, "BACKUP_METRICS": agent_metrics(machine)} | access | agent
+            if machine.facts.unit(AGENT_UNIT).restarting:  # the checks at the end fail, with its log
+                site.note(f"the backup agent on {machine.alias} keeps exiting")
+        yield from _unit(machine, AGENT_UNIT, AGENT, agent, "the backup agent", ())
 
 
 def has_daily_snapshots(machine: Machine) -> bool:
@@ -51,7 +54,9 @@ def _defaults_of_kvorumctl(machine: Machine, values: Mapping[str, str]) -> Itera
 def agent_metrics(machine: Machine) -> str:
     urls = settings.listed(machine.settings, "listen-peer-urls") or machine.peer_urls
     host = settings.host_of(urls[0])
-    default = f"{settings.in_url(machine.facts.system.addresses[0] if settings.is_wildcard(host) else host)}:2390"
+    if settings.is_wildcard(host):
+        host = machine.facts.system.addresses[0]
+    default = f"{settings.in_url(host)}:2390"
     return (machine.host.backup_agent or {}).get("BACKUP_METRICS", default)
 
 

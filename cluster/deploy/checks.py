@@ -50,7 +50,9 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
         if found.denied and not inventory.restore:
             password = f"{inventory.secrets}/clients/root/password"
             problems.append(f"{host.alias} requires authentication: write root's present password to {password}")
-    for alias in (alias for alias in inventory.monitoring if not facts[alias].unreachable):
+    for alias in inventory.monitoring:
+        if facts[alias].unreachable:
+            continue
         if (
             watching.PROMETHEUS_UNIT not in facts[alias].units
             and monitoring.INSTALLER not in facts[alias].system.programs
@@ -147,8 +149,11 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
 
     quota = settings.text_of(machine.settings.get("quota-backend-bytes"))
     has_archive = (machine.host.backup_agent or {}).get("BACKUP_ARCHIVE", HOME).startswith(HOME)
-    backups = machine.host.daily_backups + (machine.host.backup_agent is not None and has_archive)
-    advised = (4 + 2 * backups) * (int(quota) if quota.isdigit() and int(quota) else 2 * GIB) + 3 * GIB
+    local_backups = 1 if machine.host.daily_backups else 0
+    if machine.host.backup_agent is not None and has_archive:
+        local_backups += 1
+    quota_bytes = int(quota) if quota.isdigit() and int(quota) else 2 * GIB
+    advised = (4 + 2 * local_backups) * quota_bytes + 3 * GIB
     free = f"{alias} has {system.free_bytes / GIB:.1f} GiB free for {settings.data_dir(machine.settings)}"
     if system.free_bytes < FREE_BYTES_MIN:
         yield f"{free}: it needs at least {FREE_BYTES_MIN // GIB} GiB, and {advised / GIB:.0f} GiB for its whole quota"

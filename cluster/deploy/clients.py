@@ -79,9 +79,9 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
             )
         return
     issuer = next((one for one in reversed(tls.active) if one.key and tls.is_accepted(one.chain)), None)
-    if issuer and not (
-        is_usable and issuer.has_signed(chain) and not (is_due(site, chain) and issuer.can_extend(chain))
-    ):
+    if issuer is None:
+        return
+    if not is_usable or not issuer.has_signed(chain) or (is_due(site, chain) and issuer.can_extend(chain)):
         chain, key = issuer.issue(site, name, (), chain, key)
         yield from (("client.key", key), ("client.pem", chain))
 

@@ -71,16 +71,16 @@ def _check_identity(site: Site) -> None:
     if len(set(clusters.values())) > 1:
         have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
         raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
-    found = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
-    if found and not own.id and not site.inventory.take_over:
+    managers = {one.facts.files.get(MARK, "").strip() for one in site.machines if one.alias in clusters} - {""}
+    if managers and not own.id and not site.inventory.take_over:
         raise Refusal(
             f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Get it "
             "from whoever has it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes "
             "(docs/deploy.md)"
         )
-    if own.id and clusters and own.cluster not in clusters.values() and own.id not in found:
+    if own.id and clusters and own.cluster not in clusters.values() and own.id not in managers:
         raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")
-    if found and own.id not in found and not site.inventory.take_over:
+    if managers and own.id not in managers and not site.inventory.take_over:
         if not _has_the_keys_in_use(site):
             raise Refusal(
                 f"another secrets directory than {directory} manages this cluster: get it from whoever has it, or set "
@@ -97,26 +97,23 @@ def _has_the_keys_in_use(site: Site) -> bool:
     domains = [one for one in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if one.bundles and not one.supplied]
     keys = curve_keys.CurveKeys(site)
     on_members = {curve_keys.public_key(text) for one in keys.holders for text in curve_keys.held(one)}
-    return (
-        bool(domains)
-        and all(
-            any(ca.key and anchor(ca.chain, bundle) for ca in one.active) for one in domains for bundle in one.bundles
-        )
-        and on_members <= set(map(curve_keys.public_key, keys.active))
-    )
+    for domain in domains:
+        for bundle in domain.bundles:
+            if not any(ca.key and anchor(ca.chain, bundle) for ca in domain.active):
+                return False
+    return bool(domains) and on_members <= set(map(curve_keys.public_key, keys.active))
 
 
 def _check_age(site: Site) -> None:
     keyring = site.keyring
     if not keyring.record.id:
         return
-    lines, found = (
-        _lines(keyring),
-        {one.facts.files.get(_version_path(site), "").strip() for one in site.machines} - {""},
-    )
-    unknown = [line for line in found if line not in lines and (lines or not line.endswith(_fingerprint(keyring)))]
-    # Release 0.3.0 recorded no versions.
-    missing = [] if found else [name for name in site.inventory.users if curve_keys.is_only_on_members(site, name)]
+    lines = _lines(keyring)
+    on_members = {machine.facts.files.get(_version_path(site), "").strip() for machine in site.machines} - {""}
+    unknown = [line for line in on_members if line not in lines and (lines or not line.endswith(_fingerprint(keyring)))]
+    missing = []
+    if not on_members:  # release 0.3.0 recorded no versions
+        missing = [name for name in site.inventory.users if curve_keys.is_only_on_members(site, name)]
     if unknown or missing:
         lacks = f"the credentials of {missing[0]}" if missing else f"version {max(unknown).split()[0]}"
         raise Refusal(

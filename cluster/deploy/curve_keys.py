@@ -49,7 +49,8 @@ def held(machine: Machine) -> list[str]:
 
 class CurveKeys:
     def __init__(self, site: Site) -> None:
-        self.site, keyring = site, site.keyring
+        self.site = site
+        keyring = site.keyring
         self.machines = [one for one in site.machines if one.path(SECRET_KEY)]
         self.holders = [one for one in site.holders if one in self.machines and held(one)]
         self.active = [keyring.get(f"{stem(CURVE, number)}.key_secret") for number in keyring.active(CURVE)]
@@ -78,7 +79,8 @@ class CurveKeys:
         newest = self.active[-1]
         present = next((held(one)[0] for one in (machine, *self.holders) if one in self.holders), self.active[0])
         copies = [*self._of_clients, *(one.facts.files.get(public_path(one), "") for one in self.holders)]
-        is_unused = {public_key(text) for text in copies} - {""} == {public_key(newest)}
+        distributed = {public_key(text) for text in copies} - {""}
+        is_unused = distributed == {public_key(newest)}
         if public_key(present) not in map(public_key, self.active) and is_unused:
             present = newest
         return present, None if public_key(present) == public_key(newest) else newest
@@ -102,9 +104,8 @@ class CurveKeys:
         for name in sorted(site.keyring.clients):
             secrets[f"{of_client}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
         allowed = {f"{name}.key": public_file(text) for name, text in secrets.items() if public_key(text)}
-        if machine not in self.holders:
-            for other in self.holders[:1]:
-                allowed = _allowed(other) | allowed
+        if self.holders and machine not in self.holders:
+            allowed = _allowed(self.holders[0]) | allowed
         unwanted = (of_client, _OF_MEMBER) if site.is_complete else (of_client,)
         for name in sorted({*allowed, *_allowed(machine)}):
             if name.startswith(unwanted) and name.removesuffix(".key") not in secrets:

@@ -79,8 +79,9 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
         raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
     if having and keyring.recovery.request != inventory.recovery:
         raise Refusal(f"the data of this cluster does not come from {inventory.recovery}, so UNDO is refused")
-    for alias in (alias for alias, one in facts.items() if one.unreachable and alias not in inventory.monitoring):
-        raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {facts[alias].unreachable}")
+    for alias, observed in facts.items():
+        if observed.unreachable and alias not in inventory.monitoring:
+            raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {observed.unreachable}")
     if having and keyring.recovery.source:
         intact = sum(one.is_final or one.running for one in members(facts).values())
         count = len(keyring.recovery.source.etcd_members)

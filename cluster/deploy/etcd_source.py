@@ -38,7 +38,9 @@ def _etcdctl(endpoint: str, *arguments: str) -> str:
     environment = os.environ | {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": endpoint}
     command = ["etcdctl", *arguments]
     done = subprocess.run(command, env=environment, input="", capture_output=True, text=True, check=False)
-    return (done.stderr.strip()[-500:] or f"exit code {done.returncode}") if done.returncode else ""
+    if done.returncode == 0:
+        return ""
+    return done.stderr.strip()[-500:] or f"exit code {done.returncode}"
 
 
 def final(databases: Mapping[str, str]) -> Source:

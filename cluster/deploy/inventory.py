@@ -210,9 +210,9 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
     rotate = tuple(word.lower() for word in cluster.words("kvorum_rotate"))
     if wrong := set(rotate) - {"ca", "curve"}:
         raise Refusal(f"kvorum_rotate (ROTATE) is {min(wrong)!r}: expected ca, curve or both")
-    package = (
-        PREVIOUS if cluster.text("kvorum_package") == PREVIOUS else cluster.path("kvorum_package") or given.package
-    )
+    package = cluster.text("kvorum_package")
+    if package != PREVIOUS:
+        package = cluster.path("kvorum_package") or given.package
     if not package:
         raise Refusal("there is no package: run `make deploy`, or set kvorum_package to the file that `make dist` made")
     _check_recovery(cluster)
@@ -376,7 +376,8 @@ def _supplied(variables: _Variables, ca: str, read: Callable[[str], str]) -> Sup
     if not all(paths):
         raise Refusal(f"{variables.alias}: {', '.join(names)} go together, but {names[paths.index('')]} is missing")
     bundle, chain, key = texts = [read(path) for path in paths]
-    for path, text, check in zip(paths, texts, (reading.certificates,) * 2 + (reading.private_key,), strict=True):
+    checks = (reading.certificates, reading.certificates, reading.private_key)
+    for path, text, check in zip(paths, texts, checks, strict=True):
         try:
             check(as_bytes(text))
         except reading.CertificateError as error:

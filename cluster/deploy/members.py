@@ -184,7 +184,9 @@ def revive(site: Site) -> Iterator[Step]:
     down += [one for one in site.machines if one.is_lost and _may_recover(one) and not _is_replaced(site, one)]
     stopped = [one for one in down if not one.facts.unit().running]
     running = sorted(down, key=lambda one: not _reasons(site, one))
-    yield from (_revive(site, one) for one in stopped or running[:1])
+    chosen = stopped or running[:1]
+    for machine in chosen:
+        yield _revive(site, machine)
 
 
 def _revive(site: Site, machine: Machine) -> Step:
@@ -297,16 +299,18 @@ def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
 def roll(site: Site) -> Iterator[Step]:
     """Restart the next member that needs it, the leader last."""
     waiting = sorted((one for one in site.holders if one.serves and _reasons(site, one)), key=site.leads)
-    for machine in waiting[:1]:
-        voters = _voters(site)
-        if len(voters) > 2 and not _has_quorum(site, voters, without=machine.member):
-            raise Refusal(
-                f"{machine.name} needs a restart, but the quorum needs it while {', '.join(site.absent) or 'a member'} "
-                "is down. Bring that back, or replace it"
-            )
-        if len(voters) <= 2:
-            site.note("a cluster of fewer than three members does not serve while a member restarts")
-        yield _restart(site, machine)
+    if not waiting:
+        return
+    machine = waiting[0]
+    voters = _voters(site)
+    if len(voters) <= 2:
+        site.note("a cluster of fewer than three members does not serve while a member restarts")
+    elif not _has_quorum(site, voters, without=machine.member):
+        raise Refusal(
+            f"{machine.name} needs a restart, but the quorum needs it while {', '.join(site.absent) or 'a member'} "
+            "is down. Bring that back, or replace it"
+        )
+    yield _restart(site, machine)
 
 
 def settle(site: Site) -> Iterator[Step]:

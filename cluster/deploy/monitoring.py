@@ -93,7 +93,8 @@ def _prometheus(cluster: Monitored, settings: str) -> list[File]:
     plain = _job(job, f"{own}/members.json")
     tls = {"ca_file": f"{own}/ca.pem", "cert_file": f"{own}/client.pem", "key_file": f"{own}/client.key"}
     with_ca = plain | {"scheme": "https", "tls_config": {"ca_file": tls["ca_file"]}}
-    wanted, mutual = plain, with_ca | {"tls_config": tls}
+    mutual = with_ca | {"tls_config": tls}
+    wanted = plain
     if cluster.ca:
         wanted = with_ca
         found.append(File(tls["ca_file"], cluster.ca))
@@ -136,7 +137,8 @@ def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
 
 
 def _inserted(text: str, key: str, item: str) -> str:
-    root, newline = yaml.compose(text, yaml.SafeLoader), "\r\n" if "\r\n" in text else "\n"
+    root = yaml.compose(text, yaml.SafeLoader)
+    newline = "\r\n" if "\r\n" in text else "\n"
     entries = root.value if isinstance(root, yaml.MappingNode) else []
     name, value = next((entry for entry in entries if entry[0].value == key), (None, None))
     if value is None and isinstance(root, yaml.MappingNode) and root.flow_style:
@@ -164,7 +166,8 @@ def _parsed(text: str) -> dict[str, Any]:
         found = yaml.safe_load(text)
     except yaml.YAMLError as error:
         mark = getattr(error, "problem_mark", None)  # the error's own text quotes the file
-        raise MonitoringError(f"{READS} is not valid YAML{f' in line {mark.line + 1}' if mark else ''}") from None
+        where = f" in line {mark.line + 1}" if mark else ""
+        raise MonitoringError(f"{READS} is not valid YAML{where}") from None
     if not isinstance(found, dict | None):
         raise MonitoringError(f"{READS} is not a configuration of Prometheus")
     return found or {}

@@ -46,11 +46,13 @@ def establish(site: Site) -> Iterator[Keep]:
         if not site.holders:
             yield _new_curve_key(site)
             return
-        found = {public_key(text): text for n in (0, 1) for one in keys.holders for text in held(one)[n : n + 1]}
-        if not found:
+        present = [held(holder)[0] for holder in keys.holders]
+        upcoming = [text for holder in keys.holders for text in held(holder)[1:]]
+        by_public_key = {public_key(text): text for text in (*present, *upcoming)}
+        if not by_public_key:
             raise Refusal(f"no member has the cluster's CURVE key: copy it to {keyring.path('cluster.key_secret')}")
         first = _following(site, CURVE)
-        files = {f"{stem(CURVE, number)}.key_secret": text for number, text in enumerate(found.values(), first)}
+        files = {f"{stem(CURVE, number)}.key_secret": text for number, text in enumerate(by_public_key.values(), first)}
         yield Keep("", "copy the cluster's CURVE key from the members", files)
 
 
@@ -67,8 +69,9 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
         if domain.active and domain.active[-1].key and is_due(site, domain.active[-1].chain):
             site.note(f"{domain.active[-1].name}.pem is in the last third of its life: replace it with ROTATE=ca")
     names = [f"{stem(CURVE, number)}.key_secret" for number in keyring.generations(CURVE)]
-    for name in (name for name in names if not public_key(keyring.get(name))):
-        raise Refusal(f"{keyring.path(name)} is damaged: restore it from your copy")
+    for name in names:
+        if not public_key(keyring.get(name)):
+            raise Refusal(f"{keyring.path(name)} is damaged: restore it from your copy")
     on_members = {public_key(text) for one in keys.holders for text in held(one)}
     if names and on_members and not on_members & {public_key(keyring.get(name)) for name in names}:
         raise Refusal(f"the members have another CURVE key than {keyring.path(names[-1])}. {advice}")

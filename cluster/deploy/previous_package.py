@@ -35,9 +35,9 @@ class History:
         """With a run that installs `package`. A second attempt at a failed upgrade keeps the way back."""
         others = [one.package for one in facts.values() if one.data and one.package not in ("", package.checksum)]
         is_settled = bool(self.previous) and package.checksum == self.wanted  # by an earlier round
-        previous = (
-            self.previous if is_settled or not others or self.previous in others else max(others, key=others.count)
-        )
+        previous = self.previous
+        if others and not is_settled and previous not in others:
+            previous = max(others, key=others.count)  # what most members have
         return History(previous, package.checksum, tuple(dict.fromkeys((package.path, *self.paths)))[:PATHS_MAX])
 
     def find(self, checksum: str, *others: str) -> str:

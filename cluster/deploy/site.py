@@ -168,8 +168,11 @@ class Site:
         self, inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring, now: float
     ) -> None:
         """Raises Refusal."""
-        self.inventory, self.facts, self.keyring, self.now = inventory, facts, keyring, now
+        self.inventory = inventory
         self.run = run
+        self.facts = facts
+        self.keyring = keyring
+        self.now = now
         self.notes: list[str] = []
         hosts = sorted(inventory.hosts, key=lambda host: host.alias)
         self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
@@ -180,7 +183,8 @@ class Site:
         `is_recovered`, it decides how the hosts are read, so the round's phase (phases.py) depends on it."""
         self.model = _model([(host, facts[host.alias]) for host in reachable], self.is_restoring)
         model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
-        seen, recovery = [facts[host.alias] for host in reachable], keyring.recovery
+        seen = [facts[host.alias] for host in reachable]
+        recovery = keyring.recovery
         marks = [one.files.get(RECOVERED, "").strip() for one in seen]
         self.is_recovered = bool(recovery.id and (recovery.id in marks or recovery.done or recovery.source))
         """Whether the recorded recovery has replaced the cluster, or is doing so. A survivor must first continue
@@ -216,7 +220,9 @@ class Site:
             ("peer URL", Counter(url for one in self.machines for url in one.peer_urls)),
             ("name", Counter(one.name for one in self.machines)),
         ):
-            for value in (value for value, count in counts.items() if count > 1):
+            for value, count in counts.items():
+                if count == 1:
+                    continue
                 aliases = [one.alias for one in self.machines if value in (one.name, *one.peer_urls)]
                 raise Refusal(f"{' and '.join(aliases)} have the same {what}, {value}: each member needs its own")
 

@@ -97,7 +97,9 @@ def _has_failed(machine: Machine) -> bool:
 def _voters(site: Site) -> list[Member]:
     """As the most advanced of the running members knows them."""
     knowing = max((one for one in site.holders if one.facts.alone), key=lambda one: one.position, default=None)
-    return [one for one in knowing.facts.alone.members if not one.is_learner] if knowing and knowing.facts.alone else []
+    if knowing is None or knowing.facts.alone is None:
+        return []
+    return [member for member in knowing.facts.alone.members if not member.is_learner]
 
 
 def _is_available(site: Site, member: Member) -> bool:

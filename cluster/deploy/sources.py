@@ -155,7 +155,8 @@ def _target(backup: Backup, now: float | None) -> Target:
 def _of_point(reading: Reading, path: str) -> Source:
     """Reads every piece, which checks it."""
     keys = past.keys_at(reading)
-    size, cluster = reading.chain.snapshot.size + reading.chain.change_bytes, f"{reading.chain.snapshot.cluster_id:x}"
+    size = reading.chain.snapshot.size + reading.chain.change_bytes
+    cluster = f"{reading.chain.snapshot.cluster_id:x}"
     highest = max(reading.catalogue.highest_revision, reading.point.revision)
     exact = str(reading.point._replace(bump_base=highest))
     return Source(

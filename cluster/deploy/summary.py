@@ -30,7 +30,8 @@ def lines(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: K
 
 def _usage(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> Iterator[str]:
     serving = [host.alias for host in inventory.hosts if facts[host.alias].view]
-    serves, endpoints = f"kvorum {inventory.package.version} serves on {', '.join(serving)}", clients.endpoints(keyring)
+    serves = f"kvorum {inventory.package.version} serves on {', '.join(serving)}"
+    endpoints = clients.endpoints(keyring)
     if any(map(_is_reachable, endpoints)):
         yield f"{serves}. To use it:"
         yield "    . " + shlex.quote(keyring.path("clients/root/env"))

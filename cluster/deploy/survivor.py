@@ -78,7 +78,8 @@ def describe(site: Site) -> Iterator[str]:
 
 
 def _logged(machine: Machine) -> str:
-    return "log entry {1} of term {0}".format(*machine.position)
+    term, index = machine.position
+    return f"log entry {index} of term {term}"
 
 
 def steps(site: Site) -> Iterator[Step]:

@@ -78,7 +78,8 @@ class Authority:
 
     @property
     def anchors(self) -> str:
-        return joined(parsed(self.chain)[: 1 if self.key else None])
+        certificates = parsed(self.chain)
+        return joined(certificates[:1] if self.key else certificates)
 
     def has_signed(self, chain: str) -> bool:
         return anchor(chain, self.anchors) is not None
@@ -133,7 +134,9 @@ class Domain:
         self.holders = [one for one in site.holders if one in self.machines]
         self.supplied = next((host.supplied[ca].ca for host in site.inventory.hosts if ca in host.supplied), "")
         generations = authorities(site, ca)
-        active = site.keyring.active(ca)[-1 if ca == PEER_CA else 0 :]
+        active = site.keyring.active(ca)
+        if ca == PEER_CA:  # a new CA for peers retires the old one at once
+            active = active[-1:]
         self.active = [generations[number] for number in active]
         self.retired = [one for number, one in generations.items() if number not in active]
         self.bundles = [one.file(self.setting) for one in self.holders if parsed(one.file(self.setting))]
@@ -234,7 +237,8 @@ class Domain:
 
         if self.retired and wanted and not wanted.has_signed(chain):
             return wanted.issue(site, "", (), chain, key)
-        first, signer = parsed(chain)[0], next((one for one in signers if one.has_signed(chain)), None)
+        first = parsed(chain)[0]
+        signer = next((one for one in signers if one.has_signed(chain)), None)
         missing = [name for name in machine.host.certificate_names if name not in first.hosts]
         if signer is None and (missing or is_due(site, chain)):
             fault = f"lacks {missing[0]}" if missing else f"expires in {_days(site, chain)} days"
