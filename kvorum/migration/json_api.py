@@ -94,10 +94,10 @@ class JsonApi:
         connection = self._url.http_connection(seconds)
         try:
             connection.request("POST", _PATHS[Method.WATCH], text_of(request).encode(), self._headers)
-            line = connection.sock
+            sock = connection.sock
             response = connection.getresponse()
             if response.status == 200:
-                return _Feed(watch, line, response)
+                return _Feed(watch, sock, response)
             failure = _refusal(response.status, response.read())
         except BROKEN as error:
             failure = self._url.failure(error)
@@ -179,9 +179,9 @@ class _Feed:
 
     silent_seconds = SILENT_SECONDS
 
-    def __init__(self, watch: Watch, line: socket.socket, response: http.client.HTTPResponse) -> None:
-        self._watch, self._socket, self._response = watch, line, response
-        line.settimeout(None)
+    def __init__(self, watch: Watch, sock: socket.socket, response: http.client.HTTPResponse) -> None:
+        self._watch, self._socket, self._response = watch, sock, response
+        sock.settimeout(None)
         self._has_received = False  # a piece of an unfinished line, since get() last reported one
         self._unread: queue.Queue[WatchResponse | KvorumError] = queue.Queue(UNREAD_MAX)
         self._thread = threading.Thread(target=self._read, name="watch", daemon=True)

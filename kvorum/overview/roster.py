@@ -91,8 +91,9 @@ class RollCall:
         for id, address in self._reached.items():
             if id in routes and address in routes[id]:
                 routes[id].insert(0, address)
-        advertised = {id: found[0] for id, found in routes.items() if found}
-        members, outsiders = {member.ID: member for member in first.members.members}, []
+        advertised = {id: route[0] for id, route in routes.items() if route}
+        members = {member.ID: member for member in first.members.members}
+        outsiders = []
         for endpoint in reversed(self._given):
             node = nodes[_address(endpoint)]
             if isinstance(node, errors.KvorumError):
@@ -100,7 +101,8 @@ class RollCall:
             if node.ids[0] == cluster_id and node.ids[1] in members:
                 # The advertised address may not work from here. Client URLs come first, because etcdctl prints them.
                 route = routes[node.ids[1]]
-                route.insert(sum(PIN not in one for one in route) if is_grpc(node.hello) else 0, endpoint)
+                place = sum(PIN not in address for address in route) if is_grpc(node.hello) else 0
+                route.insert(place, endpoint)
             else:
                 outsiders.append(f"{endpoint} is {_described(node)}, which is not a member of cluster {cluster_id:x}")
         entries = self._reach(members, routes, nodes, first)
