@@ -160,5 +160,8 @@ def normal_host(text: str) -> str:
 
 def covers(chain: bytes, host: str) -> bool:
     """Whether the first certificate is valid for this name or address. Raises CertificateError."""
-    hosts, name = certificates(chain)[0].hosts, normal_host(host)
-    return name in hosts or (not name.replace(".", "").isdigit() and f"*.{name.partition('.')[2]}" in hosts)
+    hosts = certificates(chain)[0].hosts
+    name = normal_host(host)
+    is_ipv4 = name.replace(".", "").isdigit()
+    wildcard = "*." + name.partition(".")[2]
+    return name in hosts or (not is_ipv4 and wildcard in hosts)

@@ -126,7 +126,9 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
 def ignore(settings: list[str], why: str, warn: Warn) -> None:
     """Log one warning that these settings have no effect, unless the list is empty."""
     if settings:
-        warn(f"{', '.join(f'--{name}' for name in settings)} {'have' if settings[1:] else 'has'} no effect: {why}")
+        flags = ", ".join(f"--{name}" for name in settings)
+        verb = "has" if len(settings) == 1 else "have"
+        warn(f"{flags} {verb} no effect: {why}")
 
 
 def system_ca_file(setting: str, missing: str, warn: Warn) -> str:

@@ -48,7 +48,9 @@ class ClientPort:
     def update(self, now: int, status: Status, apply_trouble: int, has_apply: bool) -> bool:
         """Returns whether the mode has changed. `has_apply`: the present apply process has responded."""
         availability = self.availability
-        availability.update(now, status, apply_trouble if has_apply else apply_trouble or BEHIND)
+        if not has_apply and apply_trouble == NO_TROUBLE:
+            apply_trouble = BEHIND
+        availability.update(now, status, apply_trouble)
         processes_work = has_apply and not availability.is_raft_silent and status.trouble in (NO_TROUBLE, WAL_STALLED)
         self.renews_leases = processes_work and not (availability.is_disk_full or availability.waits)
         self.accepts_renewals = self.renews_leases and status.trouble == WAL_STALLED

@@ -92,8 +92,10 @@ class CatchUp:
         delivery.fall_behind = self._add
 
     def _add(self, watcher: Watcher) -> None:
-        lane = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
-        lane = 2 * lane + (watcher.written != NEVER)
+        magnitude = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
+        lane = 2 * magnitude
+        if watcher.written != NEVER:  # it has left a pass
+            lane += 1
         running = self._lanes.get(lane) or self._begin_in(lane, [])
         self._sequence += 1
         heap = running.waiting if watcher.next > running.reached else running.late

@@ -288,7 +288,8 @@ class _Http2Response:
         self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
     ) -> None:
         if rest:
-            self._rest, headers = rest, [*headers, ("Content-Length", str(len(body) + rest))]
+            self._rest = rest
+            headers = [*headers, ("Content-Length", str(len(body) + rest))]
         kind = edge.RESPONSE_BEGUN if rest else edge.RESPONSE
         self._responses.to_edge(kind, self._id, self._head(content_type, headers) + body, status)
         if not rest:
