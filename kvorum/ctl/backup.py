@@ -30,7 +30,8 @@ from kvorum.ctl.backup_options import archive_errors
 from kvorum.ctl.backup_verify import verify
 from kvorum.ctl.connections import asking
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
+from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.ctl.parameter_types import Duration
 from kvorum.overview.roster import Ask
 from kvorum.sync.client import Client
 

@@ -19,7 +19,8 @@ from kvorum.core import api
 from kvorum.ctl import environment, go_format, long_calls
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.member_names import member_id
-from kvorum.ctl.options import Command, Group, Revision, Settings, with_settings
+from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.ctl.parameter_types import Revision
 from kvorum.ctl.printer import EndpointHash, EndpointStatus, Health
 from kvorum.ctl.targets import Target, addresses_of, member_client, targets
 from kvorum.sync.client import Client

@@ -22,7 +22,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Bytes, Command, Settings, with_settings
+from kvorum.ctl.options import Command, Settings, with_settings
+from kvorum.ctl.parameter_types import Bytes
 from kvorum.keyfiles import editing
 from kvorum.recipes.steps import run
 from kvorum.sync.client import Client

@@ -14,7 +14,8 @@ from kvorum.ctl import advice, plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
-from kvorum.ctl.options import Bytes, Command, Settings, is_given, with_settings
+from kvorum.ctl.options import Command, Settings, is_given, with_settings
+from kvorum.ctl.parameter_types import Bytes
 from kvorum.ctl.plans import key_count
 from kvorum.keyfiles import reading
 from kvorum.keyfiles.exporting import Export

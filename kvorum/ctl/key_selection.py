@@ -5,7 +5,8 @@ from __future__ import annotations
 import click
 
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Bytes, Command
+from kvorum.ctl.options import Command
+from kvorum.ctl.parameter_types import Bytes
 from kvorum.undo.selection import Selection
 
 _KEY_IS_PREFIX = "--prefix has no value"

@@ -19,7 +19,8 @@ from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.ctl import go_format, long_calls, txn_parser
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Bytes, Command, LineCommand, Revision, Settings, with_settings
+from kvorum.ctl.options import Command, LineCommand, Settings, with_settings
+from kvorum.ctl.parameter_types import Bytes, Revision
 from kvorum.sync.client import Client
 from kvorum.wire import Method
 

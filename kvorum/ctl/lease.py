@@ -18,7 +18,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.channel import SUSPECT_SECONDS
 from kvorum.ctl import child_command, go_format
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings
+from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.ctl.parameter_types import Bytes
 from kvorum.ctl.printer import Printer
 from kvorum.recipes import Election, Lock, LockLost, NotLeading
 from kvorum.recipes.steps import is_outage

@@ -45,7 +45,7 @@ _SECTIONS = {
         "import": "files.import_keys",
     },
     "History": {
-        "history": "browse.history",
+        "history": "history.history",
         "diff": "undo.diff",
         "undo": "undo.undo",
         "compaction": "kv.compaction",

@@ -19,7 +19,8 @@ from kvorum._shared.cli.progress import StatusLine
 from kvorum.core.client_urls import Tls
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.flag_syntax import ListOption
-from kvorum.ctl.options import Bytes, Command, Duration, Endpoints, Settings, warn_if_given, with_settings
+from kvorum.ctl.options import Command, Settings, warn_if_given, with_settings
+from kvorum.ctl.parameter_types import Bytes, Duration, Endpoints
 from kvorum.migration.copier import Copier, Stop
 from kvorum.migration.etcd import Etcd
 from kvorum.migration.finish import NAMED_MAX, Report, finish

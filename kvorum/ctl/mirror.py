@@ -23,7 +23,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import Tls
 from kvorum.ctl import passwords
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Revision, Settings, with_settings
+from kvorum.ctl.options import Command, Settings, with_settings
+from kvorum.ctl.parameter_types import Revision
 from kvorum.ctl.protocols import Protocols
 from kvorum.recipes.steps import is_outage
 from kvorum.results import Event, PutEvent

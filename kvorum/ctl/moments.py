@@ -10,7 +10,7 @@ import click
 
 from kvorum._shared.cli import times
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Revision
+from kvorum.ctl.parameter_types import Revision
 from kvorum.overview.addresses import is_etcd
 from kvorum.recipes.steps import run
 from kvorum.sync.client import Client

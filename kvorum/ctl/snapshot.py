@@ -29,7 +29,8 @@ from kvorum.backup_agent.rotation import Rotation
 from kvorum.backup_agent.space import MemberSpace
 from kvorum.ctl.connections import asking
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Command, Duration, Group, Settings, with_settings
+from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.ctl.parameter_types import Duration
 from kvorum.ctl.printer import SnapshotStatus
 from kvorum.sync.client import Client
 

@@ -19,7 +19,8 @@ from kvorum import errors
 from kvorum.ctl import keyboard
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
-from kvorum.ctl.options import Command, Duration, Settings, is_given, with_settings
+from kvorum.ctl.options import Command, Settings, is_given, with_settings
+from kvorum.ctl.parameter_types import Duration
 from kvorum.overview.report import report
 from kvorum.overview.survey import CHANGES, Survey, Surveyor
 from kvorum.overview.tables import Table, View, view

@@ -17,7 +17,8 @@ from kvorum.ctl import archives, plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, announce
-from kvorum.ctl.options import Revision, Settings, with_settings
+from kvorum.ctl.options import Settings, with_settings
+from kvorum.ctl.parameter_types import Revision
 from kvorum.ctl.plans import Output, key_count, lease_name
 from kvorum.recipes.steps import run
 from kvorum.undo import Difference, Plan

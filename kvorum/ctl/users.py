@@ -12,7 +12,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum.ctl import go_format, passwords
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Bytes, Command, Group, Settings, with_settings
+from kvorum.ctl.options import Command, Group, Settings, with_settings
+from kvorum.ctl.parameter_types import Bytes
 from kvorum.ctl.printer import Printer
 from kvorum.ctl.snapshot import open_snapshot
 

@@ -21,7 +21,8 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import WatchOptions
 from kvorum.ctl import child_command, environment, go_format, txn_parser
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.options import Bytes, Command, Revision, Settings, warn_if_given, with_settings
+from kvorum.ctl.options import Command, Settings, warn_if_given, with_settings
+from kvorum.ctl.parameter_types import Bytes, Revision
 from kvorum.ctl.printer import Printer
 from kvorum.results import PutEvent, WatchResponse
 from kvorum.sync.client import Client

@@ -22,7 +22,7 @@ from kvorum.backup.point import ExactPoint, Target
 from kvorum.backup.retention import Retention
 from kvorum.backup.store import open_store
 from kvorum.backup.writer import Writer
-from kvorum.ctl import browse
+from kvorum.ctl import history as history_command
 from kvorum.ctl.main import cli
 from tests.backup.archived import Archived
 from tests.backup.damage import flip
@@ -76,7 +76,7 @@ def test_a_history_that_does_not_exist_is_named_as_the_cause(tmp_path, target):
 
 def test_the_start_of_a_history_is_not_called_the_start_of_the_archive():
     out = Mock(json=False)
-    listing = browse._Versions(out, limit=0, full=False)
+    listing = history_command._Versions(out, limit=0, full=False)
     listing.compact_revision = 1004
     listing.end(b"key", 0, has_archive=True)
     out.note.assert_called_once_with("this history of the archive begins at revision 1004, and has no older versions")

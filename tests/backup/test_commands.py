@@ -23,7 +23,7 @@ from kvorum.backup_agent.agent import Agent, Policy
 from kvorum.backup_agent.metrics import BackupMetrics
 from kvorum.ctl import backup_verify
 from kvorum.ctl.errors import Failure
-from kvorum.ctl.options import Duration
+from kvorum.ctl.parameter_types import Duration
 from tests.conftest import environment
 from tests.releases import archives
 from tests.timing import HANG_SECONDS

@@ -12,7 +12,7 @@ from kvorum._shared import durations
 from kvorum.ctl import go_format, txn_parser
 from kvorum.ctl.errors import Failure
 from kvorum.ctl.kv import operation
-from kvorum.ctl.options import Duration
+from kvorum.ctl.parameter_types import Duration
 
 
 @pytest.mark.parametrize(
