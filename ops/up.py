@@ -124,10 +124,10 @@ def up(base_port: int | None) -> int:
     print("To make kvorumctl use all three nodes, as the tutorial does, run this in each terminal:")
     print(f"  {export_line(base_port)}")
     print("Try next:", *suggestions(nodes[0]), sep="\n  ")
-    print("To see the keys, their history and the cluster in your browser:")
-    print(f"  .venv/bin/kvorumctl --endpoints={endpoints(base_port)} ui")
     print("To follow all changes, in a second terminal:")
     print(f"  .venv/bin/kvorumctl --endpoints={nodes[0].url(local.STEP_NATIVE)} watch --prefix ''")
+    print("To see the keys, their history and the cluster in your browser:")
+    print(f"  .venv/bin/kvorumctl --endpoints={endpoints(base_port)} ui")
     print("To stop the cluster and keep its data:\n  make down")
     if not is_compiled(nodes[0]):
         print("The nodes run interpreted. For full speed, compile them once (about 7 minutes of CPU time):")

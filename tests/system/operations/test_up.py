@@ -54,6 +54,7 @@ def test_up_starts_and_shows_a_cluster_and_down_stops_it_and_keeps_the_data(
     assert f"http://127.0.0.1:{ports.base + 5}/\n" in first.stdout.partition("status page")[2]
     endpoints = ",".join(f"127.0.0.1:{ports.base + step}" for step in (2, 22, 42))
     assert f"  export KVORUMCTL_ENDPOINTS={endpoints} BASE_PORT={ports.base}\n" in first.stdout
+    assert f"  .venv/bin/kvorumctl --endpoints={endpoints} ui\n" in first.stdout
     pid = json.loads((tmp_path / ".kvorum/pid").read_text())["pid"]
     assert first.stdout.endswith("\n  make compile\n")
     suggested = first.stdout.partition("Try next:")[2].partition("To follow")[0]
