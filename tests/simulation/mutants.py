@@ -372,7 +372,7 @@ MUTANTS = [
     _of(wrong_watches.CutsWithinARevision, Check.WATCH_EVENTS, _slow_watchers),
     _of(wrong_shells.GivesUpTheLogTooEarly, Check.LOG_COVERS_STORE, _lone_member),
     _of(wrong_shells.InstallsBeforeTheLogBeginsThere, Check.RELEASE_ON_DISK, _short_logs_on_slow_disks, first=38),
-    _of(wrong_shells.RepairsOnlyUnderALeader, Check.STORES_REPAIRED, _damaged_stores, seeds=10, first=5),
+    _of(wrong_shells.RepairsOnlyUnderALeader, Check.STORES_REPAIRED, _damaged_stores, seeds=30, first=17),
     _of(wrong_shells.GivesUpItsDamagedStore, Check.STORE_KEPT, _damaged_stores, seeds=5),
     _of(wrong_shells.AnswersOldSessions, Check.WRITES_RESUME, first=1),
     _of(wrong_shells.TakesPartWithoutItsLog, Check.LEADER_COMPLETE, _lost_disks, seeds=5, first=1),
