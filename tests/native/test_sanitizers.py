@@ -74,7 +74,7 @@ def sanitized(part: str) -> Path:
     return module
 
 
-def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
+def passes_its_tests(part: str, tests: list[str], marks: str, tmp_path: Path) -> None:
     """The extension `part` built with the sanitizers, and these tests once more, in a copy of what they need.
 
     Leaks are looked for by the fuzzer's target: Python has too many of its own.
@@ -98,7 +98,7 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     environment = os.environ | {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     paths = [f"tests/native/{name}" for name in tests]
-    command = [sys.executable, "-m", "pytest", "-q", "-m", "not soak", "-p", "no:cacheprovider", "--durations=8"]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", marks, "-p", "no:cacheprovider", "--durations=8"]
     command += ["--rootdir", str(tmp_path), *paths]
     check = f"import native._{part} as module; print(module.__file__)"
     found = subprocess.run([sys.executable, "-c", check], cwd=tmp_path, env=environment, capture_output=True, text=True)
@@ -108,12 +108,19 @@ def passes_its_tests(part: str, tests: list[str], tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
 
 
+@pytest.mark.parametrize(
+    "marks",
+    [
+        pytest.param("not soak and not integration", id="quick"),
+        pytest.param("not soak", id="all", marks=pytest.mark.soak),
+    ],
+)
 @pytest.mark.parametrize("suite", SUITES)
-def test_the_extension_passes_its_tests_under_sanitizers(tmp_path: Path, suite: str) -> None:
+def test_the_extension_passes_its_tests_under_sanitizers(tmp_path: Path, suite: str, marks: str) -> None:
     part, patterns = SUITES[suite]
     files = [sorted(path.name for path in Path(__file__).parent.glob(pattern)) for pattern in patterns]
     assert all(files)
-    passes_its_tests(part, [name for names in files for name in names], tmp_path)
+    passes_its_tests(part, [name for names in files for name in names], marks, tmp_path)
 
 
 def test_every_extension_is_sanitized() -> None:

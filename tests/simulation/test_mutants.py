@@ -30,7 +30,6 @@ FIXED = (
     "AnswersBeforeTheCommit",
     "ReadsWithoutAsking",
     "HasNoHighWaterMark",
-    "FoundsWithoutListening",
     "WaitsForLearners",
     "PassesOnLateReplies",
     "RefusesWhatItSent",
