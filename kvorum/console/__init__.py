@@ -8,3 +8,5 @@ tabs, and not on the rate of writes. Reads whose cost depends on the data go thr
 
 It needs the extra `ui`. Private (docs/python.md).
 """
+
+__all__: list[str] = []

@@ -4,3 +4,5 @@
 
 The plan of an import is in kvorum.undo.importing. Private (docs/python.md).
 """
+
+__all__: list[str] = []

@@ -1,7 +1,4 @@
-"""Reads the keys from the output of `consul kv export` and of `etcdctl get -w json`. Pure.
-
-Private (docs/python.md).
-"""
+"""Reads the keys from the output of `consul kv export` and of `etcdctl get -w json`. Pure."""
 
 from __future__ import annotations
 
@@ -9,8 +6,6 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar, from_base64
-
-__all__: list[str] = []
 
 
 class Entry(NamedTuple):

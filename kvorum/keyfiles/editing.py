@@ -1,7 +1,4 @@
-"""Saves an edited value, unless somebody else has changed the key since it was read.
-
-Private (docs/python.md).
-"""
+"""Saves an edited value, unless somebody else has changed the key since it was read."""
 
 from __future__ import annotations
 
@@ -10,8 +7,6 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo.results import name
-
-__all__: list[str] = []
 
 
 class Changed(errors.Refused):

@@ -1,7 +1,4 @@
-"""Streams the keys below a prefix, at one revision, as the text of a file.
-
-Private (docs/python.md).
-"""
+"""Streams the keys below a prefix, at one revision, as the text of a file."""
 
 from __future__ import annotations
 
@@ -13,8 +10,6 @@ from kvorum.core.interfaces import SyncClient
 from kvorum.keyfiles.writing import FORMATS
 from kvorum.recipes.steps import run
 from kvorum.undo.reading import Stream, newest
-
-__all__: list[str] = []
 
 
 class Export:

@@ -2,8 +2,6 @@
 
 The standard library decodes each scalar. Its parser of whole documents would lose the lines, the spelling of numbers,
 and duplicate keys. Pure.
-
-Private (docs/python.md).
 """
 
 from __future__ import annotations
@@ -12,8 +10,6 @@ import json
 import re
 
 from kvorum.keyfiles.tree import FileError, Items, Limits, Map, Node, Scalar
-
-__all__: list[str] = []
 
 _SPACE = re.compile(r"(?:[ \t\n]+|//[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 _LITERAL = re.compile(r"true|false|null|[-+]?[0-9][-+.0-9eE]*")

@@ -1,7 +1,4 @@
-"""Turns the bytes of a file into keys and values. It checks the whole file before it returns any. Pure.
-
-Private (docs/python.md).
-"""
+"""Turns the bytes of a file into keys and values. It checks the whole file before it returns any. Pure."""
 
 from __future__ import annotations
 
@@ -13,8 +10,6 @@ from kvorum._shared.printable import printable
 from kvorum.keyfiles import dumps, json_tree, tree, yaml_tree
 from kvorum.keyfiles.dumps import Entry
 from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar
-
-__all__: list[str] = []
 
 BYTES_MAX = 1 << 30
 """Of the file, and of its keys and values once the levels are joined and the aliases expanded."""

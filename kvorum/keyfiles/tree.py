@@ -1,14 +1,9 @@
-"""What the JSON and YAML parsers make of a file: a tree whose scalars are the text as it was typed. Pure.
-
-Private (docs/python.md).
-"""
+"""What the JSON and YAML parsers make of a file: a tree whose scalars are the text as it was typed. Pure."""
 
 from __future__ import annotations
 
 import base64
 from typing import NamedTuple
-
-__all__: list[str] = []
 
 DEPTH_MAX = 32
 NODES_MAX = 20_000_000

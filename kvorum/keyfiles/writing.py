@@ -1,8 +1,6 @@
 """Writes keys and values as JSON or YAML, one at a time. Each begins a line, so that a change makes a small diff.
 
 The YAML is written here, because PyYAML puts a multi-line value on one line if it has a tab or a trailing space. Pure.
-
-Private (docs/python.md).
 """
 
 from __future__ import annotations
@@ -14,8 +12,6 @@ from collections.abc import Iterable, Iterator
 
 from kvorum._shared.printable import printable
 from kvorum.keyfiles import tree
-
-__all__: list[str] = []
 
 Pairs = Iterable[tuple[bytes, bytes]]
 

@@ -1,7 +1,4 @@
-"""Parses YAML into a tree. It uses only PyYAML's events, so no scalar becomes a number, a boolean or a date. Pure.
-
-Private (docs/python.md).
-"""
+"""Parses YAML into a tree. It uses only PyYAML's events, so no scalar becomes a number, a boolean or a date. Pure."""
 
 from __future__ import annotations
 
@@ -14,8 +11,6 @@ import yaml
 
 from kvorum.keyfiles import tree
 from kvorum.keyfiles.tree import FileError, Items, Limits, Map, Node, Scalar
-
-__all__: list[str] = []
 
 ALIASED_NODES_MAX = 1_000_000
 """The keys and values that all aliases together may repeat."""
