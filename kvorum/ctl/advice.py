@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import sys
+from pathlib import Path
 
 import click
 
@@ -19,8 +20,17 @@ _CONNECTION = (
 
 def command(*words: str | bytes) -> str:
     """The command line for a shell. Settings from the environment still apply there, so they are not repeated."""
-    program = sys.argv[0] if sys.argv[0].endswith("kvorumctl") else "kvorumctl"
-    return " ".join(map(quoted, [program, *_connection_flags(), *words]))
+    return " ".join(map(quoted, [_program(), *_connection_flags(), *words]))
+
+
+def _program() -> str:
+    """It may not be in PATH. In a package, the launcher bin/kvorumctl runs the script libexec/kvorumctl."""
+    script = Path(sys.argv[0])
+    if script.name != "kvorumctl":
+        return "kvorumctl"
+    if script.parent.name == "libexec":
+        return str(script.parents[1] / "bin/kvorumctl")
+    return sys.argv[0]
 
 
 def _connection_flags() -> list[str]:
