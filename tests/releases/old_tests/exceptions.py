@@ -10,10 +10,11 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
-        ("0.5.0",),
+        ("0.3.0", "0.4.0", "0.5.0"),
         "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
         Reason.CORRECTED,
-        "A member's name got the error of a parser of numbers. An unknown name now lists the members.",
+        "A member's name got the error of a parser of numbers. An unknown name now lists the members. Before 0.5.0, "
+        "--auth-jwt-token and --cacert were also refused.",
         "no member has the name or ID",
     ),
     Excepted(
@@ -127,13 +128,6 @@ FAILING = (
         Reason.INTERNALS,
         "It calls kvorum.ctl.environment.unused() with a list of settings that lacks those for TLS.",
         "'ETCDCTL_CACERT' != 'ETCDCTL_TYPO'",
-    ),
-    Excepted(
-        ("0.3.0", "0.4.0"),
-        "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
-        Reason.CORRECTED,
-        "--auth-jwt-token and --cacert were refused. Now they work as in etcdctl.",
-        "- ! Error: --auth-jwt-token: kvorumctl logs in with --user and --password",
     ),
     Excepted(
         ("0.3.0",),
