@@ -99,6 +99,7 @@ class PlanFile:
     def __init__(self, path: str | os.PathLike[str] | None) -> None:
         self.path = "" if path is None else os.path.abspath(path)
         self.head: Head | None = None
+        self._saved_head: Head | None = None  # without the changes of record()
         with self._errors():
             if self.path:
                 _make_private(self.path)
@@ -118,7 +119,7 @@ class PlanFile:
         elif kind != [APPLICATION_ID, FORMAT]:
             raise UndoError(f"{self.path} is not an undo's state file of this release")
         for (text,) in db.execute("SELECT json FROM head").fetchall():
-            self.head = Head(**json.loads(text))
+            self.head = self._saved_head = Head(**json.loads(text))
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -137,7 +138,7 @@ class PlanFile:
         with self._errors(), self._db:
             for table in ("head", "keys", "contents"):
                 self._db.execute(f"DELETE FROM {table}")
-        self.head = None
+        self.head = self._saved_head = None
 
     def add(self, rows: Iterable[Row], values: Iterable[tuple[int, bytes]]) -> None:
         """Add to an incomplete plan. save() makes it durable."""
@@ -146,11 +147,12 @@ class PlanFile:
             self._db.executemany("INSERT INTO contents VALUES (?, ?)", values)
 
     def save(self, head: Head, rows: Iterable[Row] = ()) -> None:
-        """Replace the head and these rows."""
+        """Replace the head and these rows. A failure also rolls back the last record()."""
+        self.head = self._saved_head
         with self._errors(), self._db:
             self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
             self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
-        self.head = head
+        self.head = self._saved_head = head
 
     def update(self, rows: Iterable[Row] = (), **fields: Any) -> None:
         """Replace these rows and these fields of the head."""

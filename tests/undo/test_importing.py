@@ -114,3 +114,23 @@ def test_the_computed_size_of_a_write_is_that_of_protobuf():
         row = Row(1, key, "delete" if value is None else "update", revision, lease, False, 0, 0)
         size = len(batches.transaction([row], [value or b""]).payload)
         assert batches.request_bytes(key, value, revision, lease) == size
+
+
+def test_a_plan_continues_after_its_state_file_could_not_be_written(tmp_path):
+    world, values = World(operations=1), {b"a": b"1", b"b": b"1", b"c": b"1"}
+    with plan_of(world, Wanted(b"", values), tmp_path / "state") as plan:
+        database = plan._file._db
+
+        def fail_the_next_save(step, perform):
+            if is_write(step):
+                database.execute("CREATE TRIGGER fails BEFORE INSERT ON head BEGIN SELECT RAISE(ABORT, 'full'); END")
+            return perform()
+
+        world.intercept = fail_the_next_save
+        with pytest.raises(UndoError, match="full"):
+            world.apply(plan)
+        assert plan.in_doubt
+        database.execute("DROP TRIGGER fails")
+        world.intercept = lambda step, perform: perform()
+        world.apply(plan)
+    assert {key: (kv.value, kv.version) for key, kv in world.now.items()} == dict.fromkeys(values, (b"1", 1))
