@@ -1,8 +1,8 @@
 """The metrics that a client can request with Status, for `kvorumctl top`, `check health` and the status page.
 
     metrics of the node's processes ─┐
-    /proc, the disk, the clock      ─┼─▶ read() ──▶ StatusResponse.metrics
-    certificates, leases, strain    ─┘
+    cluster/runtime/node_facts.py   ─┼─▶ read() ──▶ StatusResponse.metrics
+    settings, leases, strain, clock ─┘
 
 The supervisor serves all metrics, but only on its HTTP port. With Status, a client of the native port needs no second
 address. Histogram buckets and labelled metrics are left out, so a response has about 100 numbers. They are read on
@@ -21,12 +21,11 @@ from cluster import version
 from cluster.apply.setup_facts import SetupFacts
 from cluster.apply.strain import LIMITS, Counts, Strain
 from cluster.config.node import NodeConfig
-from cluster.runtime import crash_loops, daily_snapshots, last_quorum, log, native_calls
+from cluster.runtime import last_quorum, log, native_calls, node_facts
 from cluster.runtime.metric_set import MetricSet, SeriesSpec
 from cluster.runtime.metrics import metric_sets, metrics_directory
-from cluster.runtime.usage import usage_of
+from cluster.runtime.node_facts import NodeFacts
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.filesystem import free_bytes
 from kvorum.errors import Code
 from kvorum.wire import Method
 from storage.keyspace import Keyspace
@@ -65,15 +64,16 @@ class Measurements:
         yield "kvorum_leases", float(len(self._keyspace.leases.granted))
         yield from self._from_metric_sets()
         yield from self._from_native_calls()
-        yield from self._from_processes()
-        for directory, path in (("data", self._config.data_dir), ("wal", self._config.wal_dir)):
-            yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(free_bytes(path))
-        for process in crash_loops.read(self._config.run_dir):
+        facts = node_facts.collect(self._pids(), self._config.run_dir, self._config.data_dir, self._config.wal_dir)
+        yield from _process_totals(facts)
+        for directory, disk in facts.disks.items():
+            yield f'kvorum_disk_free_bytes{{directory="{directory}"}}', float(disk.free_bytes)
+        for process in facts.crash_looping:
             yield f'kvorum_process_crash_looping{{process="{process}"}}', 1.0
         for member in last_quorum.second_cluster(self._config.run_dir):
             yield f"kvorum_second_cluster{{member={json.dumps(member)}}}", 1.0
-        yield from self._setup.read()
-        yield from daily_snapshots.read().items()
+        yield from self._setup.read(facts.loaded_files)
+        yield from facts.daily_snapshots.items()
         yield from ((f'kvorum_strain{{cause="{cause}"}}', value) for cause, value in self._strain.findings())
 
     @cached_property
@@ -108,15 +108,21 @@ class Measurements:
         yield "kvorum_native_call_duration_seconds_count", sum(sum(row[native_calls.LASTED]) for row in unary)
         yield "kvorum_native_call_duration_seconds_sum", sum(row[native_calls.SECONDS] for row in unary)
 
-    def _from_processes(self) -> Iterator[tuple[str, float]]:
+    def _pids(self) -> dict[str, int]:
+        """The running processes by name; empty if they are unknown."""
         try:
             with open(os.path.join(self._config.data_dir, "pids.json"), encoding="utf-8") as file:
-                pids = [pid for pid in json.load(file).values() if isinstance(pid, int) and pid]
+                return {name: pid for name, pid in json.load(file).items() if isinstance(pid, int) and pid}
         except (OSError, ValueError) as error:
             log.debug(f"cannot read the node's process IDs: {error}")
-            return
-        found = [usage_of(pid) for pid in pids]
-        yield "process_resident_memory_bytes", sum(each["memory"] for each in found)
-        if starts := [each["start"] for each in found if each["start"]]:
-            yield "process_start_time_seconds", min(starts)
-        yield "process_cpu_seconds_total", sum(each["cpu"] + each["ended_cpu"] for each in found)
+            return {}
+
+
+def _process_totals(facts: NodeFacts) -> Iterator[tuple[str, float]]:
+    if not facts.usage:
+        return
+    yield "process_resident_memory_bytes", facts.resident_bytes
+    starts = [process["start"] for process in facts.usage.values() if process["start"]]
+    if starts:
+        yield "process_start_time_seconds", min(starts)
+    yield "process_cpu_seconds_total", facts.cpu_seconds

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 
 from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.config import tokens
 from cluster.config.node import NodeConfig
-from cluster.runtime import loaded_files
+from cluster.runtime.loaded_files import Loaded
 
 
 class SetupFacts:
@@ -29,14 +29,14 @@ class SetupFacts:
         self._jwt = tokens.parse(config.auth_token)
         self._verifier = _verifier(self._jwt) if self._jwt and self._jwt.method else b""
 
-    def read(self) -> Iterator[tuple[str, float]]:
-        for one in loaded_files.read(self._config.run_dir):
-            file = f"file={_quoted(one.path)}"
-            if one.begins is not None and one.ends is not None:
-                yield f"kvorum_certificate_begins_seconds{{{file}}}", one.begins
-                yield f"kvorum_certificate_ends_seconds{{{file}}}", one.ends
-            if one.error:
-                yield f"kvorum_reload_failed{{{file},reason={_quoted(one.error)}}}", 1
+    def read(self, files: Iterable[Loaded]) -> Iterator[tuple[str, float]]:
+        for loaded in files:
+            file = f"file={_quoted(loaded.path)}"
+            if loaded.begins is not None and loaded.ends is not None:
+                yield f"kvorum_certificate_begins_seconds{{{file}}}", loaded.begins
+                yield f"kvorum_certificate_ends_seconds{{{file}}}", loaded.ends
+            if loaded.error:
+                yield f"kvorum_reload_failed{{{file},reason={_quoted(loaded.error)}}}", 1
         yield from self._settings
 
     @cached_property

@@ -72,7 +72,8 @@ def test_a_failed_reload_keeps_the_dates_of_what_is_loaded(member, port):
     renewed = issuing.renew(CA, LEAF.certificate, now=NOW, days=600)
     member.write(port, Pair(renewed.certificate, LEAF.key), CA.certificate)
     assert member.state() == (before, [f"{port}.key"])
-    found = problems(Survey(1, [seen(1, metrics=dict(SetupFacts(member.config).read()))]))
+    metrics = dict(SetupFacts(member.config).read(loaded_files.read(member.config.run_dir)))
+    found = problems(Survey(1, [seen(1, metrics=metrics)]))
     assert [one for one in found if f"reload has failed: key {member.directory}/{port}.key" in one.what]
     member.write(port, renewed, b"")
     assert member.state() == (before, [f"{port}-ca.pem"])
@@ -110,7 +111,7 @@ def test_the_cas_that_count(member, bundle, for_peers, for_clients):
 
 def test_settings_that_differ_are_named_without_their_secrets(tmp_path):
     def differing(*changes):
-        facts = [dict(SetupFacts(node.resolve(one, str(tmp_path))).read()) for one in changes]
+        facts = [dict(SetupFacts(node.resolve(one, str(tmp_path))).read([])) for one in changes]
         members = [seen(id, metrics=metrics) for id, metrics in enumerate([*facts, {}], 1)]  # the last is older
         return [one.what.removeprefix("The setting ") for one in problems(Survey(1, members))]
 

@@ -1,13 +1,12 @@
 """/metrics: all metrics of a node, in Prometheus's text format.
 
-The values come from the processes' metric sets (cluster/runtime/metrics.py), from /proc, and from the supervisor
-itself.
+The values come from the processes' metric sets (cluster/runtime/metrics.py), from cluster/runtime/node_facts.py, and
+from the supervisor itself.
 """
 
 from __future__ import annotations
 
 import os
-import shutil
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from prometheus_client import generate_latest
@@ -19,16 +18,16 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import origin
 from cluster.runtime import (
     call_counts,
-    crash_loops,
     daily_snapshots,
     health_checks,
     loaded_files,
     member_list,
     native_calls,
+    node_facts,
 )
 from cluster.runtime.metric_set import OWN, MetricSet
 from cluster.runtime.metrics import metric_sets, metrics_directory
-from cluster.runtime.usage import usage_of
+from cluster.runtime.node_facts import NodeFacts
 from cluster.supervisor.monitoring import call_metrics, tls
 from cluster.supervisor.monitoring.etcd_features import IdleMetrics, feature_gates
 
@@ -65,9 +64,16 @@ class NodeMetrics:
         counts: call_counts.Counts = {}
         for gateway in self._config.gateways:
             call_counts.add(counts, call_counts.read(call_counts.path(self._directory, gateway)))
+        pids = self._pids()
+        facts = node_facts.collect(pids, self._config.run_dir, self._config.data_dir, self._config.wal_dir)
         families = _Families()
-        for part in (self._from_metric_sets(), self._from_processes(), self._own(), call_metrics.families(counts)):
-            families += part
+        families += self._from_metric_sets()
+        families += self._from_processes(pids, facts)
+        families += self._crashes(facts)
+        families += self._disks(facts)
+        families += self._certificates(facts)
+        families += self._own(facts)
+        families += call_metrics.families(counts)
         # The library appends _total to counter names. etcd's counters without it are declared untyped and fixed here.
         text = generate_latest(families).replace(b" untyped\n", b" counter\n")
         native = call_metrics.native_by_method(native_calls.read(self._directory))
@@ -100,9 +106,8 @@ class NodeMetrics:
                 family.add_sample(f"{name}_sum", named, cells[at + len(bounds) + 1] if cells else 0.0)
         yield from families.values()
 
-    def _from_processes(self) -> Iterator[Metric]:
-        pids = self._pids()
-        usage = {name: usage_of(pid) for name, pid in pids.items()}
+    def _from_processes(self, pids: Mapping[str, int], facts: NodeFacts) -> Iterator[Metric]:
+        usage = facts.usage
         up = GaugeMetricFamily("kvorum_process_up", "1 if the process is running, otherwise 0.", labels=["process"])
         memory = GaugeMetricFamily(
             "kvorum_process_resident_memory_bytes",
@@ -119,25 +124,25 @@ class NodeMetrics:
             memory.add_metric([name], usage[name]["memory"])
             cpu.add_metric([name], usage[name]["cpu"])
         yield from (up, memory, cpu)
-        total_memory = sum(each["memory"] for each in usage.values())
         yield GaugeMetricFamily(
-            "process_resident_memory_bytes", "Resident memory of all processes of the node, in bytes.", total_memory
+            "process_resident_memory_bytes",
+            "Resident memory of all processes of the node, in bytes.",
+            facts.resident_bytes,
         )
         yield GaugeMetricFamily(
             "process_virtual_memory_bytes",
             "Virtual memory of all processes of the node, in bytes.",
-            sum(each["virtual"] for each in usage.values()),
+            facts.virtual_bytes,
         )
         yield GaugeMetricFamily(
             "process_virtual_memory_max_bytes",
             "Limit on the virtual memory of each process of the node, in bytes.",
             usage["supervisor"]["virtual_max"],
         )
-        total_cpu = sum(each["cpu"] + each["ended_cpu"] for each in usage.values())
         yield CounterMetricFamily(
             "process_cpu_seconds",
             "CPU time of all processes of the node, including exited ones, in seconds.",
-            total_cpu,
+            facts.cpu_seconds,
         )
         fullest = max(usage.values(), key=lambda each: each["fds"] / max(each["fds_max"], 1.0))
         for prefix, used, limit in (("process", "open_fds", "max_fds"), ("os", "fd_used", "fd_limit")):
@@ -159,7 +164,7 @@ class NodeMetrics:
         named.add_metric([self._config.name], usage["supervisor"]["start"])
         yield named
 
-    def _own(self) -> Iterator[Metric]:
+    def _crashes(self, facts: NodeFacts) -> Iterator[Metric]:
         restarts = CounterMetricFamily(
             "kvorum_supervisor_restarts",
             "Number of times that the supervisor has restarted the process.",
@@ -168,23 +173,24 @@ class NodeMetrics:
         looping = GaugeMetricFamily(
             "kvorum_process_crash_looping", "1 if the process is in a crash loop, otherwise 0.", labels=["process"]
         )
-        crashing = crash_loops.read(self._config.run_dir)
         for name, count in self._restarts().items():
             restarts.add_metric([name], count)
-            looping.add_metric([name], float(name in crashing))
+            looping.add_metric([name], float(name in facts.crash_looping))
         yield from (restarts, looping)
+
+    def _disks(self, facts: NodeFacts) -> Iterator[Metric]:
         free = GaugeMetricFamily(
             "kvorum_disk_free_bytes", "Free bytes on the file system that holds the directory.", labels=["directory"]
         )
         size = GaugeMetricFamily(
             "kvorum_disk_size_bytes", "Size in bytes of the file system that holds the directory.", labels=["directory"]
         )
-        data, wal = self._config.data_dir, self._config.wal_dir
-        disks = {"data": data} if os.stat(data).st_dev == os.stat(wal).st_dev else {"data": data, "wal": wal}
-        for directory, path in disks.items():
-            disk = shutil.disk_usage(path)
-            free.add_metric([directory], disk.free)
-            size.add_metric([directory], disk.total)
+        for directory, disk in facts.distinct_disks.items():
+            free.add_metric([directory], disk.free_bytes)
+            size.add_metric([directory], disk.size_bytes)
+        yield from (free, size)
+
+    def _certificates(self, facts: NodeFacts) -> Iterator[Metric]:
         begins = GaugeMetricFamily(
             "kvorum_certificate_begins_seconds",
             "Start of the validity of the file's certificate that expires first, in seconds since the Unix epoch.",
@@ -200,13 +206,15 @@ class NodeMetrics:
             "1 if a file with certificates, keys or revocations cannot be loaded as it is now, otherwise 0.",
             labels=["file"],
         )
-        for one in loaded_files.merged([*loaded_files.read(self._config.run_dir), *tls.loaded(self._config)]):
-            failed.add_metric([one.path], float(bool(one.error)))
-            if one.begins is not None and one.ends is not None:
-                begins.add_metric([one.path], one.begins)
-                ends.add_metric([one.path], one.ends)
-        yield from (free, size, begins, ends, failed)
-        daily = daily_snapshots.read()
+        for loaded in loaded_files.merged([*facts.loaded_files, *tls.loaded(self._config)]):
+            failed.add_metric([loaded.path], float(bool(loaded.error)))
+            if loaded.begins is not None and loaded.ends is not None:
+                begins.add_metric([loaded.path], loaded.begins)
+                ends.add_metric([loaded.path], loaded.ends)
+        yield from (begins, ends, failed)
+
+    def _own(self, facts: NodeFacts) -> Iterator[Metric]:
+        daily = facts.daily_snapshots
         for name, help in daily_snapshots.HELP.items():
             yield GaugeMetricFamily(name, f"{help} Absent unless kvorum-backup.timer is enabled.", daily.get(name))
         members = GaugeMetricFamily(
