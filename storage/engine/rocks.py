@@ -467,7 +467,7 @@ def _opened(path: Path, act: Callable[[], T]) -> T:
     try:
         return _translated(act)
     except StoreDamaged as damage:
-        if ".sst" in str(damage):
+        if damage.is_in_table:
             raise
         manifests = " or ".join(sorted(file.name for file in path.glob("MANIFEST-*"))) or "MANIFEST"
         raise StoreDamaged(f"{damage} ({path}/CURRENT or {manifests})") from damage

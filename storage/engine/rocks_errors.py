@@ -16,6 +16,11 @@ class StoreDamaged(OSError):
     """A file of the store is missing, truncated, or has wrong content. The text names the file, except for the
     content of a blob file (storage.engine.blob_files.located)."""
 
+    @property
+    def is_in_table(self) -> bool:
+        """Whether the damaged file is a table. RocksDB says so only in its text, which a recorded report also has."""
+        return ".sst" in str(self)
+
 
 def translated(error: Exception) -> OSError:
     """Translate an exception of rocksdict. A full disk gets its errno, because the disk is not broken then."""

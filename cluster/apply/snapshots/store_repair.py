@@ -82,7 +82,7 @@ class StoreRepair:
             self._relapse_until = time.monotonic() + RELAPSE_SECONDS
         else:
             self._relapse.unlink(missing_ok=True)
-        self.may_compact = not _names_table(health.damage)
+        self.may_compact = not self._knows_damaged_table()
         self._metrics.store_rebuilding.set(float(bool(health.damage or self._rebuilt_at)))
         if not self._relapse.exists():
             try:
@@ -140,11 +140,14 @@ class StoreRepair:
 
     def interrupted(self, found: StoreDamaged) -> None:
         """Record damage that ends this process. Raises OSError."""
-        if not self.health.damage or (_names_table(str(found)) and not _names_table(self.health.damage)):
+        if not self.health.damage or (found.is_in_table and not self._knows_damaged_table()):
             self._record(found)  # the next process must know of a damaged table
         elif time.monotonic() < self._relapse_until:
             self._relapse.touch()
         log.warn(f"restarting apply, which cannot continue after this error: {found}")
+
+    def _knows_damaged_table(self) -> bool:
+        return StoreDamaged(self.health.damage).is_in_table
 
     def _record(self, found: StoreDamaged) -> str:
         found = blob_files.located(self._store, found, LOCATE_SECONDS)
@@ -173,9 +176,3 @@ class StoreRepair:
             damage.remove_aside(self._store)
         except OSError as error:
             log.warn(f"cannot delete a damaged store: {error}")
-
-
-def _names_table(report: str) -> bool:
-    """Whether the damage is in a table file. RocksDB says so only in its message, which is also what the note on disk
-    keeps."""
-    return ".sst" in report
