@@ -1,4 +1,4 @@
-"""A gRPC connection with the interface of kvorum.transport.Socket.
+"""A gRPC connection with the interface of kvorum._sockets.Socket.
 
 Like ZeroMQ's I/O thread, its thread responds to pings and notices the connection's end while the program does something
 else. It connects once. The thread ends with the connection, or when the socket is closed or collected. A forked child

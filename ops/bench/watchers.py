@@ -25,7 +25,7 @@ from typing import Any
 
 import zmq
 
-from kvorum import Client, KvorumError, transport
+from kvorum import Client, KvorumError, _sockets
 from kvorum.core.watch import Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
@@ -169,7 +169,7 @@ class WatchClients:
 
 def main() -> None:
     spec = json.loads(sys.argv[1])
-    transport._context().set(zmq.MAX_SOCKETS, 10 * spec["watchers"] + 100)
+    _sockets._context().set(zmq.MAX_SOCKETS, 10 * spec["watchers"] + 100)
     clients = WatchClients(keep_times=spec["rate"] > 0)
     endpoints, count = spec["endpoints"], spec["watchers"]
     options = {} if spec["broadcasts"] else {"progress_notify": True}  # such a watch stays on its stream

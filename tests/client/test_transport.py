@@ -1,4 +1,4 @@
-"""libzmq's traps with full queues (kvorum.transport). Each test has a process of its own, which a failure would
+"""libzmq's traps with full queues (kvorum._sockets). Each test has a process of its own, which a failure would
 abort."""
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ COUNT = 20_000
 BEGINNING = f"""
 import time
 import zmq
-from kvorum.transport import SubSocket
+from kvorum._sockets import SubSocket
 
 publisher = zmq.Context().socket(zmq.XPUB)
 publisher.setsockopt(zmq.SNDHWM, 0)
