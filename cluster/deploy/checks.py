@@ -144,7 +144,9 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
         ports -= set(machine.facts.etcd.ports)
     if (busy := sorted(ports & set(system.busy_ports))) and not machine.facts.unit().running:
         yield f"{alias}: another program listens on port {', '.join(map(str, busy))}; `ss -ltnp` shows which"
-    if site.keyring.is_restoring and machine.facts.files.get(PREPARED, "").startswith(site.keyring.recovery.id):
+    if site.keyring.has_unfinished_restore and machine.facts.files.get(PREPARED, "").startswith(
+        site.keyring.recovery.id
+    ):
         return  # its data is ready, and a refusal in the middle of a switch would only prolong the outage
 
     quota = settings.text_of(machine.settings.get("quota-backend-bytes"))

@@ -25,7 +25,8 @@ from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
 
 def credentials(site: Site) -> Iterator[Keep]:
     inventory, keyring = site.inventory, site.keyring
-    tls, keys = Domain(site, CLIENTS_CA), CurveKeys(site)
+    tls = Domain(site, CLIENTS_CA)
+    keys = CurveKeys(site)
     wanted = {"root", *inventory.users}
     if inventory.monitoring:
         wanted.add(PROMETHEUS)
@@ -33,24 +34,44 @@ def credentials(site: Site) -> Iterator[Keep]:
         site.note(f"{name} is not in kvorum_users, but keeps its access; docs/deploy.md says how to remove a user")
     for name in sorted(wanted | keyring.clients):
         directory = f"clients/{name}"
-        files = dict(_tls(site, tls, name)) if tls.machines else {}
-        if name != PROMETHEUS:
-            if keys.machines:
-                files["cluster.key"] = keys.for_clients
-                if not public_key(keyring.get(f"{directory}/client.key_secret")):
-                    files["client.key_secret"] = curve.generate(name)[1]
-            is_empty = not (site.holders or site.is_recovered or site.is_restoring)  # a backup brings its own users
-            is_new = name not in site.view.users if site.view else is_empty
-            is_managed = name in inventory.users or (name == "root" and not keyring.record.cluster)
-            if is_new and is_managed and not keyring.password(name):
-                files["password"] = random_text() + "\n"
-        changed = {file: text for file, text in files.items() if text != keyring.get(f"{directory}/{file}")}
-        if not changed and name != PROMETHEUS and site.view and keyring.record.cluster:  # it names the other files
-            text = _environment(site, name)
-            changed = {"env": text} if text != keyring.get(f"{directory}/env") else {}
+        changed = _changed_files(site, tls, keys, name)
         if changed:
             paths = {f"{directory}/{file}": text for file, text in changed.items()}
             yield Keep("", f"write {', '.join(changed)} in {keyring.path(directory)}", paths)
+
+
+def _changed_files(site: Site, tls: Domain, keys: CurveKeys, name: str) -> dict[str, str]:
+    """What this round writes into the user's directory, by file name."""
+    keyring = site.keyring
+    files = dict(_tls(site, tls, name)) if tls.machines else {}
+    if name == PROMETHEUS:
+        return _without_unchanged(keyring, name, files)
+    if keys.machines:
+        files["cluster.key"] = keys.for_clients
+        if not public_key(keyring.get(f"clients/{name}/client.key_secret")):
+            files["client.key_secret"] = curve.generate(name)[1]
+    if _needs_password(site, name):
+        files["password"] = random_text() + "\n"
+    if changed := _without_unchanged(keyring, name, files):
+        return changed  # env names these files, so it follows in a later round
+    if site.view and keyring.record.cluster:
+        return _without_unchanged(keyring, name, {"env": _environment(site, name)})
+    return {}
+
+
+def _without_unchanged(keyring: Keyring, name: str, files: dict[str, str]) -> dict[str, str]:
+    return {file: text for file, text in files.items() if text != keyring.get(f"clients/{name}/{file}")}
+
+
+def _needs_password(site: Site, name: str) -> bool:
+    """Only a user that the playbook is going to create gets one."""
+    is_managed = name in site.inventory.users or (name == "root" and not site.keyring.record.cluster)
+    if not is_managed or site.keyring.password(name):
+        return False
+    if site.view:
+        return name not in site.view.users
+    may_have_users = bool(site.holders) or site.is_cluster_replaced or site.expects_restored_data
+    return not may_have_users
 
 
 def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:

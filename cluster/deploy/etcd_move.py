@@ -35,7 +35,7 @@ def has_stopped(facts: Mapping[str, Facts]) -> bool:
 def check(site: Site) -> None:
     """Every member of etcd must be one that the playbook can stop. Raises Refusal."""
     inventory, found = site.inventory, members(site.facts)
-    if site.keyring.record.cluster or (site.holders and not site.keyring.is_restoring):
+    if site.keyring.record.cluster or (site.holders and not site.keyring.has_unfinished_restore):
         raise Refusal(
             "a move from etcd founds a cluster, but this inventory has one. To replace its data, use RESTORE with a "
             "snapshot of etcd"

@@ -159,7 +159,8 @@ class Keyring:
         return {name: json.dumps(dataclasses.asdict(recovery), indent=2) + "\n"}
 
     @property
-    def is_restoring(self) -> bool:
+    def has_unfinished_restore(self) -> bool:
+        """Whether recovery.json records a restore or a move from etcd that is not marked as done."""
         return self.recovery.source is not None and not self.recovery.done
 
     def generations(self, secret: str) -> list[int]:

@@ -95,7 +95,7 @@ def _note_ignored_backup(site: Site) -> None:
 
 
 def _is_recovering(site: Site) -> bool:
-    return site.is_recovered and not site.keyring.recovery.done
+    return site.is_cluster_replaced and not site.keyring.recovery.done
 
 
 def _may_recover(machine: Machine) -> bool:
@@ -133,7 +133,7 @@ def founders(site: Site) -> str:
 
 
 def found(site: Site) -> Iterator[Step]:
-    if site.keyring.record.cluster or site.view or site.is_recovered:
+    if site.keyring.record.cluster or site.view or site.is_cluster_replaced:
         return
     members = founders(site)
     if site.holders:  # the founders are settled
@@ -163,7 +163,7 @@ def complete_founding(site: Site) -> Iterator[Step]:
     if not site.view.auth and _needs_auth(site):
         yield SetUser(caller.alias, "set up the user root", "root", keyring.password("root"), ())
         yield EnableAuth(caller.alias, "enable authentication")
-        if not keyring.is_restoring:
+        if not keyring.has_unfinished_restore:
             yield Greet(caller.alias, "show a put and a get")
     elif keyring.record.cluster != (cluster := caller.facts.data.cluster):  # a restore can change the ID, too
         yield Keep("", f"record cluster {cluster}", keyring.recorded(replace(keyring.record, cluster=cluster)))
@@ -172,7 +172,7 @@ def complete_founding(site: Site) -> Iterator[Step]:
 def _needs_auth(site: Site) -> bool:
     """A backup without authentication, as from etcd, must not open a secure cluster to all its users. But the holders
     of the operator's own certificates may have no users."""
-    if not site.keyring.is_restoring:
+    if not site.keyring.has_unfinished_restore:
         return not site.keyring.record.cluster
     return bool(site.keyring.password("root")) and not Domain(site, CLIENTS_CA).supplied
 
@@ -193,7 +193,7 @@ def _revive(site: Site, machine: Machine) -> Step:
     """Without a quorum, the members must first respond: they know whether one can return."""
     is_running = machine.facts.unit().running
     quorum = bool(site.view or machine.facts.alone or not site.keyring.record.cluster)
-    remedy = upgrades.way_back(site) if site.view or site.keyring.is_restoring else situations.way_back(site)
+    remedy = upgrades.way_back(site) if site.view or site.keyring.has_unfinished_restore else situations.way_back(site)
     if _reasons(site, machine):
         return replace(_restart(site, machine), quorum=quorum, remedy=remedy)
     says = f"{'wait for' if is_running else 'start'} {machine.name}"

@@ -86,7 +86,7 @@ def requested(site: Site) -> Iterator[Keep]:
     if inventory.rotate and site.unreachable:  # it may not have finished the last rotation
         raise Refusal(f"a rotation cannot begin while {site.unreachable[0].alias} is unreachable")
     newest = {secret: max(keyring.generations(secret), default=0) for secret in (CLIENTS_CA, CURVE)}
-    if "ca" in inventory.rotate and (site.holders or site.is_restoring):
+    if "ca" in inventory.rotate and (site.holders or site.expects_restored_data):
         managed = [one for one in (peers, clients) if one.active and not one.supplied]
         if not managed:
             raise Refusal("ROTATE=ca: the playbook manages no CA of this cluster; see docs/deploy.md for your own")

@@ -38,7 +38,7 @@ def of(site: Site) -> Phase:
     recorded = site.keyring.recovery
     if recorded.source is None:  # there is none, or it is a survivor's
         # Until a survivor continues alone, the old cluster can still return. A run without the option lets it.
-        if recorded.id and not site.is_recovered and site.inventory.recovery == recorded.request:
+        if recorded.id and not site.is_cluster_replaced and site.inventory.recovery == recorded.request:
             return Phase.SWITCHING
         return Phase.NONE
     if _may_have_served(site):
@@ -64,7 +64,7 @@ def _begins_again(site: Site) -> bool:
     """Whether the command of the recorded recovery, given once more, means a new one."""
     inventory, recorded = site.inventory, site.keyring.recovery
     if inventory.survivor:  # the survivor's cluster has lost its majority too
-        return site.is_recovered and not site.view
+        return site.is_cluster_replaced and not site.view
     has_other_hosts = recorded.founders != members.founders(site)  # an unfinished restore cannot continue with them
     if inventory.from_etcd:  # etcd's data is outdated as soon as kvorum has served
         return has_other_hosts and not _may_have_served(site)

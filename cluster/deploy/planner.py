@@ -216,7 +216,7 @@ def _conclude(site: Site) -> None:
                 f"the old and the new {what} are both valid. Give the clients their new files from "
                 f"{keyring.path('clients')}, then run with RETIRE=yes"
             )
-    for host in (host for host in site.unreachable if host.alias not in site.absent and site.is_recovered):
+    for host in (host for host in site.unreachable if host.alias not in site.absent and site.is_cluster_replaced):
         site.note(f"{host.alias} is not a member since {keyring.recovery.request}: replace it in the inventory")
     if len(site.members) % 2 == 0:
         site.note(f"{len(site.members)} members tolerate no more failures than {len(site.members) - 1}")

@@ -93,7 +93,7 @@ def finish(site: Site) -> Iterator[Keep]:
     """Record that a recovery is done. A later run with CONFIRM, and without a recovery, frees its guarded archives."""
     recorded = site.keyring.recovery
     has_former_data = any(machine.is_former for machine in site.machines)
-    if not recorded.done and site.view and site.is_recovered and not has_former_data:
+    if not recorded.done and site.view and site.is_cluster_replaced and not has_former_data:
         says = f"record that {recorded.request} has taken effect"
         # A survivor raises its own revision, which may not have been known, and does so again after an interruption.
         revision = recorded.revision if recorded.source else max(recorded.revision, site.revision)

@@ -54,7 +54,7 @@ def _is_displaced(site: Site, phase: Phase) -> bool:
 
 def _check_leftovers(site: Site) -> None:
     keyring = site.keyring
-    if keyring.recovery.id and not site.is_recovered and len(site.members) == 1:
+    if keyring.recovery.id and not site.is_cluster_replaced and len(site.members) == 1:
         # A survivor serves alone, but lacks its mark. If others joined it now, the recovery could never be completed.
         raise Refusal(
             f"a recovery is unfinished. Continue it with:\n{commands.resume(site.inventory, keyring.recovery)}"

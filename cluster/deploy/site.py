@@ -17,7 +17,7 @@ from cluster.deploy import settings
 from cluster.deploy.codec import as_bytes
 from cluster.deploy.facts import CONFIG, HOME, RECOVERED, Facts, Member, View
 from cluster.deploy.inventory import Host, Inventory
-from cluster.deploy.keyring import Keyring
+from cluster.deploy.keyring import Keyring, Recovery
 from cluster.deploy.run import Run
 from cluster.deploy.settings import Settings, Value, host_of, listed
 from cluster.deploy.steps import Refusal
@@ -177,36 +177,25 @@ class Site:
         hosts = sorted(inventory.hosts, key=lambda host: host.alias)
         self.unreachable = [host for host in hosts if facts[host.alias].unreachable]
         reachable = [host for host in hosts if host not in self.unreachable]
-        is_preparing = not run.chosen or run.chosen == keyring.prepared.id
-        self.is_restoring = keyring.is_restoring or (bool(inventory.restore or inventory.from_etcd) and is_preparing)
-        """Whether the cluster is about to get its data from a backup or from etcd, or has just got it. Like
-        `is_recovered`, it decides how the hosts are read, so the round's phase (phases.py) depends on it."""
-        self.model = _model([(host, facts[host.alias]) for host in reachable], self.is_restoring)
-        model = settings.parse(settings.own_part(facts[self.model].files[CONFIG])) if self.model else None
         seen = [facts[host.alias] for host in reachable]
-        recovery = keyring.recovery
-        marks = [one.files.get(RECOVERED, "").strip() for one in seen]
-        self.is_recovered = bool(recovery.id and (recovery.id in marks or recovery.done or recovery.source))
-        """Whether the recorded recovery has replaced the cluster, or is doing so. A survivor must first continue
-        alone."""
-        self.mark = recovery.id if self.is_recovered else recovery.previous
+
+        # These facts decide how the hosts are read. The round's phase (phases.py) is derived from the result.
+        self.expects_restored_data = keyring.has_unfinished_restore or self._asks_for_restore()
+        """Whether the cluster is about to get its data from a backup or from etcd, or has just got it."""
+        self.is_cluster_replaced = _is_cluster_replaced(keyring.recovery, seen)
+        """Whether the recorded recovery has replaced the cluster, or is doing so. It stays true afterwards."""
+        self.mark = keyring.recovery.id if self.is_cluster_replaced else keyring.recovery.previous
         """That of the hosts of the present cluster, or "" if it has never been recovered."""
-        marked = [one for one, mark in zip(seen, marks, strict=True) if mark == self.mark]
-        listed = {member.id for one in marked if one.view for member in one.view.members}
-        former = [one for one in seen if self.mark and one.data and one not in marked and one.data.member not in listed]
+
+        self.model = _model([(host, facts[host.alias]) for host in reachable], self.expects_restored_data)
+        model = self._model_settings()
+        former = _with_former_data(seen, self.mark)
         self.machines = [Machine(host, facts[host.alias], model, facts[host.alias] in former) for host in reachable]
-        self.revision = max((known.revision for one in seen for known in (one.view, one.alone) if known), default=0)
+        self.revision = _highest_revision(seen)
         """The highest that a running member reports."""
         self._check_distinct()
 
-        voters = [one for one in self.machines if one.facts.view and one.facts.view.members]
-        leaders = [one for one in voters if self.leads(one)]
-        if len({one.facts.view.members for one in leaders if one.facts.view}) > 1:
-            raise Refusal(
-                f"{' and '.join(one.alias for one in leaders)} each lead a cluster with other members. Stop the "
-                "members that were replaced, or run this again if the membership has just changed"
-            )
-        self.caller = min(voters, key=lambda one: not self.leads(one), default=None)
+        self.caller = self._choose_caller()
         """The member that is asked to change the cluster: the leader, if it is in the inventory."""
         self.view: View | None = self.caller.facts.view if self.caller else None
         self.members = self.view.members if self.view else ()
@@ -214,6 +203,31 @@ class Site:
         """The members of the unreachable hosts, by alias."""
         self.strangers = self._match()
         """The members that the inventory does not name."""
+
+    def _asks_for_restore(self) -> bool:
+        """Whether the run names a backup or etcd, and has chosen either no recovery yet or the prepared one."""
+        if not self.inventory.restore and not self.inventory.from_etcd:
+            return False
+        return not self.run.chosen or self.run.chosen == self.keyring.prepared.id
+
+    def _model_settings(self) -> Settings | None:
+        if not self.model:
+            return None
+        text = self.facts[self.model].files[CONFIG]
+        return settings.parse(settings.own_part(text))
+
+    def _choose_caller(self) -> Machine | None:
+        """Raises Refusal if leaders disagree about the members."""
+        voters = [machine for machine in self.machines if machine.facts.view and machine.facts.view.members]
+        leaders = [voter for voter in voters if self.leads(voter)]
+        member_lists = {leader.facts.view.members for leader in leaders if leader.facts.view}
+        if len(member_lists) > 1:
+            raise Refusal(
+                f"{' and '.join(leader.alias for leader in leaders)} each lead a cluster with other members. Stop the "
+                "members that were replaced, or run this again if the membership has just changed"
+            )
+        candidates = leaders or voters
+        return candidates[0] if candidates else None
 
     def _check_distinct(self) -> None:
         for what, counts in (
@@ -281,7 +295,36 @@ class Site:
             self.notes.append(text)
 
 
-def _model(hosts: list[tuple[Host, Facts]], is_restoring: bool) -> str:
+def _mark_of(facts: Facts) -> str:
+    return facts.files.get(RECOVERED, "").strip()
+
+
+def _is_cluster_replaced(recovery: Recovery, seen: list[Facts]) -> bool:
+    """A restore counts as soon as it is recorded. A survivor must first continue alone, which marks its host."""
+    if not recovery.id:
+        return False
+    if recovery.done or recovery.source:
+        return True
+    return any(_mark_of(facts) == recovery.id for facts in seen)
+
+
+def _with_former_data(seen: list[Facts], mark: str) -> list[Facts]:
+    """The hosts that have data, but neither the present cluster's mark nor a place in its member list."""
+    if not mark:
+        return []
+    views = [facts.view for facts in seen if facts.view and _mark_of(facts) == mark]
+    member_ids = {member.id for view in views for member in view.members}
+    unmarked = [facts for facts in seen if _mark_of(facts) != mark]
+    return [facts for facts in unmarked if facts.data and facts.data.member not in member_ids]
+
+
+def _highest_revision(seen: list[Facts]) -> int:
+    revisions = [facts.view.revision for facts in seen if facts.view]
+    revisions += [facts.alone.revision for facts in seen if facts.alone]
+    return max(revisions, default=0)
+
+
+def _model(hosts: list[tuple[Host, Facts]], expects_restored_data: bool) -> str:
     """The alias of the member that new ones copy their settings from, or "". In a restore, it needs no data."""
     for host, facts in sorted(hosts, key=lambda each: each[1].view is None):
         with contextlib.suppress(ValueError):  # Machine reports it
@@ -289,6 +332,6 @@ def _model(hosts: list[tuple[Host, Facts]], is_restoring: bool) -> str:
             settings.parse(settings.own_part(text))
             if facts.data and facts.data.member and settings.data_dir(settings.parse(text)) == facts.data.path:
                 return host.alias
-            if is_restoring and not facts.data and {"name", "listen-peer-urls"} <= settings.parse(text).keys():
+            if expects_restored_data and not facts.data and {"name", "listen-peer-urls"} <= settings.parse(text).keys():
                 return host.alias
     return ""

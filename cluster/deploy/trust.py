@@ -125,6 +125,18 @@ def is_due(site: Site, chain: str) -> bool:
     return is_old and _renewal_due(first.pem, site.now)
 
 
+@dataclass(frozen=True)
+class _Installed:
+    """What a machine has in a certificate file and its key file. Either may be empty or damaged."""
+
+    chain: str
+    key: str
+    where: str
+    """The certificate's path and machine, for messages."""
+    host: str
+    """The advertised host, which the certificate must name."""
+
+
 class Domain:
     """The certificates that depend on one CA: those of the peers, or those of the client port and its clients."""
 
@@ -208,46 +220,90 @@ class Domain:
         return all(parsed(chain) and (self.ca == CLIENTS_CA or self.is_accepted(chain)) for chain in chains)
 
     def _certificate(self, machine: Machine, prefix: str) -> tuple[str, str] | None:
-        site, chain, key = self.site, machine.file(f"{prefix}cert-file"), machine.file(f"{prefix}key-file")
-        where = f"{machine.path(f'{prefix}cert-file')} on {machine.alias}"
-        host = settings.host_of(machine.peer_urls[0] if self.ca == PEER_CA else machine.client_url)
-        if own := machine.host.supplied.get(self.ca):
-            first = parsed(own.certificate)[0]
-            if not first.starts <= site.now < first.ends or not reading.covers(first.pem, host):
-                raise Refusal(f"your certificate for {where} has expired, is not valid yet, or does not name {host}")
-            if is_due(site, own.certificate):
-                site.note(f"your certificate for {where} expires in {_days(site, own.certificate)} days: renew it")
-            return (own.certificate, own.key) if self.ca == CLIENTS_CA or self.is_accepted(own.certificate) else None
+        """The certificate and the key to install, or None if the files stay as they are. Raises Refusal."""
+        installed = _Installed(
+            chain=machine.file(f"{prefix}cert-file"),
+            key=machine.file(f"{prefix}key-file"),
+            where=f"{machine.path(f'{prefix}cert-file')} on {machine.alias}",
+            host=settings.host_of(machine.peer_urls[0] if self.ca == PEER_CA else machine.client_url),
+        )
+        if self.ca in machine.host.supplied:
+            return self._supplied_certificate(machine, installed)
 
-        signers = [one for ca in _BUNDLES for one in reversed(authorities(site, ca).values()) if one.key]
-        wanted = next((one for one in self.active[:1] if one.key and self.is_accepted(one.chain)), None)
-        usual = next((one for one in signers if any(map(one.has_signed, self.served))), None)
-        issuer = (wanted or usual) if self.retired else (usual or wanted)
-        is_usable = is_pair(chain, key)
-        if machine not in self.holders and is_usable:
-            is_valid = reading.covers(as_bytes(chain), host) and not is_due(site, chain)
-            if not issuer or (issuer.has_signed(chain) and (is_valid or not issuer.can_extend(chain))):
+        accepted = self._accepted_authority()
+        serving = self._signer_of(self.served)
+        issuer = (accepted or serving) if self.retired else (serving or accepted)
+        if not is_pair(installed.chain, installed.key):
+            return self._new_certificate(machine, installed, issuer)
+        if machine not in self.holders:
+            if issuer is None or self._can_join_with(installed, issuer):
                 return None
-            is_usable = False
-        if not is_usable:
-            if issuer is None and not any(one.key for one in self.active[:1]):
-                raise Refusal(f"{where} is needed, but {self.advice}")
-            name, hosts = self._common_name(machine), self._hosts(machine, host)
-            return issuer.issue(site, name, hosts, chain, key) if issuer else None
+            return self._new_certificate(machine, installed, issuer)
+        if self.retired and accepted and not accepted.has_signed(installed.chain):
+            return accepted.issue(self.site, "", (), installed.chain, installed.key)
+        return self._renewed_certificate(machine, installed)
 
-        if self.retired and wanted and not wanted.has_signed(chain):
-            return wanted.issue(site, "", (), chain, key)
-        first = parsed(chain)[0]
-        signer = next((one for one in signers if one.has_signed(chain)), None)
-        missing = [name for name in machine.host.certificate_names if name not in first.hosts]
-        if signer is None and (missing or is_due(site, chain)):
+    def _accepted_authority(self) -> Authority | None:
+        """The oldest active CA, if it can sign and all members trust it."""
+        if not self.active:
+            return None
+        oldest = self.active[0]
+        return oldest if oldest.key and self.is_accepted(oldest.chain) else None
+
+    def _signer_of(self, chains: list[str]) -> Authority | None:
+        """A CA of either domain that has signed one of `chains`, and whose key is at hand."""
+        for ca in _BUNDLES:
+            for authority in reversed(authorities(self.site, ca).values()):
+                if authority.key and any(authority.has_signed(chain) for chain in chains):
+                    return authority
+        return None
+
+    def _supplied_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
+        site = self.site
+        where, host = installed.where, installed.host
+        own = machine.host.supplied[self.ca]
+        leaf = parsed(own.certificate)[0]
+        if not leaf.starts <= site.now < leaf.ends or not reading.covers(leaf.pem, host):
+            raise Refusal(f"your certificate for {where} has expired, is not valid yet, or does not name {host}")
+        if is_due(site, own.certificate):
+            site.note(f"your certificate for {where} expires in {_days(site, own.certificate)} days: renew it")
+        if self.ca == CLIENTS_CA or self.is_accepted(own.certificate):
+            return own.certificate, own.key
+        return None
+
+    def _can_join_with(self, installed: _Installed, issuer: Authority) -> bool:
+        """Whether a host that is not a member yet keeps the certificate that it has."""
+        chain = installed.chain
+        is_valid = reading.covers(as_bytes(chain), installed.host) and not is_due(self.site, chain)
+        return issuer.has_signed(chain) and (is_valid or not issuer.can_extend(chain))
+
+    def _new_certificate(
+        self, machine: Machine, installed: _Installed, issuer: Authority | None
+    ) -> tuple[str, str] | None:
+        if issuer is None:
+            if self.active and self.active[0].key:
+                return None  # rule 2: the members have yet to trust the CA
+            raise Refusal(f"{installed.where} is needed, but {self.advice}")
+        hosts = self._hosts(machine, installed.host)
+        return issuer.issue(self.site, self._common_name(machine), hosts, installed.chain, installed.key)
+
+    def _renewed_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
+        """A certificate from the same CA, if the installed one lacks a name or expires soon."""
+        site = self.site
+        chain, key = installed.chain, installed.key
+        leaf = parsed(chain)[0]
+        signer = self._signer_of([chain])
+        missing = [name for name in machine.host.certificate_names if name not in leaf.hosts]
+        if not missing and not is_due(site, chain):
+            return None
+        if signer is None:
             fault = f"lacks {missing[0]}" if missing else f"expires in {_days(site, chain)} days"
-            site.note(f"{where} {fault}, but {self.advice}")
-        elif signer and missing:
-            return signer.issue(
-                site, first.common_name or self._common_name(machine), (*first.hosts, *missing), chain, key
-            )
-        elif signer and is_due(site, chain) and signer.can_extend(chain):
+            site.note(f"{installed.where} {fault}, but {self.advice}")
+            return None
+        if missing:
+            name = leaf.common_name or self._common_name(machine)
+            return signer.issue(site, name, (*leaf.hosts, *missing), chain, key)
+        if signer.can_extend(chain):
             return signer.issue(site, "", (), chain, key)
         return None
 
