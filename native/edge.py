@@ -134,6 +134,10 @@ class Batch(NamedTuple):
 class TlsError(Exception):
     """A certificate, key, CA or CRL is missing, unreadable or does not match the others. Nothing has changed."""
 
+    def has_errno(self, code: int) -> bool:
+        """Whether this error of the operating system is the cause. The C library reports it only in its text."""
+        return os.strerror(code) in str(self)
+
 
 def record(kind: int, call: int, payload: bytes = b"", *, status: int = 0, method: int = 0) -> bytes:
     """One record for deliver(): edge.h lists the kinds."""

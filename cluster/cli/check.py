@@ -8,6 +8,7 @@ WAL and the store.
 from __future__ import annotations
 
 import contextlib
+import errno
 import importlib
 import json
 import os
@@ -16,6 +17,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 from cluster.apply.auth.jwt_tokens import JwtTokens
 from cluster.certificates import reading
@@ -32,7 +34,7 @@ from cluster.datadir.observation import observe_node
 from cluster.datadir.restore import space
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
-from cluster.runtime.exits import Exit
+from cluster.runtime.exits import Exit, errno_of
 from cluster.startup import certificates, service, setting_warnings
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
@@ -44,14 +46,14 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
     check = _Check(config)
     check.warnings += [*notes, *setting_warnings.find(config)]
     if refusal := exposure.refusal(config):
-        check.errors.append(refusal)
+        check.fail(refusal)
     check.addresses()
     user = _user(config, file)
     for module in ("jwt", "encodings.idna"):  # the user may have no access to this installation
         importlib.import_module(module)
     with _rights_of(user):
         if service.is_within(file, service.SETTINGS) and not os.access(file, os.R_OK, effective_ids=True):
-            check.errors.append(f"{file}: Permission denied")
+            check.errors.append(_Error(f"{file}: Permission denied", is_denied=True))
         check.directories()
         check.backup()
         check.space()
@@ -60,19 +62,28 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
     for warning in dict.fromkeys(check.warnings):
         print(f"kvorum: warning: {warning}", file=sys.stderr)
     for error in dict.fromkeys(check.errors):
-        who = f" (for the node's user, {user.pw_name})" if user and "Permission denied" in error else ""
-        print(f"kvorum: {error}{who}", file=sys.stderr)
+        who = f" (for the node's user, {user.pw_name})" if user and error.is_denied else ""
+        print(f"kvorum: {error.text}{who}", file=sys.stderr)
     if check.errors:
         return Exit.USAGE
     print(f"the configuration of {config.name} is valid")
     return 0
 
 
+class _Error(NamedTuple):
+    text: str
+    is_denied: bool = False
+    """The cause is a missing permission, so it matters as which user the check ran."""
+
+
 class _Check:
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
-        self.errors: list[str] = []
+        self.errors: list[_Error] = []
         self.warnings: list[str] = []
+
+    def fail(self, text: str, cause: Exception | None = None) -> None:
+        self.errors.append(_Error(text, is_denied=errno_of(cause) == errno.EACCES))
 
     def addresses(self) -> None:
         """A port that is in use is only a warning: its user may be what the node is going to replace."""
@@ -91,12 +102,12 @@ class _Check:
             problem = f"cannot listen on {url} (--{setting})"
             if path := listeners.path(url):
                 if not service.is_within(path, service.RUNTIME) and not os.path.isdir(os.path.dirname(path) or "."):
-                    self.errors.append(f"{problem}: its directory does not exist")
+                    self.fail(f"{problem}: its directory does not exist")
                 continue
             try:
                 listeners.bound(f"{url.rpartition(':')[0]}:0").close()
             except OSError as error:
-                self.errors.append(f"{problem}: {error.strerror}")
+                self.fail(f"{problem}: {error.strerror}", error)
             port = listeners.host_and_port(url)[1]
             if port in used and setting not in config.movable_ports:
                 self.warnings.append(f"another process listens on port {port} (--{setting})")
@@ -111,13 +122,13 @@ class _Check:
             if config.log_rotation is None:
                 errors.append(self._writable("log-outputs", output))
             elif problem := self._writable("log-outputs", output, makes_parents=True):
-                self.warnings.append(f"{problem}; the log goes to stderr")
+                self.warnings.append(f"{problem.text}; the log goes to stderr")
         self.errors += filter(None, errors)
         if not errors[0] and not _is_left_to_systemd(config.data_dir):
             try:
                 data_dir.inspect(config)
             except UnusableDataDir as unusable:
-                self.errors.append(str(unusable))
+                self.fail(str(unusable), unusable)
 
     def backup(self) -> None:
         """A bucket is not contacted."""
@@ -130,7 +141,7 @@ class _Check:
                 if path and not is_bucket(path):
                     os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
             except OSError as error:
-                self.errors.append(f"cannot read {path} (--{setting}): {error.strerror}")
+                self.fail(f"cannot read {path} (--{setting}): {error.strerror}", error)
 
     def space(self) -> None:
         """For --initial-backup a shortage is only a warning: the member may find its cluster running."""
@@ -139,28 +150,30 @@ class _Check:
         if action is Action.IMPORT and not self.errors:
             shortage = space.forecast(config, Path(config.data_dir, files.ETCD_DATABASE))
             if shortage:
-                self.errors.append(f"cannot import etcd's data: {shortage}")
+                self.fail(f"cannot import etcd's data: {shortage}")
         elif action is Action.RESTORE and os.path.isfile(config.initial_backup):
             shortage = space.forecast(config, Path(config.initial_backup))
             if shortage:
                 self.warnings.append(f"cannot restore {config.initial_backup}: {shortage}")
 
-    def _writable(self, setting: str, path: str, *, is_directory: bool = False, makes_parents: bool = False) -> str:
-        """Why the node cannot write or create `path`; "" if it can."""
+    def _writable(
+        self, setting: str, path: str, *, is_directory: bool = False, makes_parents: bool = False
+    ) -> _Error | None:
+        """Why the node cannot write or create `path`; None if it can."""
         if _is_left_to_systemd(path):
-            return ""
+            return None
         path = os.path.abspath(path)
         nearest = next(str(one) for one in (Path(path), *Path(path).parents) if os.path.lexists(one))
         problem = f"cannot write {path} (--{setting})"
         if os.path.isdir(nearest) != (is_directory or nearest != path):
-            return f"{problem}: {nearest} is {'a' if os.path.isdir(nearest) else 'not a'} directory"
+            return _Error(f"{problem}: {nearest} is {'a' if os.path.isdir(nearest) else 'not a'} directory")
         if not os.access(nearest, os.W_OK | (os.X_OK if os.path.isdir(nearest) else 0), effective_ids=True):
-            return f"{problem}: Permission denied at {nearest}"
+            return _Error(f"{problem}: Permission denied at {nearest}", is_denied=True)
         parent = os.path.dirname(path)
         is_made_first = makes_parents or (setting == "audit-log" and service.is_within(self._config.data_dir, parent))
         if not is_directory and nearest not in (path, parent) and not is_made_first:
-            return f"{problem}: its directory does not exist"
-        return ""
+            return _Error(f"{problem}: its directory does not exist")
+        return None
 
     def tls(self) -> None:
         config, peers = self._config, self._config.peer_tls
@@ -174,7 +187,7 @@ class _Check:
             hosts = _hosts([*config.initial_peer_urls_text.split(","), *own, *config.listen_peers])
             chain = Path(peers.certificate).read_bytes()
             if hosts and not any(_covers(chain, host) for host in hosts):
-                self.errors.append(f"{peers.certificate} is not valid for {' or '.join(hosts)}, this member's address")
+                self.fail(f"{peers.certificate} is not valid for {' or '.join(hosts)}, this member's address")
         outgoing = peers._replace(certificate=peers.client_certificate, key=peers.client_key)
         if outgoing.certificate and outgoing != peers:
             self._loads(outgoing)
@@ -189,7 +202,7 @@ class _Check:
             with contextlib.closing(Edge([])) as front:
                 certificates.load(front, tls)
         except TlsError as error:
-            self.errors.append(f"TLS: {error}")
+            self.errors.append(_Error(f"TLS: {error}", is_denied=error.has_errno(errno.EACCES)))
             return False
         try:
             self._examine(tls)
@@ -209,40 +222,41 @@ class _Check:
                 what = f"{tls.certificate if certificate in chain else tls.ca}: the certificate {certificate.subject!r}"
                 if certificate.ends < now:
                     ended = time.strftime("%F %T UTC", time.gmtime(certificate.ends))
-                    self.errors.append(f"{what} expired on {ended}")
+                    self.fail(f"{what} expired on {ended}")
                 elif certificate.starts > now:
-                    self.errors.append(f"{what} is not valid yet; check this machine's clock")
+                    self.fail(f"{what} is not valid yet; check this machine's clock")
         if trusted and all(one.ends < now for one in trusted):
-            self.errors.append(f"{tls.ca}: every CA in it has expired")
+            self.fail(f"{tls.ca}: every CA in it has expired")
         if is_for_peers and trusted and path[-1] not in trusted:
-            self.errors.append(f"{tls.certificate} is not signed by a CA in {tls.ca}, so the members would refuse it")
+            self.fail(f"{tls.certificate} is not signed by a CA in {tls.ca}, so the members would refuse it")
         config = self._config
         is_served = tls.certificate == config.peer_tls.certificate and any(
             map(listeners.encrypted, config.listen_peers)
         )
         if (is_served or not is_for_peers) and not chain[0].serves:
-            self.errors.append(f"{tls.certificate} is not valid for server use")
+            self.fail(f"{tls.certificate} is not valid for server use")
         if is_for_peers and tls.certificate == config.peer_tls.client_certificate and trusted and not chain[0].connects:
-            self.errors.append(f"{tls.certificate} is not valid for client use, which a member needs to connect")
+            self.fail(f"{tls.certificate} is not valid for client use, which a member needs to connect")
 
     def keys(self) -> None:
         config = self._config
         if config.curve and not config.curve.is_node_key:
             try:
-                if failure := ClientKeys(config.curve).own.failure:  # of the next key in a rotation
-                    self.errors.append(failure)
+                own = ClientKeys(config.curve).own
+                if own.failure:  # of the next key in a rotation
+                    self.errors.append(_Error(own.failure, is_denied=own.failure_errno == errno.EACCES))
             except OSError as error:
-                self.errors.append(str(error))
+                self.fail(str(error), error)
         if jwt := tokens.parse(config.auth_token):
             try:
                 JwtTokens(jwt)
             except (OSError, ValueError) as unusable:
-                self.errors.append(f"--auth-token: {unusable}")
+                self.fail(f"--auth-token: {unusable}", unusable)
         if config.root_password_file:
             try:
                 root_password.read(config.root_password_file)
             except ConfigError as unusable:
-                self.errors.append(str(unusable))
+                self.fail(str(unusable), unusable)
 
 
 def _hosts(urls: Sequence[str]) -> list[str]:

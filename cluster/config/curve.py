@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from cluster.config.settings import ConfigError
 from cluster.config.values import Get
+from cluster.runtime.exits import errno_of
 
 PUBLIC, SECRET = ".key", ".key_secret"
 """The extensions of key files."""
@@ -103,6 +104,8 @@ class ClusterKeys:
         """The current key, and during a rotation the next one."""
         self.failure = ""
         """Why the last `refresh` could not use a file; "" if it could."""
+        self.failure_errno: int | None = None
+        """Set if an error of the operating system has caused `failure`."""
         self.refresh()
 
     @property
@@ -112,17 +115,20 @@ class ClusterKeys:
     def refresh(self) -> None:
         # The next key is read first. In the other order, a rename between the two reads would hide it from both.
         upcoming, failure = self.pairs[1:], ""
+        self.failure_errno = None
         try:
             upcoming = (read_pair(self._path + NEXT),)
         except OSError as error:
             if os.path.lexists(self._path + NEXT):
                 failure = str(error)
+                self.failure_errno = errno_of(error)
             else:
                 upcoming = ()
         try:
             self.pairs = (read_pair(self._path), *upcoming)
         except OSError as error:
             failure = str(error)
+            self.failure_errno = errno_of(error)
         self.failure = failure
 
 

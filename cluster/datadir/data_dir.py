@@ -215,7 +215,7 @@ def inspect(config: NodeConfig) -> NodeConfig:
 def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeConfig:
     """The settings with the identity in the directory, once etcd's files there are checked. Raises UnusableDataDir."""
     if decision.action is Action.REFUSE:
-        raise UnusableDataDir(decision.code, decision.reason)
+        raise UnusableDataDir(decision.code, decision.reason) from seen.failure
     if decision.action is Action.IMPORT:
         return _adopted(seen, config)
     if decision.owner is None:

@@ -106,7 +106,9 @@ def observe(data_dir: str, wal_dir: str, named_entries: Collection[str] = ()) ->
     except UnusableDataDir as unusable:
         return Observation(data_dir, wal_dir, failure=unusable)
     except OSError as error:
-        return Observation(data_dir, wal_dir, failure=cannot_use(error.filename or data_dir, error))
+        failure = cannot_use(error.filename or data_dir, error)
+        failure.__cause__ = error
+        return Observation(data_dir, wal_dir, failure=failure)
 
 
 def observe_node(config: NodeConfig) -> Observation:

@@ -66,13 +66,20 @@ _LASTING = frozenset(
 """Errors of the operating system that only a person can correct."""
 
 
+def errno_of(error: BaseException | None) -> int | None:
+    """The number of the first error of the operating system among `error` and its causes."""
+    while error is not None:
+        if isinstance(error, OSError) and error.errno:
+            return error.errno
+        error = error.__cause__
+    return None
+
+
 def exit_for_setting(error: BaseException) -> Exit:
     """The exit code if what a setting names cannot be used. It depends on the first error of the operating system
     among `error` and its causes. Without one, the setting or the content of its file is invalid."""
-    cause: BaseException | None = error
-    while cause is not None and not (isinstance(cause, OSError) and cause.errno):
-        cause = cause.__cause__
-    if cause is None or cause.errno in _LASTING:
+    code = errno_of(error)
+    if code is None or code in _LASTING:
         return Exit.USAGE
     return Exit.UNAVAILABLE
 

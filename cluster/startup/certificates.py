@@ -81,8 +81,9 @@ def main(argv: Sequence[str]) -> int:
             load(front, peers._replace(certificate=peers.client_certificate, key=peers.client_key))
     except (TlsError, OSError) as error:
         log.final_error(f"TLS: {error}")
-        # The edge's errors have only a text. A missing file may still be mounted or issued.
-        return Exit.UNAVAILABLE if os.strerror(errno.ENOENT) in str(error) else exit_for_setting(error)
+        if isinstance(error, TlsError) and error.has_errno(errno.ENOENT):
+            return Exit.UNAVAILABLE  # a missing file may still be mounted or issued
+        return exit_for_setting(error)
     finally:
         front.close()
     return 0
