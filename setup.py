@@ -110,7 +110,7 @@ SUMMARY = "a replicated key-value and coordination store with etcd's API"
 CTL = "kvorumctl = kvorum.ctl.main:main"
 SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
-    *("*.md", "LICENSE", "docs/*.*", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
+    *("*.md", "LICENSE", "docs/**/*.md", "docs/*/*.png", "docs/*/*.svg", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
     "ops/kvorum.toml",
     *("ops/grafana/*.*", "ops/grafana/provisioning/*/*.*"),
     *("ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),

@@ -8,7 +8,7 @@
 
 `kvorum.client` is the synchronous client and `kvorum.aio.client` the asyncio one. kvorum.errors has the errors,
 kvorum.txn the operations and comparisons of transactions, and kvorum.recipes locks, elections and more.
-docs/python.md is the guide, and says what is public. The docstrings are the reference.
+docs/develop/python.md is the guide, and docs/reference/python.md says what is public. The docstrings are the reference.
 
 The package has five layers. Imports go only down, and the server uses only the lowest two (tests/test_layout.py).
 

@@ -1,4 +1,4 @@
-"""Keeps the old names of renamed attributes, arguments and modules working. docs/python.md lists them.
+"""Keeps the old names of renamed attributes, arguments and modules working. docs/reference/python.md lists them.
 
 Each use gives a DeprecationWarning that names the replacement. The warning is attributed to the first frame outside
 kvorum, so it shows the line that must change. As in the standard library, that frame is importlib's for a module that

@@ -9,7 +9,7 @@ key would become another key; and it takes five times as long for a large respon
 
 Pure. The cost is linear in the number of bytes, even if they arrive one by one.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

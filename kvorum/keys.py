@@ -62,9 +62,9 @@ class Curve(NamedTuple):
 
 
 class Referral(NamedTuple):
-    """The end of an error text that tells a local client how to connect (docs/protocol.md). `endpoint` is the native
-    address of member `member_id`, or "" for the address that the client has dialed. `key_file` is "" if the client
-    needs no node key."""
+    """The end of an error text that tells a local client how to connect (docs/internals/protocol.md). `endpoint` is the
+    native address of member `member_id`, or "" for the address that the client has dialed. `key_file` is "" if the
+    client needs no node key."""
 
     endpoint: str = ""
     member_id: int = 0

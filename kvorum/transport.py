@@ -3,7 +3,7 @@
     Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
     between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@
 `length` is that of the payload alone, so a record takes 16 + length bytes. The caller chooses `id` for each call or
 stream, and the response has the same id. `status` is 0 in requests and a gRPC code in replies. If the status is 0, the
 payload is the method's etcd v3 message, encoded with protobuf (etcd.proto); if not, it is the error's text in UTF-8.
-docs/protocol.md describes the whole protocol. Pure.
+docs/internals/protocol.md describes the whole protocol. Pure.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ and take seconds to process."""
 
 
 class Kind(IntEnum):
-    """What a record is: a call, its reply, a token, or a part of a stream (docs/protocol.md)."""
+    """What a record is: a call, its reply, a token, or a part of a stream (docs/internals/protocol.md)."""
 
     CALL = 0
     REPLY = 1

@@ -73,7 +73,7 @@ class OtherFormat(Damaged):
 
 
 class Header(NamedTuple):
-    """A segment's header; the fields are described in docs/formats.md."""
+    """A segment's header; the fields are described in docs/internals/formats.md."""
 
     cluster_id: int
     member_id: int

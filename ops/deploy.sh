@@ -1,12 +1,12 @@
 #!/bin/sh
-# Run the playbook of ops/ansible/ (docs/deploy.md). `make deploy` installs Ansible, and then runs this.
+# Run the playbook of ops/ansible/ (docs/install/deploy.md). `make deploy` installs Ansible, and then runs this.
 #
 #   ops/deploy.sh INVENTORY [OPTION...]   the options are ansible-playbook's
 #   ops/deploy.sh --lint                  run ansible-lint
 #
 # $PACKAGE names an archive or a Debian package, as FILE or FILE@sha256:CHECKSUM, or is `previous`. Without it, the
 # archive of this clone is built.
-# $REMOVE, $RESTORE and the other options of docs/deploy.md become the variables kvorum_remove and so on.
+# $REMOVE, $RESTORE and the other options of docs/install/deploy.md become the variables kvorum_remove and so on.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 fail() { echo "kvorum: $*" >&2; exit 1; }
@@ -24,7 +24,7 @@ if [ "${1:-}" = --lint ]; then
     exec ansible-lint --offline --strict -q < /dev/null
 fi
 
-[ -n "${1:-}" ] || fail "name the hosts: make deploy INVENTORY=hosts.yml (see docs/deploy.md)"
+[ -n "${1:-}" ] || fail "name the hosts: make deploy INVENTORY=hosts.yml (see docs/install/deploy.md)"
 [ -e "$1" ] || fail "the inventory $1 does not exist"
 inventory=$1
 shift

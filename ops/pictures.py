@@ -38,11 +38,11 @@ def main() -> None:
         page = chromium.new_page(viewport={"width": 1100, "height": 610})
         page.goto(f"{url}history?prefix=shop/")
         page.wait_for_selector(".changes")
-        page.screenshot(path=DOCS / "console.png")
+        page.screenshot(path=DOCS / "start/console.png")
         page.set_viewport_size({"width": 1100, "height": 480})
         page.goto(f"http://{cluster.members[0].address['metrics']}/")
         page.wait_for_timeout(3000)  # rates need a second survey
-        page.screenshot(path=DOCS / "status-page.png")
+        page.screenshot(path=DOCS / "operate/status-page.png")
 
 
 if __name__ == "__main__":

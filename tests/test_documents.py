@@ -1,5 +1,5 @@
 """Links in Markdown files, and repository paths in documents, comments and messages, lead somewhere. So do the
-functions and classes that docs/architecture.md names."""
+functions and classes that docs/internals/architecture.md names."""
 
 from __future__ import annotations
 
@@ -111,7 +111,7 @@ def undefined_names(root: Path, markdown: str) -> list[str]:
 
 def test_markdown_links_and_anchors_exist() -> None:
     pages = {path: text for path, text in texts().items() if path.suffix == ".md"}
-    assert ROOT / "docs/install.md" in pages
+    assert ROOT / "docs/install/server.md" in pages
     broken = [f"{page.relative_to(ROOT)}: {link}" for page, text in pages.items() for link in broken_links(page, text)]
     assert not broken, "\n".join(broken)
 
@@ -131,7 +131,7 @@ def test_the_architecture_names_real_functions() -> None:
     steps = re.split(r"^\d+\. ", manual.section("A tour of the code"), flags=re.M)[1:]
     assert steps
     assert all(DEFINITION.search(step) for step in steps)
-    assert undefined_names(ROOT, texts()[ROOT / "docs/architecture.md"]) == []
+    assert undefined_names(ROOT, texts()[ROOT / "docs/internals/architecture.md"]) == []
 
 
 def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
@@ -145,7 +145,7 @@ def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     index = ROOT / "docs/README.md"
     listed = {(index.parent / link).resolve() for link in LINK.findall(texts()[index])}
-    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/*.md")} - listed == {index}
+    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - listed == {index}
 
 
 def test_the_readme_is_short() -> None:

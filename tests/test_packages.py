@@ -73,14 +73,14 @@ def test_the_version_is_written_in_one_place() -> None:
     sources = [path for folder in FOLDERS for path in (ROOT / folder).rglob("*.py")]
     sources += [ROOT / "setup.py", ROOT / "pyproject.toml", ROOT / "ops/client/setup.py", *ROOT.glob("ops/*.sh")]
     assert [path for path in sources if f'"{kvorum.__version__}"' in path.read_text()] == [ROOT / "kvorum/__init__.py"]
-    for page in (ROOT / "README.md", *ROOT.glob("docs/*.md")):
+    for page in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")):
         assert not re.search(r"kvorum(_server)?[-_]\d+\.\d+", page.read_text()), f"{page} has a version in a file name"
 
 
 def test_the_links_of_the_installed_manual_work(packages: dict[str, Path]) -> None:
     """Only those to the folders of the source code lead nowhere."""
     manual = packages["client"] / "share/doc/kvorum"
-    assert {page.name for page in (*ROOT.glob("*.md"), *ROOT.glob("docs/*.md"))} <= {
+    assert {page.name for page in (*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md"))} <= {
         page.name for page in manual.rglob("*.md")
     }
     for page in manual.rglob("*.md"):

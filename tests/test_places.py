@@ -158,10 +158,10 @@ def test_systemd_does_not_restart_after_final_exit_codes() -> None:
 
 
 def test_every_kind_of_log_record_can_be_dumped_and_is_on_the_page() -> None:
-    """native/src/wal/wal.h, native/segments.py and docs/formats.md."""
+    """native/src/wal/wal.h, native/segments.py and docs/internals/formats.md."""
     header = (ROOT / "native/src/wal/wal.h").read_text().partition("enum wal_type {")[2].partition("}")[0]
     kinds = {int(number) for number in re.findall(r"WAL_\w+ = (\d+)", header)}
-    table = (ROOT / "docs/formats.md").read_text().partition("| type | payload |")[2]
+    table = (ROOT / "docs/internals/formats.md").read_text().partition("| type | payload |")[2]
     assert kinds
     assert {int(row) for row in re.findall(r"(?m)^\| (\d+) \w", table)} == kinds
     reserved = {segments.lib.WAL_MEMBERSHIP}  # no version has written it yet

@@ -12,7 +12,7 @@ from ops import references
 @pytest.mark.parametrize("name", references.PAGES)
 def test_the_page_is_current(name: str) -> None:
     committed = (references.DOCS / name).read_text(encoding="utf-8")
-    assert committed == references.PAGES[name](), f"docs/{name} is out of date: run `make docs`"
+    assert committed == references.PAGES[name](), f"docs/reference/{name} is out of date: run `make docs`"
 
 
 def test_the_command_reference_has_nested_commands_and_lists_global_flags_once() -> None:

@@ -1,4 +1,5 @@
-"""Serves Changes and RevisionTime (docs/protocol.md), and delays the sweep for the clients that follow the feed.
+"""Serves Changes and RevisionTime (docs/internals/protocol.md), and delays the sweep for the clients that follow the
+feed.
 
 Both are linearizable reads, so a member that lags or is cut off gives no response, and never an incomplete one.
 

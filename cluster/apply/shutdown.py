@@ -22,7 +22,7 @@ from kvorum.wire import Kind
 from storage.keyspace import Keyspace
 
 LEAVING = wire.encode(0, Kind.REPLY, 0, 0, b"")
-"""The record that announces the shutdown (docs/protocol.md)."""
+"""The record that announces the shutdown (docs/internals/protocol.md)."""
 QUIET_TICKS = 2
 
 

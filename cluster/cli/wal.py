@@ -3,7 +3,7 @@
     verify    one line for each file, and one for each corruption; exits with code 65 (Exit.DAMAGED) if there is any
     dump      one line for each record, in the order in which they were written; then the damage, as verify does
 
-Both accept the WAL directory, or the data directory that contains it. docs/formats.md explains the fields.
+Both accept the WAL directory, or the data directory that contains it. docs/internals/formats.md explains the fields.
 """
 
 from __future__ import annotations

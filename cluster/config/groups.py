@@ -1,4 +1,4 @@
-"""The groups in which `kvorum node --help` and docs/configuration.md list the settings."""
+"""The groups in which `kvorum node --help` and docs/reference/configuration.md list the settings."""
 
 from __future__ import annotations
 

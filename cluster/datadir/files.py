@@ -1,4 +1,4 @@
-"""The one table of the files in a data directory. docs/formats.md describes their content.
+"""The one table of the files in a data directory. docs/internals/formats.md describes their content.
 
 A new file needs a row here. The row says what the file means in a directory without a member, and which clean-up
 removes it. Any other entry is a *bystander*, which is tolerated and never changed, or suggests a wrong --data-dir.

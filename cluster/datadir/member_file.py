@@ -16,7 +16,7 @@ from storage import formats
 
 
 class Identity(NamedTuple):
-    """The fields of member.json (docs/formats.md). One that an earlier release has omitted is None."""
+    """The fields of member.json (docs/internals/formats.md). One that an earlier release has omitted is None."""
 
     cluster_id: int
     member_id: int

@@ -1,4 +1,4 @@
-"""The decisions of the playbook in ops/ansible/ (docs/deploy.md).
+"""The decisions of the playbook in ops/ansible/ (docs/install/deploy.md).
 
     inventory ─────────┐
     the run so far ────┤

@@ -31,7 +31,9 @@ def credentials(site: Site) -> Iterator[Keep]:
     if inventory.monitoring:
         wanted.add(PROMETHEUS)
     for name in sorted(keyring.clients - wanted - {PROMETHEUS}):
-        site.note(f"{name} is not in kvorum_users, but keeps its access; docs/deploy.md says how to remove a user")
+        site.note(
+            f"{name} is not in kvorum_users, but keeps its access; docs/install/deploy.md says how to remove a user"
+        )
     for name in sorted(wanted | keyring.clients):
         directory = f"clients/{name}"
         changed = _changed_files(site, tls, keys, name)

@@ -76,7 +76,7 @@ def _check_identity(site: Site) -> None:
         raise Refusal(
             f"this cluster was deployed with a secrets directory, but {directory} is missing or incomplete. Get it "
             "from whoever has it, or set kvorum_secrets to its place. If it is lost for good, run with TAKE_OVER=yes "
-            "(docs/deploy.md)"
+            "(docs/install/deploy.md)"
         )
     if own.id and clusters and own.cluster not in clusters.values() and own.id not in managers:
         raise Refusal(f"{directory} belongs to another cluster than {', '.join(clusters)}: set kvorum_secrets")

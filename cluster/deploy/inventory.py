@@ -1,4 +1,4 @@
-"""What the operator asks for: validates the groups and variables of an inventory (docs/deploy.md). Pure."""
+"""What the operator asks for: validates the groups and variables of an inventory (docs/install/deploy.md). Pure."""
 
 from __future__ import annotations
 
@@ -354,7 +354,7 @@ def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
         if not etcd_settings.is_known(name):
             raise Refusal(f"{where}: no such setting{etcd_settings.suggestion(name)}")
         if name in _MANAGED:
-            raise Refusal(f"{where}: the playbook manages this setting; docs/deploy.md lists the variables")
+            raise Refusal(f"{where}: the playbook manages this setting; docs/install/deploy.md lists the variables")
         is_list = isinstance(value, list) and all(isinstance(item, str) for item in value)
         if not is_list and not isinstance(value, str | int):
             raise Refusal(f"{where}: expected a string, an integer, true or false, or a list of strings")

@@ -90,7 +90,7 @@ def _note_ignored_backup(site: Site) -> None:
             if machine.facts.data and wanted and wanted != machine.installed.get(name):
                 site.note(
                     f"{machine.alias} has data, so the setting {name} restores nothing. To replace the data, use "
-                    "RESTORE (docs/recovery.md)"
+                    "RESTORE (docs/repair/recovery.md)"
                 )
 
 

@@ -89,7 +89,9 @@ def requested(site: Site) -> Iterator[Keep]:
     if "ca" in inventory.rotate and (site.holders or site.expects_restored_data):
         managed = [one for one in (peers, clients) if one.active and not one.supplied]
         if not managed:
-            raise Refusal("ROTATE=ca: the playbook manages no CA of this cluster; see docs/deploy.md for your own")
+            raise Refusal(
+                "ROTATE=ca: the playbook manages no CA of this cluster; see docs/install/deploy.md for your own"
+            )
         for one in site.machines:
             for setting in ("cert-file", "trusted-ca-file"):
                 if one.path(setting) and one.path(setting) == one.path(f"peer-{setting}"):

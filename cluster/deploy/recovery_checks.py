@@ -93,7 +93,7 @@ def check_request(site: Site, buckets: list[str]) -> None:
     if (others := _majority_elsewhere(site)) and not (site.inventory.prepare or _is_drill(site, buckets)):
         raise Refusal(
             f"{', '.join(others)} of this cluster still run, and would serve the old data beside the restored one. "
-            "Stop them, or add their hosts to the inventory. For a drill, use PREPARE=yes (docs/recovery.md)"
+            "Stop them, or add their hosts to the inventory. For a drill, use PREPARE=yes (docs/repair/recovery.md)"
         )
 
 

@@ -22,6 +22,7 @@ Value = str | int | bool | list[str]
 Settings = Mapping[str, Value]
 
 HEADER = "# Written by kvorum's playbook (docs/deploy.md).\n"
+"""The playbook recognizes its files on the hosts by this line, so it must not change."""
 _INVENTORY = "# From the inventory. The playbook rewrites everything below this line.\n"
 _OVERRIDDEN = "#overridden: "
 _HOST_OF_URL = re.compile(r"(?<=://)(\[[^\]]*\]|[^:/,]+)(?=:\d)")

@@ -53,7 +53,7 @@ def check(site: Site) -> None:
 def way_back(site: Site, archived: Source | None = None) -> str:
     """What to run if the cluster cannot return. `archived` is how far its buckets reach."""
     best, restore = newest(site), _restore(site, archived)
-    advice = "Add CHECK=yes to see what would be lost (docs/recovery.md)"
+    advice = "Add CHECK=yes to see what would be lost (docs/repair/recovery.md)"
     if best is None:
         return f"To restore a backup, list the hosts that you have now, and run:\n{restore}\n{advice}"
     return (

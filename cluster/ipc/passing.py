@@ -1,4 +1,5 @@
-"""Passes connections from the request port to the watch process (docs/protocol.md, "Watches on the request port").
+"""Passes connections from the request port to the watch process (docs/internals/protocol.md, "Watches on the request
+port").
 
     apply: Passer ── the descriptor, the Hello and the connection's state ──▶ Adopter: watch
                   ◀────────────── a byte for each one that it has taken ─────

@@ -13,5 +13,5 @@ It uses h2 and Python's ssl, and not grpcio, for three reasons. grpcio cannot sk
 etcdctl's flags require. It reconnects unnoticed, behind a balancer to another member, whereas Hello must vouch for a
 whole connection. And it reports TLS failures only as text, so a wrong certificate looks like an outage.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """

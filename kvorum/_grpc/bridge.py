@@ -1,4 +1,4 @@
-"""Plays a node's part of the native protocol (docs/protocol.md), by making a gRPC call for each request."""
+"""Plays a node's part of the native protocol (docs/internals/protocol.md), by making a gRPC call for each request."""
 
 from __future__ import annotations
 

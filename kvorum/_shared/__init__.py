@@ -1,1 +1,1 @@
-"""Small libraries that the client, the tools and the server share. Private (docs/python.md)."""
+"""Small libraries that the client, the tools and the server share. Private (docs/reference/python.md)."""

@@ -1,6 +1,6 @@
 """Drives a channel from an asyncio event loop.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The asyncio client's view under a key prefix.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

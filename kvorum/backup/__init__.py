@@ -1,7 +1,8 @@
-"""Continuous backup: archives of snapshots and changes, in a directory or an S3-compatible bucket (docs/backup.md).
+"""Continuous backup: archives of snapshots and changes, in a directory or an S3-compatible bucket
+(docs/operate/backup.md).
 
 This package reads and writes archives for kvorum.backup_agent, undo and restore, and never contacts a cluster.
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 __all__: list[str] = []

@@ -1,4 +1,5 @@
-"""The names and encodings of an archive's objects. docs/formats.md describes the same for readers of other programs.
+"""The names and encodings of an archive's objects. docs/internals/formats.md describes the same for readers of other
+programs.
 
     archive.json                                      the format's version, and whether the archive is encrypted
     snapshots/HISTORY-START-RANDOM.db[.age]           a snapshot file

@@ -1,4 +1,4 @@
-"""The console that `kvorumctl ui` serves to the user's own browser (docs/console.md).
+"""The console that `kvorumctl ui` serves to the user's own browser (docs/start/console.md).
 
     browser ──▶ guard ──▶ Flask (app) ──▶ keys, changes, history, cluster, leases ──▶ the client ──▶ the cluster
 
@@ -6,7 +6,7 @@ Each of those five modules has the routes of some pages, and renders them from t
 an open page again about once a second, and replaces its element `#live`. So the load depends on the number of visible
 tabs, and not on the rate of writes. Reads whose cost depends on the data go through `throttle`.
 
-It needs the extra `ui`. Private (docs/python.md).
+It needs the extra `ui`. Private (docs/reference/python.md).
 """
 
 __all__: list[str] = []

@@ -1,7 +1,7 @@
 """The client's protocol logic and state machines, without I/O. Pure: no socket, thread or clock.
 
 Private, except for the arguments and results of public methods, which are in the `__all__` of their modules
-(docs/python.md).
+(docs/reference/python.md).
 """
 
 from kvorum import _deprecation

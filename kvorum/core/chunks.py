@@ -1,4 +1,5 @@
-"""Joins the chunks of a large batch, and the parts of a large reply (docs/protocol.md, "Chunks" and "Parts"). Pure."""
+"""Joins the chunks of a large batch, and the parts of a large reply (docs/internals/protocol.md, "Chunks" and "Parts").
+Pure."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The arguments of a watch on a prefix, for both clients.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """Decides whether a call that got an error is sent again. For writes in a session, this is the table in
-docs/protocol.md. Pure."""
+docs/internals/protocol.md. Pure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The client's session, in which a write can be sent again and is still applied once (docs/protocol.md).
+"""The client's session, in which a write can be sent again and is still applied once (docs/internals/protocol.md).
 
     none ──a write waits──▶ SessionOpen sent ──▶ open ──`session not found`──▶ none
       ▲                            │

@@ -1,4 +1,4 @@
-"""The commands export and import (docs/files.md). Their logic is in kvorum/keyfiles/ and kvorum/undo/."""
+"""The commands export and import (docs/develop/files.md). Their logic is in kvorum/keyfiles/ and kvorum/undo/."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The `migrate` command: copies etcd into kvorum, or back, while the source is in use. See docs/from-etcd.md.
+"""The `migrate` command: copies etcd into kvorum, or back, while the source is in use. See docs/install/from-etcd.md.
 
 kvorum.migration.copier explains how it works and why it can be interrupted at any time.
 """

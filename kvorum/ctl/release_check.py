@@ -98,7 +98,7 @@ def _ignored_restore(release: Release, reports: Sequence[Report]) -> str:
     return (
         f"restore.from restores nothing: the volumes of {release.name} already have data, which stays as it is.\n"
         "- To restore, install a second release with these values under another name, and move the clients to it.\n"
-        "  See docs/kubernetes.md#restore.\n"
+        "  See docs/install/kubernetes.md#restore.\n"
         "- To keep this data, run `helm upgrade` without the values of `restore`. With --reuse-values, add:\n"
         "    --set restore.from=,restore.point=,restore.claim=,restore.envSecret=,restore.keySecret="
     )
@@ -120,7 +120,7 @@ def _members_without_pods(release: Release, reports: Sequence[Report]) -> str:
             f"With {replicas} replicas, these members have no pod but count toward the quorum: "
             f"{', '.join(member for _, member, _ in dropped)}.\n"
             f"Run `helm upgrade` with --set replicas={dropped[0][0] + 1}. Then you can shrink the cluster: "
-            f"see docs/kubernetes.md#shrink.\n{_AFTER_ROLLBACK}"
+            f"see docs/install/kubernetes.md#shrink.\n{_AFTER_ROLLBACK}"
         )
     lines = [
         f"With {replicas} replicas, members would lose their pods but still count toward the quorum. To shrink:",

@@ -1,4 +1,4 @@
-"""The commands diff and undo (docs/history.md). Their logic is in kvorum/undo/."""
+"""The commands diff and undo (docs/develop/history.md). Their logic is in kvorum/undo/."""
 
 from __future__ import annotations
 

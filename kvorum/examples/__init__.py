@@ -10,7 +10,7 @@ config      a program that follows its configuration while it runs
 counter     compare-and-swap
 tasks       the recipes in asyncio
 
-Private: the programs are there to be run and read, not imported (docs/python.md).
+Private: the programs are there to be run and read, not imported (docs/reference/python.md).
 """
 
 from __future__ import annotations

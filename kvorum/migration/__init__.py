@@ -1,4 +1,4 @@
 """Copies the keys and leases of an etcd cluster, for `kvorumctl migrate` and `make-mirror`. Private
-(docs/python.md)."""
+(docs/reference/python.md)."""
 
 __all__: list[str] = []

@@ -1,6 +1,6 @@
 """Identifies the thread, task or job that calls a Lock (kvorum.recipes.owners).
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

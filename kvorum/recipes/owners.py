@@ -12,7 +12,7 @@ acquisition that may have been made on the caller's behalf (`_Exclusion.covers`)
 
 Nothing here takes a mutex, so signal handlers may use it.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

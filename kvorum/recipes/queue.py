@@ -18,7 +18,7 @@ No entry stays without an owner. abandon() can be called at any moment, and has 
                                the key in this process, and keeps the claim. It has also seen that no other process
                                with the same lease had the key. One that joins during the doubt loses its place.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ a KeyboardInterrupt or a cancellation is raised at the `yield` where the recipe 
 steps that it yields in its `finally` still run. An asynchronous exception can also come between two steps, where the
 recipe does not see it. So a recipe that holds a key passes a function `undo` to run(), which must not wait.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A callback that blocks delays only the other callbacks. Their watches pause meanwhile, like that of any slow reader.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

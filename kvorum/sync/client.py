@@ -109,7 +109,7 @@ class Client(WatchMethods, BrowseMethods):
       curve_server_key, curve_client_key: for a cluster that encrypts with CURVE, ZeroMQ's encryption: the paths of the
         cluster's public key (`NAME.key`) and of the client's secret key (`NAME.key_secret`). The files are read again
         for each connection, so keys can be rotated while the client runs. Without them, the client uses the node key of
-        a local node that requires it (docs/security.md).
+        a local node that requires it (docs/operate/security.md).
       exactly_once: False sends each write once, without a session, so a lost connection makes it Ambiguous. Over
         gRPC, that is always so.
       ca_cert, cert_key, cert_cert: the paths of the PEM files for TLS: the CAs that the server's certificate must

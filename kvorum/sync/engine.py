@@ -23,7 +23,7 @@ A signal handler, a finalizer or an exception such as KeyboardInterrupt can inte
 Nothing is opened before the first call, so an unused engine works in a forked child, and after the monkey patch of
 gevent or eventlet. That patch replaces `threading.get_ident`, which is therefore looked up at each use.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

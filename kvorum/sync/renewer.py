@@ -5,10 +5,11 @@
 
 The thread and the second client start with the first lease, and end when they have been idle for a while, so a client
 that the application has dropped leaves nothing behind. They run none of the application's code. So neither a
-callback, a blocked event loop nor a large message delays a renewal, or the news of a loss (docs/protocol.md, C3 to C8).
-No method but join() waits or takes a mutex, so they are safe in signal handlers and after asynchronous exceptions.
+callback, a blocked event loop nor a large message delays a renewal, or the news of a loss (docs/internals/protocol.md,
+C3 to C8). No method but join() waits or takes a mutex, so they are safe in signal handlers and after asynchronous
+exceptions.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

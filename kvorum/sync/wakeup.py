@@ -3,7 +3,7 @@
 A signal handler may call the waking methods, because they never block. Everything here also works with the green
 threads of eventlet and gevent.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

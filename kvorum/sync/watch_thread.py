@@ -5,7 +5,7 @@
 Only this thread touches the watch channel and its sockets. It starts with the first watch. It runs no code of the
 application: callbacks have a thread of their own (kvorum.sync.callbacks).
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Unlike those of concurrent.futures, they end when idle and do not delay the program's exit, and submit() takes no mutex,
 so a signal handler may call it.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A real cluster for an application's tests (docs/testing.md).
+"""A real cluster for an application's tests (docs/develop/testing.md).
 
     with kvorum.testing.cluster() as cluster:
         cluster.client().put("color", "blue")

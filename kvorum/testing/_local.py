@@ -135,8 +135,8 @@ def cluster(
     if found is None:
         raise ClusterError(
             "kvorum.testing needs the `kvorum` program, which is not in PATH. On Linux, unpack the archive of `make "
-            "dist` and add its bin/ to PATH, or run `pip install .` in a clone (docs/install.md). Or give its path as "
-            "`program`."
+            "dist` and add its bin/ to PATH, or run `pip install .` in a clone (docs/install/server.md). Or give its "
+            "path as `program`."
         )
     with contextlib.ExitStack() as cleanup:
         log = cleanup.enter_context(tempfile.TemporaryFile("a+b"))

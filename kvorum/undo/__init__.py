@@ -1,4 +1,4 @@
-"""Shows what has changed in a range, and puts the range back as it was (docs/history.md).
+"""Shows what has changed in a range, and puts the range back as it was (docs/develop/history.md).
 
     for difference in client.diff("config/", from_revision=41): ...
 

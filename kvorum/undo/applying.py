@@ -10,7 +10,7 @@ next run finds out from the cluster whether it took effect (_settle). If it is s
 have the same comparisons, so only one of them takes effect. The exception is a transaction that only creates keys:
 once somebody has deleted them all, its comparisons hold again, and only the history shows that it took effect.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

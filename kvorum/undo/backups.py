@@ -1,6 +1,6 @@
 """Reads a past state from an archive or a snapshot file. The backups' methods block.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Packs the rows of a plan into transactions within the cluster's limits.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ __all__: list[str] = []
 
 EXAMINED_BYTES_MAX = 256 << 20
 KEY_COST_BYTES = 512
-"""What a write may compare and replace, and what each key adds to that (docs/protocol.md#limits)."""
+"""What a write may compare and replace, and what each key adds to that (docs/internals/protocol.md#limits)."""
 
 
 class Limits(NamedTuple):

@@ -1,6 +1,6 @@
 """The steps of a diff whose two ends are revisions or times, and come from the cluster or from a backup.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The plan of an import: an undo's plan whose values come from a file instead of the past.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

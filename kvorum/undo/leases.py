@@ -1,6 +1,6 @@
 """Finds out whether the lease that a key had is still the same lease, and which keys belong to a live lease's owner.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

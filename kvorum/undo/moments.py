@@ -1,6 +1,6 @@
 """Asks the cluster which revision it had at a time.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The plan of an undo: what both clients share.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

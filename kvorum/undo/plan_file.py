@@ -4,7 +4,7 @@ The file has a row for every key that the range held at the target revision or w
 write. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is atomic, and
 durable unless it says otherwise.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

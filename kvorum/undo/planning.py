@@ -1,6 +1,6 @@
 """Makes the plan of an undo: compares the range at the target revision with the range now.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

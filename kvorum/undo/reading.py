@@ -1,6 +1,6 @@
 """Reads a range at two revisions side by side, in key order and in bounded memory.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The keys that a diff or an undo covers.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

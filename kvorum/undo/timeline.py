@@ -3,7 +3,7 @@
 Only a watch can read them, and it goes forward. So windows of revisions are replayed from the newest to the oldest.
 They grow while they have few changes, and only their newest revisions are kept if they have too many.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The Raft log on disk: the WAL, and the formats of its entries.
 
-docs/formats.md has the layout of the WAL, and the terms used here.
+docs/internals/formats.md has the layout of the WAL, and the terms used here.
 
 Writing:
 

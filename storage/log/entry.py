@@ -4,9 +4,9 @@
     data  | u64 origin | u64 epoch | u64 number | records ... |          `length` bytes, as the proposer made them
 
 All numbers are little-endian. storage/proposal_format.py makes the data (`pack_proposal`); the first entry of a leader
-has none. The WAL stores the head and the data of each entry (docs/formats.md). A message has the heads of its entries
-in one part and their data in another (`pack`). So the data of an entry that is sent alone, as most are, is never copied
-to add or remove a head.
+has none. The WAL stores the head and the data of each entry (docs/internals/formats.md). A message has the heads of its
+entries in one part and their data in another (`pack`). So the data of an entry that is sent alone, as most are, is
+never copied to add or remove a head.
 
 Pure. Used by the consensus core, the WAL and the messages.
 """

@@ -21,8 +21,8 @@ their positions, and reads them back. Only `open`, `read` and `close` wait for t
   find out what the disk holds is to read it again. A full disk is different: NoSpace is raised before any part of the
   call is accepted, and later calls may succeed.
 
-native/segments.py and docs/formats.md define damage, how it differs from the effects of a crash, and what can't be
-detected.
+native/segments.py and docs/internals/formats.md define damage, how it differs from the effects of a crash, and what
+can't be detected.
 """
 
 from __future__ import annotations

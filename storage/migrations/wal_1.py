@@ -1,6 +1,7 @@
 """Reads a WAL of format 1 (release 03e358d).
 
-Headers, the framing of records and the checksums are those of format 2 (docs/formats.md). There are two differences:
+Headers, the framing of records and the checksums are those of format 2 (docs/internals/formats.md). There are two
+differences:
 
     the head of an entry     u64 term | u64 index | u8 kind, where format 2 has a length and a kind of 32 bits each
     the effect of an entry   that release stores each deleted key as a change, however many there are
@@ -9,9 +10,9 @@ HashKV distinguishes a range tombstone from single deletions, and one member may
 migration that another one applies after it. So every proposal gets the mark range_tombstones.ONE_BY_ONE. All members
 add it in the same way, so entries with the same index and term stay equal.
 
-The first pass checks all segments by the rules of docs/formats.md and finds the cuts. The second one yields the entries
-that no later cut has removed. A torn tail is left out, as that release would cut it. One segment is in memory at a
-time, and no file is changed.
+The first pass checks all segments by the rules of docs/internals/formats.md and finds the cuts. The second one yields
+the entries that no later cut has removed. A torn tail is left out, as that release would cut it. One segment is in
+memory at a time, and no file is changed.
 """
 
 from __future__ import annotations

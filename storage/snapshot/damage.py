@@ -112,7 +112,7 @@ def remedy(data_dir: str, wal_dir: str) -> str:
     directories = shlex.join([data_dir] if has_default_wal else ["--wal-dir", wal_dir, data_dir])
     return (
         f"Restore a backup, or save all readable data with `kvorum export --salvage {directories} FILE` and restore "
-        f"that ({locate('docs/backup.md')}#salvage-a-damaged-store)"
+        f"that ({locate('docs/repair/salvage.md')}#salvage-a-damaged-store)"
     )
 
 

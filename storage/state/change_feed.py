@@ -1,4 +1,4 @@
-"""Reads the change feed (docs/protocol.md): the events in the `r` rows, merged with the journal by revision.
+"""Reads the change feed (docs/internals/protocol.md): the events in the `r` rows, merged with the journal by revision.
 
     r        5.0   6.0  6.1           7.0
     journal      5:time      6:lease ended      7:compacted

@@ -41,8 +41,8 @@ def harness() -> ApplydHarness:
 
 
 def test_a_restarted_process_shows_nothing_older_than_what_was_shown_before_it() -> None:
-    """docs/guarantees.md: a read never shows an older state than an earlier one. The store may be as old as its last
-    flush."""
+    """docs/reference/guarantees.md: a read never shows an older state than an earlier one. The store may be as old as
+    its last flush."""
     harness = ApplydHarness()
     harness.turn(ClientFrame(b"c", get(1, b"a", serializable=True)))
     harness.attach()

@@ -4,7 +4,7 @@ native   every binding, by kvorum's own protocol
 grpc     the Python clients, through kvorum's client URLs
 etcd     the Python clients, through the client URLs of etcd 3.7
 
-docs/python.md lists what differs through a client URL. A test asserts that result there.
+docs/develop/python.md lists what differs through a client URL. A test asserts that result there.
 """
 
 from __future__ import annotations

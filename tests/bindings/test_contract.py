@@ -1,4 +1,5 @@
-"""The client contract (docs/protocol.md). Most tests wait for a TTL, so they try all languages at the same time.
+"""The client contract (docs/internals/protocol.md). Most tests wait for a TTL, so they try all languages at the same
+time.
 
 C14 and C17 to C20 depend on the runtime, and are in the tests of each client. test_reconnects.py has C21 and C22,
 and test_stalls.py has C23.

@@ -1,4 +1,4 @@
-"""The Java client as a user gets it: its jar, its examples, and the programs of docs/java.md."""
+"""The Java client as a user gets it: its jar, its examples, and the programs of docs/develop/java.md."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ import kvorum
 from tests.bindings.programs import JAVA, QUICK_JVM, ROOT, require, run
 from tests.system.harness.cluster import Cluster
 
-PAGE = (ROOT / "docs" / "java.md").read_text()
+PAGE = (ROOT / "docs/develop/java.md").read_text()
 JAR = JAVA / "target" / "kvorum.jar"
 LIBRARIES = JAVA / "target" / "lib"
 

@@ -12,7 +12,7 @@ import kvorum
 from tests.bindings.programs import NODE, ROOT, require, run
 from tests.system.harness.cluster import Cluster
 
-PROGRAMS = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/node.md").read_text(), re.S | re.M)
+PROGRAMS = re.findall(r"^```js\n(.*?)^```", (ROOT / "docs/develop/node.md").read_text(), re.S | re.M)
 
 TYPED = """
 import { Client, type KeyValue, op, prefix } from "kvorum";

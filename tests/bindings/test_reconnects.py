@@ -1,4 +1,4 @@
-"""The way back after a connection has become silent or has ended (docs/protocol.md, C21 and C22)."""
+"""The way back after a connection has become silent or has ended (docs/internals/protocol.md, C21 and C22)."""
 
 import contextlib
 import socket

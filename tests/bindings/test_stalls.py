@@ -1,4 +1,4 @@
-"""Connections that stop forwarding in a proxy, while new ones work (docs/protocol.md, C23)."""
+"""Connections that stop forwarding in a proxy, while new ones work (docs/internals/protocol.md, C23)."""
 
 import contextlib
 import time

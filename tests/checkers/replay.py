@@ -1,8 +1,8 @@
 """The first checker: orders all calls by revision, replays them, and reports everything that does not fit.
 
 Every answer has a revision, and strict serializability means that revisions are the order (K1 in
-docs/guarantees.md): a write is at its own revision r, a read between the write at r and the next one. So no search is
-necessary:
+docs/reference/guarantees.md): a write is at its own revision r, a read between the write at r and the next one. So no
+search is necessary:
 
     truth    the events of every revision, from a watch since the beginning or from the stores
     claimed  each revision belongs to exactly one call: to an answered call with this revision, or else to a call with

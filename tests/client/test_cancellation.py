@@ -1,4 +1,4 @@
-"""A read that no one waits for is cancelled at its node (docs/protocol.md, "Cancelling a read")."""
+"""A read that no one waits for is cancelled at its node (docs/internals/protocol.md, "Cancelling a read")."""
 
 from __future__ import annotations
 

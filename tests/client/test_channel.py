@@ -384,7 +384,7 @@ def test_a_draining_connection_keeps_its_pending_calls() -> None:
 
 
 def test_a_node_that_stops_gets_no_new_calls_and_answers_the_old_ones() -> None:
-    """It sends an empty answer to no call (docs/protocol.md)."""
+    """It sends an empty answer to no call (docs/internals/protocol.md)."""
     harness = Harness(A, B)
     call = harness.call()
     old = harness.connect()

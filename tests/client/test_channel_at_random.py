@@ -216,7 +216,8 @@ def run(seed: int) -> Judge:
 @given(st.integers(0, 2**32))
 @example(1103)
 def test_every_call_ends_once_with_a_true_outcome(seed: int) -> None:
-    """A write without an answer may have been done, at most once, and the client says so (docs/guarantees.md)."""
+    """A write without an answer may have been done, at most once, and the client says so
+    (docs/reference/guarantees.md)."""
     run(seed)
 
 

@@ -1,4 +1,4 @@
-"""docs/protocol.md agrees with the code: its tables, its example bytes, and the client at its end."""
+"""docs/internals/protocol.md agrees with the code: its tables, its example bytes, and the client at its end."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from kvorum.wire import Kind, Method
 from tests.client.fake import FakeNode
 from tests.timing import HANG_SECONDS
 
-PAGE = (Path(__file__).parents[2] / "docs/protocol.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/internals/protocol.md").read_text()
 
 
 def block(name: str) -> str:

@@ -1,4 +1,4 @@
-"""How calls and watches find a member that serves them (docs/protocol.md, C9 to C16)."""
+"""How calls and watches find a member that serves them (docs/internals/protocol.md, C9 to C16)."""
 
 from __future__ import annotations
 

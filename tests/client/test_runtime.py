@@ -1,4 +1,4 @@
-"""The clients under signal handlers, asynchronous exceptions, forks and eventlet (docs/protocol.md, C18)."""
+"""The clients under signal handlers, asynchronous exceptions, forks and eventlet (docs/internals/protocol.md, C18)."""
 
 from __future__ import annotations
 

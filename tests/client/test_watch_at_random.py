@@ -67,7 +67,7 @@ class Node:
 @settings(max_examples=100, deadline=None, derandomize=True)
 @given(st.integers(0, 2**32))
 def test_every_event_is_delivered_once_and_in_order_whatever_happens_to_connections(seed: int) -> None:
-    """Promises W1 to W5 (docs/guarantees.md), while connections break anywhere, even within a revision."""
+    """Promises W1 to W5 (docs/reference/guarantees.md), while connections break anywhere, even within a revision."""
     dice = Random(seed)
     history = [1]
     harness = Harness(nodes=dice.randint(1, 3), seed=seed)

@@ -93,7 +93,7 @@ def test_a_damaged_log_id_is_left_to_the_wal_s_own_check(config):
 
 
 def test_the_table_and_the_manual_list_the_same_files():
-    page = (Path(__file__).parents[2] / "docs/formats.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/internals/formats.md").read_text()
     rows = page.partition("## The data directory")[2].partition("If `store/` is a symbolic link")[0]
     cells = re.findall(r"^\| (`.*?) \|", rows, re.M)
     documented = {name.removesuffix("/") for cell in cells for name in re.findall("`(.*?)`", cell)}

@@ -1,4 +1,4 @@
-"""The recoveries of docs/recovery.md, on the model of tests/deploy/world.py."""
+"""The recoveries of docs/repair/recovery.md, on the model of tests/deploy/world.py."""
 
 import contextlib
 import copy

@@ -14,7 +14,7 @@ ROOT = CHART.parents[2]
 
 def test_the_chart_and_its_page_have_the_version_of_the_project() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
-    tags = re.findall(r"/kvorum:(\S+)", (ROOT / "docs/kubernetes.md").read_text())
+    tags = re.findall(r"/kvorum:(\S+)", (ROOT / "docs/install/kubernetes.md").read_text())
     assert {chart["version"], chart["appVersion"], *tags} == {kvorum.__version__}
 
 

@@ -53,7 +53,7 @@ FAILURES = {
 @pytest.mark.parametrize("what", FAILURES)
 def test_the_nth_failure_is_final_and_loses_nothing_durable(tmp_path: Path, what: str, n: int) -> None:
     """At whatever call the disk fails, the errno is kept, nothing becomes durable afterwards, and every later call
-    fails (docs/guarantees.md, D4 and T3)."""
+    fails (docs/reference/guarantees.md, D4 and T3)."""
     policy = Nth(n, errno.EIO, FAILURES[what])
     reported: list[int] = [0]
     with watched(Disk(policy, keep_data=False)), pytest.raises(WalFailed) as failure:
@@ -88,8 +88,8 @@ def _everything_fails(journal: WriteAheadLog) -> None:
 
 
 def test_a_sync_that_fails_once_and_then_succeeds_is_not_believed(tmp_path: Path) -> None:
-    """The kernel may report a failed write-back once and mark the pages as clean afterwards (docs/guarantees.md,
-    D4)."""
+    """The kernel may report a failed write-back once and mark the pages as clean afterwards
+    (docs/reference/guarantees.md, D4)."""
     policy = Nth(0, errno.EIO, lambda op: op.kind == SYNC and op.name.endswith(".wal"))
     with watched(Disk(policy)) as disk:
         journal, _ = open_journal(tmp_path / "wal", 64 << 10)
@@ -109,7 +109,8 @@ def test_a_sync_that_fails_once_and_then_succeeds_is_not_believed(tmp_path: Path
 
 def test_what_was_never_vouched_for_is_written_again_on_opening(tmp_path: Path) -> None:
     """After a failed sync the page cache may hold pages as clean that the disk never got, so another sync proves
-    nothing. The new process writes the data again before it reports it as recovered (docs/guarantees.md, D4)."""
+    nothing. The new process writes the data again before it reports it as recovered (docs/reference/guarantees.md,
+    D4)."""
     policy = Nth(0, errno.EIO, lambda op: op.kind == SYNC and op.name.endswith(".wal"))
     with watched(Disk(policy)):
         journal, _ = open_journal(tmp_path / "wal", 64 << 10)

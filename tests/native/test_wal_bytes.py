@@ -114,8 +114,8 @@ def test_an_earlier_segment_cut_anywhere_is_refused(log: Log, tmp_path: Path) ->
 
 
 def test_zeros_from_any_byte_on_are_a_torn_tail_only_in_the_last_segment(log: Log, tmp_path: Path) -> None:
-    """Preallocated zeros look like the end. In a segment with a successor they are damage (docs/architecture.md,
-    T4)."""
+    """Preallocated zeros look like the end. In a segment with a successor they are damage
+    (docs/internals/architecture.md, T4)."""
     for path, refused in ((log.files[-1], False), (log.files[0], True)):
         end, content = end_of(path), path.read_bytes()
         with copied(log.directory, tmp_path / "wal") as directory:
@@ -183,8 +183,8 @@ def test_a_flip_behind_the_end_changes_nothing(log: Log) -> None:
 
 
 def test_a_flip_in_a_last_group_without_a_mark_is_cut_or_refused_but_never_served(log: Log, tmp_path: Path) -> None:
-    """The one case that can't be told from a torn write (docs/formats.md, "What a flipped bit does"): power gone right
-    after a sync.
+    """The one case that can't be told from a torn write (docs/internals/formats.md, "What a flipped bit does"): power
+    gone right after a sync.
 
     Losing the group is then possible, inventing or changing a record is not; and what came before the group stays.
     """

@@ -20,7 +20,7 @@ from kvorum.undo import UndoOptions
 from tests.releases import listing
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGE = (DOCS / "python.md").read_text()
+PAGE = (DOCS / "develop/python.md").read_text()
 GENERATED = "kvorum.etcd_pb2"
 """Public, but protoc writes no `__all__`. The lists in protocol.txt have its messages."""
 

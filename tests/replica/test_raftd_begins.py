@@ -59,7 +59,7 @@ def test_a_lone_member_continues_with_the_snapshot_that_is_ready_beside_its_stor
 
 
 def test_it_keeps_voting_after_apply_has_died() -> None:
-    """docs/architecture.md. It waits only for the first comparison."""
+    """docs/internals/architecture.md. It waits only for the first comparison."""
     harness = RaftdHarness()
     harness.attach()
     harness.tick(3 * ELECTION)

@@ -7,7 +7,7 @@
      reader: compares every event with those in the log
 
 A reader of a watch must receive exactly the events of its range from its start on: in order, once, without gaps, no
-revision in two parts, with the right previous values (W1 to W5 and W8 in docs/guarantees.md). This must hold
+revision in two parts, with the right previous values (W1 to W5 and W8 in docs/reference/guarantees.md). This must hold
 however often the watch moves between stream and broadcast and between members. Everything before the position of a
 watch has been delivered (W6), and when the cluster is quiet, everything has been delivered (W7). A watch ends only by
 compaction (W9), and then a new one begins there.

@@ -6,7 +6,7 @@
 
 An entry takes effect here when the first raft process passes it to its store. It is committed then, and no answer can
 contain it earlier. All times are of one clock, whichever members lead, pause or die. The promises
-(docs/guarantees.md):
+(docs/reference/guarantees.md):
 
     L1  an expired lease had its whole TTL since the call of its grant and of every renewal that was answered
     L2  under an undisturbed leader, a lease without renewals ends at most LATE after its TTL

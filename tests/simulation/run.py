@@ -344,7 +344,7 @@ class Run:
             self.let(ELECTION // 2)
 
     def _expire_leases(self) -> None:
-        """There are no renewals any more. The short leases must end in time (L2 in docs/guarantees.md)."""
+        """There are no renewals any more. The short leases must end in time (L2 in docs/reference/guarantees.md)."""
         lease_model, quiet = self.safety.lease_model, self.world.now + self.plan.sizes.timeout_ticks * TICK
         deadline = quiet + (3 * SHORT) * SECOND
         while lease_model.short:

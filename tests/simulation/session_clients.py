@@ -1,4 +1,4 @@
-"""Clients that write in sessions, and resend by the table in docs/protocol.md, "Exactly-once writes".
+"""Clients that write in sessions, and resend by the table in docs/internals/protocol.md, "Exactly-once writes".
 
 A write is one operation of the history, however many attempts it takes. So the checkers of histories show that it is
 applied at most once, exactly once if it has a result, and never if it was reported as refused.

@@ -4,9 +4,10 @@
                                         └─▶ canceled, compacted: begin again from the compaction point
 
 Every message must contain exactly the events of the watched range from `next` to the newest revision in the message: in
-order, once, without gaps, and no revision in two parts (W1 to W5 in docs/guarantees.md). A message without events
-says that all events up to its revision were sent (W6). When the cluster is quiet, every client must have received
-everything (W7). A client sometimes reads slowly. Then its connection is full, and the server must wait with the rest.
+order, once, without gaps, and no revision in two parts (W1 to W5 in docs/reference/guarantees.md). A message without
+events says that all events up to its revision were sent (W6). When the cluster is quiet, every client must have
+received everything (W7). A client sometimes reads slowly. Then its connection is full, and the server must wait with
+the rest.
 """
 
 from __future__ import annotations

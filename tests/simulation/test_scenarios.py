@@ -129,7 +129,7 @@ def test_a_leader_without_its_apply_process_hands_leadership_over(seed: int) -> 
 
 @SEEDS
 def test_a_member_without_its_raft_process_answers_serializable_reads(seed: int) -> None:
-    """docs/architecture.md: serializable reads continue; linearizable reads and writes get no answer."""
+    """docs/internals/architecture.md: serializable reads continue; linearizable reads and writes get no answer."""
     with _healthy_cluster(seed) as (run, leader):
         node = run.nodes[_others(run, leader)[0]]
         node.kill(node.raft)
@@ -544,7 +544,7 @@ def _uses_broadcasts(seed: int, shells: Shells | None = None) -> bool:
 @SEEDS
 @pytest.mark.soak
 def test_a_watch_uses_broadcasts_at_once_and_stays_there(seed: int) -> None:
-    """docs/architecture.md: a subscription is answered. Without the answer no event is lost, but the watch stays on its
-    stream."""
+    """docs/internals/architecture.md: a subscription is answered. Without the answer no event is lost, but the watch
+    stays on its stream."""
     assert _uses_broadcasts(seed)
     assert not _uses_broadcasts(seed, Shells(watchd=AnswersNoSubscription))

@@ -173,7 +173,7 @@ def missing(focus: Focus, reports: list[Report]) -> list[str]:
 @pytest.mark.soak(except_for=[focus.value for focus in Focus if focus not in (Focus.GENERAL, Focus.LEASES)])
 @pytest.mark.parametrize("focus", Focus, ids=lambda focus: focus.value)
 def test_the_fixed_seeds_keep_the_promises_and_reach_the_rare_states(focus: Focus) -> None:
-    """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (docs/guarantees.md) and Raft's five properties. The faults:
+    """K1 to K11, W1 to W9, L1 to L8, D1, D2, D8 (docs/reference/guarantees.md) and Raft's five properties. The faults:
     crashes, pauses, partitions, lost and repeated messages, clocks at different speeds, power loss, torn writes, failed
     syncs, full and slow disks, and clients that stop reading.
 

@@ -33,7 +33,7 @@ def test_time_advances_by_events_and_events_of_one_time_keep_their_order() -> No
 
 
 def test_entries_are_durable_after_a_sync_and_one_sync_covers_all_waiting_entries() -> None:
-    """docs/formats.md: group commit, a durable position."""
+    """docs/internals/formats.md: group commit, a durable position."""
     world = World(1)
     disk = Disk(world, SimWal)
     disk.sync_min = disk.sync_max = 10 * MILLISECOND
@@ -50,7 +50,7 @@ def test_entries_are_durable_after_a_sync_and_one_sync_covers_all_waiting_entrie
 
 
 def test_a_crash_keeps_synced_records_and_a_prefix_of_the_others() -> None:
-    """docs/formats.md: a torn tail is cut, and acknowledged records are there."""
+    """docs/internals/formats.md: a torn tail is cut, and acknowledged records are there."""
     kept = set()
     for seed in range(60):
         world = World(seed)
@@ -96,7 +96,7 @@ def test_a_failed_sync_is_final_until_the_process_restarts() -> None:
 
 
 def test_after_a_restart_only_released_entries_may_be_missing() -> None:
-    """docs/formats.md: whole segments are freed, so the log may begin before the released index."""
+    """docs/internals/formats.md: whole segments are freed, so the log may begin before the released index."""
     begins = set()
     for seed in range(40):
         world = World(seed)

@@ -32,7 +32,7 @@ KEYS = [
 
 
 def test_history_keeps_the_order_of_keys_and_puts_the_newest_first() -> None:
-    """docs/formats.md: order is kept, and no key's entries lie among another's."""
+    """docs/internals/formats.md: order is kept, and no key's entries lie among another's."""
     places = [(9, 3), (9, 0), (8, row_keys.SUB_MAX), (2, 0), (1, 7)]
     wanted = [row_keys.history_key(key, *place) for key in sorted(KEYS) for place in places]
     assert wanted == sorted(wanted)

@@ -135,7 +135,7 @@ def test_large_values_live_in_history_too(store: Store) -> None:
 
 
 def test_a_past_revision_reads_as_it_was(store: Store) -> None:
-    """The header still names the newest revision (docs/guarantees.md, K7)."""
+    """The header still names the newest revision (docs/reference/guarantees.md, K7)."""
     store.put(b"a", b"1")
     store.put(b"b", b"1")
     store.put(b"a", b"2")
@@ -276,7 +276,7 @@ def test_comparisons_over_a_range_must_hold_for_every_key(store: Store) -> None:
 
 
 def test_a_transaction_is_one_revision(store: Store) -> None:
-    """docs/guarantees.md, K2 and K5."""
+    """docs/reference/guarantees.md, K2 and K5."""
     store.put(b"old")
     answer = store.txn(success=[put_op(b"a"), delete_op(b"old"), put_op(b"b")])
     assert answer.header.revision == 3

@@ -11,9 +11,9 @@ ROOT = Path(__file__).parents[2]
 
 
 def section(title: str, page: str = "*") -> str:
-    """The text below the only level-2 heading with this title in the README or docs/`page`.md, with subsections."""
+    """The text below the only level-2 heading with this title in the README or in `page`.md, with subsections."""
     pattern = re.compile(rf"^## {re.escape(title)}\n(.*?)(?=^## |\Z)", re.S | re.M)
-    pages = (*([ROOT / "README.md"] if page == "*" else []), *ROOT.glob(f"docs/{page}.md"))
+    pages = (*([ROOT / "README.md"] if page == "*" else []), *ROOT.glob(f"docs/**/{page}.md"))
     found: list[str] = [text for path in pages for text in pattern.findall(path.read_text(encoding="utf-8"))]
     assert len(found) == 1, f"the manual has {len(found)} sections called {title!r}"
     return found[0]

@@ -221,8 +221,8 @@ def run(world: BroadcastWorld, subscribers: list[Subscriber], dice: random.Rando
 def test_a_subscriber_gets_every_change_once_and_in_order_whatever_publications_are_lost(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """docs/guarantees.md, W1 to W5: across lost publications, silence, broken connections, restarts of the watch
-    process, and new sessions with apply."""
+    """docs/reference/guarantees.md, W1 to W5: across lost publications, silence, broken connections, restarts of the
+    watch process, and new sessions with apply."""
     monkeypatch.setattr(storage.mvcc.range_tombstones, "KEYS_MAX", (5000, 0, 1)[seed % 3])
     monkeypatch.setattr(storage.mvcc.history, "STEP_ROWS", 50)
     dice = random.Random(seed)

@@ -1,5 +1,5 @@
 """Faults that etcd's watches once had, each as a test. The numbers are those of etcd's issues; W1 to W9 are in
-docs/guarantees.md 15.
+docs/reference/guarantees.md 15.
 
 The store, its feed and the watch process as in test_watchd, clients as they are on the wire.
 """

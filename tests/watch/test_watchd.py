@@ -34,7 +34,7 @@ def test_created_comes_first_and_events_follow_in_order(world: World) -> None:
 
 @pytest.mark.parametrize("world", [5000, 0], indirect=True)
 def test_all_events_of_a_revision_come_in_one_response(world: World) -> None:
-    """docs/guarantees.md, W4: the events of a revision come together."""
+    """docs/reference/guarantees.md, W4: the events of a revision come together."""
     for i in range(50):
         world.put(b"k%02d" % i, b"v" * 100)
     world.watch(b"c", key=b"k", range_end=b"l", start_revision=1)
@@ -348,7 +348,7 @@ def test_a_start_before_the_compaction_is_created_then_canceled_with_its_revisio
 
 
 def test_progress_is_reported_only_when_nothing_is_outstanding(world: World) -> None:
-    """docs/guarantees.md, W6; etcd's issue 15220: progress was reported before the events."""
+    """docs/reference/guarantees.md, W6; etcd's issue 15220: progress was reported before the events."""
     world.put(b"k", b"v")
     world.prompt = False  # the history takes a while
     world.watch(b"other", key=b"other")

@@ -1,4 +1,4 @@
-/** docs/protocol.md, "Cancelling a read". */
+/** docs/internals/protocol.md, "Cancelling a read". */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { type Client, Code } from "../src";

@@ -1,4 +1,4 @@
-/** The resend table of docs/protocol.md, row by row. */
+/** The resend table of docs/internals/protocol.md, row by row. */
 import assert from "node:assert/strict";
 import { test, type TestContext } from "node:test";
 import { AmbiguousError, type CallOptions, Code, RefusedError, UnavailableError } from "../src";

@@ -16,7 +16,7 @@ assumed for a write until a first one has been measured. If writes are far more 
 the store ends their entry early (storage/mvcc/limits.py), and the rest returns here.
 
 A waiting write is in no entry that can still be applied, so any error is definite. Requests in flight have no order
-(docs/protocol.md).
+(docs/internals/protocol.md).
 """
 
 from __future__ import annotations

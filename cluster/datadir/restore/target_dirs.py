@@ -31,7 +31,7 @@ from storage.log import wal as journal
 from storage.snapshot.store_dir import sync
 
 _UNFINISHED_SPARE = "spare.tmp"
-"""A spare segment that the WAL was still preparing when it was closed (docs/formats.md). It holds no data."""
+"""A spare segment that the WAL was still preparing when it was closed (docs/internals/formats.md). It holds no data."""
 
 
 class Occupied(Exception):

@@ -1,4 +1,4 @@
-"""Points in time on the command line, as seconds since the epoch (docs/history.md#times-and-durations)."""
+"""Points in time on the command line, as seconds since the epoch (docs/develop/history.md#times-and-durations)."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The lock of kvorum.recipes.lock, for the asyncio client.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ During a write, it is raised in place of the next step. That next step must ther
 yields None before it starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the
 cleanup.
 
-Private (docs/python.md).
+Private (docs/reference/python.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-/* The write-ahead log: a member's promises, on disk before they are sent. docs/formats.md draws the bytes.
+/* The write-ahead log: a member's promises, on disk before they are sent. docs/internals/formats.md draws the bytes.
  *
  *      wal_append()                     writer thread                       disk
  *   raft --copy--> [  filling  ] --swap--> [ writing ] --pwrite, fdatasync--> segment n, segment n+1, ...

@@ -1,4 +1,4 @@
-/* The layout of a segment, for the reader and the writer. docs/formats.md draws it. */
+/* The layout of a segment, for the reader and the writer. docs/internals/formats.md draws it. */
 #ifndef KVORUM_WAL_FORMAT_H
 #define KVORUM_WAL_FORMAT_H
 

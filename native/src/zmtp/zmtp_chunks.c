@@ -1,4 +1,4 @@
-/* Sends a client's large batches in chunk records (docs/protocol.md, "Chunks"). See zmtp_inside.h.
+/* Sends a client's large batches in chunk records (docs/internals/protocol.md, "Chunks"). See zmtp_inside.h.
  *
  *   zmtp_lend ──▶ backlog: whole batches, in the owner's memory ──a few chunks at a time──▶ zmtp_push
  *

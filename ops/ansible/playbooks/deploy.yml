@@ -1,5 +1,5 @@
 ---
-# Makes the hosts match the inventory. docs/deploy.md describes the groups and the variables.
+# Makes the hosts match the inventory. docs/install/deploy.md describes the groups and the variables.
 - name: Deploy kvorum
   hosts: >-
     {{ (groups.kvorum | default(groups.all, true)) + (groups.kvorum_monitoring | default([]))

@@ -1,4 +1,4 @@
-# The manual's page docs/kubernetes.md explains these values. "Fixed" ones cannot change after the installation.
+# The manual's page docs/install/kubernetes.md explains these values. "Fixed" ones cannot change after the installation.
 replicas: 3
 image:
   repository: localhost/kvorum
@@ -9,7 +9,7 @@ storage: {size: 16Gi, class: ""}  # the class is fixed
 resources:
   requests: {cpu: 100m, memory: 512Mi}
   limits: {memory: 1Gi}
-settings:                   # any of docs/configuration.md that the chart does not set
+settings:                   # any of docs/reference/configuration.md that the chart does not set
   auto-reclaim: true
 
 peerTLS:

@@ -62,7 +62,7 @@ def stage(release: str, tree: Path) -> None:
     page = tree / "docs/java.md"  # its Maven dependency selects the client under test
     page.write_text(page.read_text().replace(f"<version>{release}<", f"<version>{kvorum.__version__}<"))
     page = tree / "docs/protocol.md"  # tests run its first program, and look up today's methods and errors in it
-    page.write_text(page.read_text() + (ROOT / "docs/protocol.md").read_text())
+    page.write_text(page.read_text() + (ROOT / "docs/internals/protocol.md").read_text())
 
 
 def add_todays_bindings(release: str, tree: Path) -> None:

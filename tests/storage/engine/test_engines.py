@@ -161,7 +161,8 @@ def test_what_was_flushed_is_there_after_reopening(tmp_path: Path) -> None:
 
 
 def test_rocksdb_writes_no_log_of_its_own(tmp_path: Path) -> None:
-    """docs/architecture.md: the Raft log makes writes durable; a second one would cost as much as the write."""
+    """docs/internals/architecture.md: the Raft log makes writes durable; a second one would cost as much as the
+    write."""
     engine = RocksEngine(tmp_path / "s")
     written(engine, *((b"%d" % n, bytes(1000)) for n in range(100)))
     logs = list((tmp_path / "s").glob("*.log"))
@@ -171,7 +172,7 @@ def test_rocksdb_writes_no_log_of_its_own(tmp_path: Path) -> None:
 
 
 def test_a_store_in_use_is_refused(tmp_path: Path) -> None:
-    """A paused process that wakes up must not write beside its successor (docs/architecture.md, T9)."""
+    """A paused process that wakes up must not write beside its successor (docs/internals/architecture.md, T9)."""
     engine = RocksEngine(tmp_path / "s")
     with pytest.raises(StoreInUse):
         RocksEngine(tmp_path / "s")
@@ -236,7 +237,7 @@ def test_the_error_of_a_scan_does_not_keep_the_store_open(tmp_path: Path, reader
 
 def test_a_store_with_more_column_families_is_refused(tmp_path: Path) -> None:
     """Each column family is flushed at its own time, so after a crash they would be of different moments
-    (docs/architecture.md, T1)."""
+    (docs/internals/architecture.md, T1)."""
     db = Rdict(str(tmp_path / "s"), Options(raw_mode=True))
     db.create_column_family("other", Options(raw_mode=True))
     db.close()
@@ -269,7 +270,8 @@ def test_what_is_no_store_is_refused_in_words(tmp_path: Path) -> None:
 
 
 def test_a_failed_flush_is_final(tmp_path: Path) -> None:
-    """docs/formats.md, fsyncgate: after a failure nothing is known about the disk; a later success proves nothing."""
+    """docs/internals/formats.md, fsyncgate: after a failure nothing is known about the disk; a later success proves
+    nothing."""
     engine = RocksEngine(tmp_path / "s")
     written(engine, (b"a", b"1"))
     engine._flusher._db = Broken()  # type: ignore[assignment]

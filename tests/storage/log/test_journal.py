@@ -112,7 +112,7 @@ def test_a_tail_can_be_cut_down_to_the_very_first_entry(tmp_path: Path) -> None:
 
 
 def test_an_entry_of_eight_mebibytes_fits_into_a_segment_far_smaller_than_usual(tmp_path: Path) -> None:
-    """docs/protocol.md: a batch is at most 8 MiB, and a log entry holds one with a little around it."""
+    """docs/internals/protocol.md: a batch is at most 8 MiB, and a log entry holds one with a little around it."""
     journal, _ = open_journal(tmp_path / "wal", 24 << 20)
     big = Entry(1, 1, 0, random.Random(1).randbytes((8 << 20) + 4096))
     wait(journal, journal.append(None, [big, replace(big, index=2)]))
@@ -274,7 +274,8 @@ def test_an_entry_that_rotted_is_not_given_out(tmp_path: Path) -> None:
 
 
 def test_what_gathers_during_a_sync_is_synced_once(tmp_path: Path) -> None:
-    """docs/formats.md, group commit: 1000 calls while one sync is under way are one more write and one more sync."""
+    """docs/internals/formats.md, group commit: 1000 calls while one sync is under way are one more write and one more
+    sync."""
     gate, syncing = threading.Event(), threading.Event()
 
     def slow_sync(op: Op) -> int:
@@ -314,8 +315,8 @@ def test_positions_rise_by_one_and_the_descriptor_wakes_for_each_group(journal: 
 
 
 def test_a_process_that_is_killed_loses_nothing_that_it_called_durable(disk_path: Path) -> None:
-    """An acknowledged entry survives kill -9 (docs/guarantees.md, D1). The process is killed five times while it
-    appends, with small segments."""
+    """An acknowledged entry survives kill -9 (docs/reference/guarantees.md, D1). The process is killed five times while
+    it appends, with small segments."""
     program = """
 import select, sys
 from storage.log.entry import Entry, HardState
@@ -502,7 +503,7 @@ def test_the_log_knows_what_makes_it_too_large(tmp_path: Path) -> None:
 
 
 def test_a_second_opener_is_refused_until_the_first_lets_go(tmp_path: Path) -> None:
-    """An old process that wakes up must not write beside its successor (docs/architecture.md, T9)."""
+    """An old process that wakes up must not write beside its successor (docs/internals/architecture.md, T9)."""
     journal, _ = open_journal(tmp_path / "wal")
     with pytest.raises(BlockingIOError, match="in use by another process"):
         open_journal(tmp_path / "wal")

@@ -96,7 +96,7 @@ def test_verify_continues_after_a_missing_segment(first: Path) -> None:
 
 
 def add_record(segment: segments.Segment, type: int, payload: bytes) -> None:
-    """Append a record with valid checksums (docs/formats.md)."""
+    """Append a record with valid checksums (docs/internals/formats.md)."""
     seed = lib.crc32c(0, struct.pack("<QQI", segment.header.log_id, segment.header.sequence, segment.end), 20)
     padded = payload + bytes(-(lib.WAL_RECORD_BYTES + len(payload)) % 8)
     head = struct.pack("<IIII", lib.crc32c(seed, padded, len(padded)), len(payload), type, segment.end)

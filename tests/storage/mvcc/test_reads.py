@@ -47,8 +47,8 @@ EVERYTHING = [
 @pytest.mark.parametrize("number", range(len(EVERYTHING)))
 @pytest.mark.parametrize("past", [False, True])
 def test_a_big_read_sees_one_moment(store: Store, number: int, past: bool) -> None:
-    """Writes, deletions and compactions between its slices don't change the answer or its header (docs/guarantees.md,
-    K7)."""
+    """Writes, deletions and compactions between its slices don't change the answer or its header
+    (docs/reference/guarantees.md, K7)."""
     filled(store)
     request = Range.FromString(EVERYTHING[number].SerializeToString())
     if past:

@@ -33,7 +33,7 @@ def applied(keyspace: Keyspace, *datas: bytes) -> list[Outcome]:
 
 @pytest.mark.parametrize("index", [0, 1, 3, 4])
 def test_an_entry_out_of_order_ends_the_turn(engine: Engine, index: int) -> None:
-    """After a gap or a repetition the member would differ from the others (docs/architecture.md, T9)."""
+    """After a gap or a repetition the member would differ from the others (docs/internals/architecture.md, T9)."""
     keyspace = Keyspace(engine)
     applied(keyspace, entry(1, Put(key=b"k")))
     turn = keyspace.begin()
@@ -69,7 +69,7 @@ def test_an_empty_turn_writes_nothing(store: Store) -> None:
 
 
 def test_every_batch_carries_the_applied_index() -> None:
-    """etcd 3.5 lost data because it wasn't (docs/architecture.md, T1). Sweeps write batches, too."""
+    """etcd 3.5 lost data because it wasn't (docs/internals/architecture.md, T1). Sweeps write batches, too."""
 
     class Watched(MemoryEngine):
         def write(self, batch: Batch) -> None:
@@ -91,7 +91,7 @@ def test_every_batch_carries_the_applied_index() -> None:
 
 
 def test_a_batch_is_applied_once(store: Store) -> None:
-    """After a change of leader, its origin proposes it again (docs/guarantees.md, K9 and T5)."""
+    """After a change of leader, its origin proposes it again (docs/reference/guarantees.md, K9 and T5)."""
     data = entry(1, Put(key=b"k"))
     (first, again) = applied(store.keyspace, data, data)
     assert (first.skipped, again.skipped) == (False, True)
@@ -135,7 +135,7 @@ def test_a_refused_batch_is_used_up_as_well(store: Store) -> None:
 
 
 def test_one_bad_record_spoils_no_other(store: Store) -> None:
-    """Each record has its own answer, and only changes use revisions (docs/guarantees.md, K5 and T5)."""
+    """Each record has its own answer, and only changes use revisions (docs/reference/guarantees.md, K5 and T5)."""
     good = Put(key=b"k", value=b"v", prev_kv=True)
     records = [
         (Method.PUT, good.SerializeToString()),
@@ -166,7 +166,7 @@ def test_one_bad_record_spoils_no_other(store: Store) -> None:
 )
 def test_an_entry_that_is_no_batch_does_nothing_everywhere(store: Store, data: bytes) -> None:
     """Every member gives the same answer, without an exception, and applies all of a record or nothing
-    (docs/architecture.md, T5)."""
+    (docs/internals/architecture.md, T5)."""
     assert applied(store.keyspace, data) == [Outcome(False, [])]
     assert (store.keyspace.applied, store.keyspace.revision, store.keys()) == ((1, 1), 1, [])
     assert store.put(b"k").header.revision == 2

@@ -197,7 +197,7 @@ def test_a_watch_below_the_compaction_ends_with_the_compact_revision(client: kvo
 
 
 def test_the_client_on_the_protocols_page_works_here_too(cluster: Cluster, client: kvorum.Client) -> None:
-    page = (Path(__file__).parents[3] / "docs/protocol.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/internals/protocol.md").read_text()
     program = re.search(r"<!-- client -->\n\n```python\n(.*?)\n```", page, re.DOTALL)
     assert program is not None
     address = f"tcp://{cluster.endpoint(1)}"

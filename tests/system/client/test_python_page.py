@@ -1,4 +1,4 @@
-"""The examples of docs/python.md work on a real node."""
+"""The examples of docs/develop/python.md work on a real node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ENDPOINT = '"127.0.0.1:2381"'
 
 
 def test_all_examples_run_in_order_without_a_warning(tmp_path: Path) -> None:
-    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/python.md").read_text(), re.M | re.S)
+    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/develop/python.md").read_text(), re.M | re.S)
     assert examples
     assert all("assert " in example for example in examples)
     program = "\n".join(examples)

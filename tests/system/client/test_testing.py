@@ -51,7 +51,7 @@ def test_a_node_has_small_files_restarts_with_its_data_and_leaves_nothing(scratc
 
 
 def test_the_examples_of_the_manual_and_the_fixture(tmp_path):
-    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/testing.md").read_text(), re.M | re.S)
+    examples = re.findall(r"^```python\n(.*?)^```$", (ROOT / "docs/develop/testing.md").read_text(), re.M | re.S)
     assert len(examples) == 2
     exec("\n".join(examples), {})
     (tmp_path / "conftest.py").write_text('pytest_plugins = ["kvorum.testing.fixtures"]')

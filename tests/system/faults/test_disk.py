@@ -1,4 +1,4 @@
-"""Real nodes on slow, broken and full disks: T2, T3 and T8, and D4 in docs/guarantees.md."""
+"""Real nodes on slow, broken and full disks: T2, T3 and T8, and D4 in docs/reference/guarantees.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Triggers the traps of this architecture in real processes: T1, T5, T6, T9, T14 and T15 in docs/architecture.md.
+"""Triggers the traps of this architecture in real processes: T1, T5, T6, T9, T14 and T15 in
+docs/internals/architecture.md.
 
 T2, T3 and T8 are in test_disk.py, T7 is in test_watch.py, and T4 in tests/native, because it concerns only the log.
 """
@@ -185,8 +186,8 @@ def read_into(client: kvorum.Client, seen: list[bytes | None]) -> None:
 
 
 def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -> None:
-    """docs/architecture.md: its store may be as old as the last flush. Neither a serializable read nor a watch from now
-    on may begin there."""
+    """docs/internals/architecture.md: its store may be as old as the last flush. Neither a serializable read nor a
+    watch from now on may begin there."""
     node = trio.leader()
     with tied(trio, node) as client:
         for number in range(50):
@@ -209,8 +210,8 @@ def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -
 
 @pytest.mark.alone
 def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluster) -> None:
-    """T9, docs/architecture.md: it could replicate, but not answer. Another member leads within the time of D5, and
-    clients of the other nodes wait for less than an election timeout."""
+    """T9, docs/internals/architecture.md: it could replicate, but not answer. Another member leads within the time of
+    D5, and clients of the other nodes wait for less than an election timeout."""
     for _ in range(3):
         leader = trio.leader()
         other = (leader + 1) % 3

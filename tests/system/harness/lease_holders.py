@@ -1,5 +1,5 @@
 """Lease holders that check the promises about leases: none ends early, and none lasts too long (L1, L2, L6 in
-docs/guarantees.md).
+docs/reference/guarantees.md).
 
 Each holder takes a lease, attaches a key, renews the lease for a while, stops renewing it, and reads the key until it
 is gone. It measures with its own clock and allows for every delay of the cluster:

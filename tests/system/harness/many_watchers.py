@@ -9,8 +9,8 @@
                until it needs a snapshot
     members:   learners that never start are added, moved and removed all the time
 
-In the end (W1 to W9 in docs/guarantees.md) each watcher must have received exactly the history, restricted to its
-request, with the right previous values. A laggard must have received the beginning of that, and then Compacted. All
+In the end (W1 to W9 in docs/reference/guarantees.md) each watcher must have received exactly the history, restricted to
+its request, with the right previous values. A laggard must have received the beginning of that, and then Compacted. All
 nodes must report this history, and all answers to the writers must agree with it (verdict.py). Each change of the
 membership must have been made once or never. The cluster needs SETTINGS.
 """

@@ -1,4 +1,4 @@
-"""The times that docs/guarantees.md promises, and how much more a test may allow on a busy machine."""
+"""The times that docs/reference/guarantees.md promises, and how much more a test may allow on a busy machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An installation of the chart, which a test operates with the commands of docs/kubernetes.md.
+"""An installation of the chart, which a test operates with the commands of docs/install/kubernetes.md.
 
 The commands run as they are written, in a folder that looks like a clone after `make image`. Only the namespace
 differs, and there is no registry: `podman push` hands the image to the node.

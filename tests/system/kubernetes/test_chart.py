@@ -1,4 +1,4 @@
-"""The Helm chart on a real kubelet, operated as docs/kubernetes.md says, with writers and a watcher throughout.
+"""The Helm chart on a real kubelet, operated as docs/install/kubernetes.md says, with writers and a watcher throughout.
 
 Every `step` ends with a check that no acknowledged write is lost, and that the watcher has seen each once and in order.
 After a failure, the test's temporary directory has the logs of Kubernetes and of all pods.

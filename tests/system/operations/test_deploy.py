@@ -1,4 +1,5 @@
-"""The playbook (docs/deploy.md) on booted machines. Each stage begins with the cluster that the one before has left."""
+"""The playbook (docs/install/deploy.md) on booted machines. Each stage begins with the cluster that the one before has
+left."""
 
 import json
 import re

@@ -1,5 +1,5 @@
-"""docs/from-etcd.md: its commands, run as they are written, between a real etcd and a real kvorum. Programs write
-all the time, and the copier is killed in the middle.
+"""docs/install/from-etcd.md: its commands, run as they are written, between a real etcd and a real kvorum. Programs
+write all the time, and the copier is killed in the middle.
 
 In the commands, the addresses of the test replace 10.0.0.1 (etcd) and 10.0.0.4 (kvorum).
 """

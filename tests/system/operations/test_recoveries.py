@@ -1,4 +1,5 @@
-"""The recoveries of docs/recovery.md on booted machines. The data is compared, and clients keep their credentials."""
+"""The recoveries of docs/repair/recovery.md on booted machines. The data is compared, and clients keep their
+credentials."""
 
 import json
 import re

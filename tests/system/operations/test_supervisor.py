@@ -114,7 +114,7 @@ def node(tmp_path: Path, ports: PortBlock) -> Iterator[Node]:
 
 
 def test_each_child_is_a_process_with_an_epoch_of_its_own(node: Node) -> None:
-    """docs/architecture.md: four processes a node."""
+    """docs/internals/architecture.md: four processes a node."""
     node.start()
     pids = node.pids()
     assert len(set(pids.values())) == 5
@@ -125,7 +125,7 @@ def test_each_child_is_a_process_with_an_epoch_of_its_own(node: Node) -> None:
 
 @pytest.mark.parametrize("name", CHILDREN)
 def test_a_child_that_is_killed_comes_back_alone_with_a_higher_epoch(node: Node, name: str) -> None:
-    """docs/architecture.md. The other processes continue."""
+    """docs/internals/architecture.md. The other processes continue."""
     node.start()
     before = node.pids()
     os.kill(before[name], signal.SIGKILL)

@@ -1,4 +1,5 @@
-"""docs/tutorial.md works as written, and prints what it shows. It runs with BASE_PORT, and without the installation."""
+"""docs/start/tutorial.md works as written, and prints what it shows. It runs with BASE_PORT, and without the
+installation."""
 
 from __future__ import annotations
 
@@ -43,7 +44,7 @@ def script(page, base):
 
 
 def test_the_page_shows_the_export_line_of_the_default_ports():
-    assert f"```sh\n{up.export_line(None)}\n```" in (ROOT / "docs/tutorial.md").read_text()
+    assert f"```sh\n{up.export_line(None)}\n```" in (ROOT / "docs/start/tutorial.md").read_text()
 
 
 @pytest.mark.soak
@@ -51,7 +52,7 @@ def test_the_tutorial(tmp_path, ports):
     (tmp_path / "ops").mkdir()
     shutil.copy(ROOT / "ops/up.py", tmp_path / "ops/up.py")
     (tmp_path / ".venv").symlink_to(sys.prefix)
-    commands, outputs = script((ROOT / "docs/tutorial.md").read_text(), ports.base)
+    commands, outputs = script((ROOT / "docs/start/tutorial.md").read_text(), ports.base)
     variables = environment(PYTHONPATH=str(ROOT))
     with Child(["bash", "-exc", commands], cwd=tmp_path, env=variables, start_new_session=True) as shell:
         try:

@@ -1,4 +1,4 @@
-/** Makes calls, and decides after each failed attempt whether to resend: the table in docs/protocol.md. */
+/** Makes calls, and decides after each failed attempt whether to resend: the table in docs/internals/protocol.md. */
 import { backoff, type CallOptions, Deadline, ignore, onAbort, shared } from "../deadline";
 import {
   AmbiguousError,

@@ -1,4 +1,6 @@
-/** Keeps one connection to some member, and chooses the next when it fails: docs/protocol.md, "Reconnecting". */
+/**
+ * Keeps one connection to some member, and chooses the next when it fails: docs/internals/protocol.md, "Reconnecting".
+ */
 import { backoff, type Deadline, shared, sleep } from "../deadline";
 import { Code, type KvorumError, RefusedError } from "../errors";
 import { type Address, formatAddress, shuffled, type Target } from "./addresses";

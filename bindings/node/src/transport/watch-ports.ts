@@ -1,4 +1,4 @@
-/** Chooses the way to a member's watch process: docs/protocol.md, "Watches on the request port". */
+/** Chooses the way to a member's watch process: docs/internals/protocol.md, "Watches on the request port". */
 import { ignore } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import type * as pb from "../generated/etcd";

@@ -1,4 +1,4 @@
-/** Records and batches, as docs/protocol.md specifies them. */
+/** Records and batches, as docs/internals/protocol.md specifies them. */
 
 export enum Kind {
   Call = 0,

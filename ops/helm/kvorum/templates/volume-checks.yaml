@@ -34,7 +34,7 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- end -}}
 {{- end -}}
 
-{{- $otherWays := "restore a backup into a second release (docs/kubernetes.md#restore). If the cluster has never run, uninstall it, delete its PersistentVolumeClaims, and install it again" -}}
+{{- $otherWays := "restore a backup into a second release (docs/install/kubernetes.md#restore). If the cluster has never run, uninstall it, delete its PersistentVolumeClaims, and install it again" -}}
 
 {{- if and $moves (or $set $claims) -}}
 {{- fail (printf "peerTLS.enabled and clusterDomain are fixed: the volumes know %s-0 as %s, not as %s. Keep these values, or %s" $name $oldURL $url $otherWays) -}}
@@ -48,7 +48,7 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- if and $set (dig "status" "readyReplicas" 0 $set) (get $settings "initial-backup") -}}
 {{- range $flag, $value := pick $settings "initial-backup" "initial-backup-point" -}}
 {{- if not (has (printf "--%s=%s" $flag $value) (first $set.spec.template.spec.containers).args) -}}
-{{- fail (printf "restore.from restores nothing, because %s already has data. To restore, install a second release (docs/kubernetes.md#restore). To keep the data, omit the values of `restore`, or add:\n  --set restore.from=,restore.point=,restore.claim=,restore.envSecret=,restore.keySecret=" $name) -}}
+{{- fail (printf "restore.from restores nothing, because %s already has data. To restore, install a second release (docs/install/kubernetes.md#restore). To keep the data, omit the values of `restore`, or add:\n  --set restore.from=,restore.point=,restore.claim=,restore.envSecret=,restore.keySecret=" $name) -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
@@ -68,7 +68,7 @@ ordinary installation needs no permission for them. `helm template` finds nothin
 {{- range reverse $claims -}}
 {{- $oldSize := .spec.resources.requests.storage -}}
 {{- if ge .ordinal (int $.Values.replicas) -}}
-{{- fail (printf "replicas: the member in the volume %s would have no pod, but count toward the quorum. Install with --set replicas=%d, and then shrink the cluster (docs/kubernetes.md#shrink). If that member has been removed, delete its claim:\n  %s delete pvc %s" .metadata.name (len $members) $kubectl .metadata.name) -}}
+{{- fail (printf "replicas: the member in the volume %s would have no pod, but count toward the quorum. Install with --set replicas=%d, and then shrink the cluster (docs/install/kubernetes.md#shrink). If that member has been removed, delete its claim:\n  %s delete pvc %s" .metadata.name (len $members) $kubectl .metadata.name) -}}
 {{- else if and $class (ne (.spec.storageClassName | default "") $class) -}}
 {{- fail (printf $otherClass (.spec.storageClassName | default "")) -}}
 {{- else if gt $size (include "kvorum.bytes" $oldSize | int64) -}}

@@ -16,8 +16,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
 /**
- * Sends calls to one member at a time, fails over, and decides what is sent again (docs/protocol.md, "Rules for
- * clients" and "Exactly-once writes").
+ * Sends calls to one member at a time, fails over, and decides what is sent again (docs/internals/protocol.md, "Rules
+ * for clients" and "Exactly-once writes").
  *
  * <pre>
  * submit ──▶ waiting ──▶ in flight ──▶ done

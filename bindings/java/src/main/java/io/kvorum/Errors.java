@@ -7,7 +7,7 @@ import java.util.concurrent.CompletionException;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** Classifies the errors of a node (docs/protocol.md, "Errors"). */
+/** Classifies the errors of a node (docs/internals/protocol.md, "Errors"). */
 final class Errors {
     static final int CANCELLED = 1;
     static final int INVALID_ARGUMENT = 3;

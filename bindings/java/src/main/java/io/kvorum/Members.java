@@ -15,7 +15,7 @@ import java.util.concurrent.ThreadLocalRandom;
 
 /**
  * The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. The
- * exceptions are for a firewall that hides the discovered addresses (docs/protocol.md, "Reconnecting").
+ * exceptions are for a firewall that hides the discovered addresses (docs/internals/protocol.md, "Reconnecting").
  */
 final class Members {
     private static final long REDIAL_NANOS = 300 * Loop.MILLISECOND;

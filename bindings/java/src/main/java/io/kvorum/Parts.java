@@ -6,7 +6,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** The unfinished replies of one connection (docs/protocol.md, "Parts"). */
+/** The unfinished replies of one connection (docs/internals/protocol.md, "Parts"). */
 final class Parts {
     private final Map<Long, ByteBuffer> replies = new HashMap<>();
 

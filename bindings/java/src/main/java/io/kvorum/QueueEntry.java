@@ -17,7 +17,8 @@ import java.util.function.Consumer;
 
 /**
  * A place in the queue of a lock or an election: the key {@code name/LEASE}. The key with the
- * lowest create revision is first (docs/protocol.md, "Locks and elections"). All of this runs on the I/O thread.
+ * lowest create revision is first (docs/internals/protocol.md, "Locks and elections"). All of this runs on the I/O
+ * thread.
  *
  * <p>An entry waits for the deletion of the key before it. One transaction reads that key and checks the entry's own,
  * so an entry whose lease has ended never becomes first. Every step is safe to repeat, and is repeated for as long as

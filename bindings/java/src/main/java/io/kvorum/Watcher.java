@@ -9,7 +9,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
-/** The position of one watch in the history, across its streams (docs/protocol.md, "Resuming"). */
+/** The position of one watch in the history, across its streams (docs/internals/protocol.md, "Resuming"). */
 final class Watcher {
     /** Receives the results, on the I/O thread. */
     interface Sink {

@@ -20,7 +20,7 @@ import java.util.Set;
  * <p>It is made to the member that serves the calls, whose Hello has the address. When it ends, or the member has no
  * leader, the calls leave that member too, and the watches resume at the next one.
  *
- * <p>A route that proves unusable leads to the next (docs/protocol.md, "Watches on the request port").
+ * <p>A route that proves unusable leads to the next (docs/internals/protocol.md, "Watches on the request port").
  */
 final class Watches implements Connection.Handler {
     private static final int METHOD = Method.WATCH.number;

@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 
-/** docs/protocol.md, "Cancelling a read". */
+/** docs/internals/protocol.md, "Cancelling a read". */
 class CancelTest extends WithFakeNode {
     private void expectCancellation(FakeNode.Request read) {
         WireRecord record = node.next().record();

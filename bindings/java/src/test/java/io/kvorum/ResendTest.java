@@ -14,7 +14,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 
-/** The table in docs/protocol.md, "Exactly-once writes", and protocol violations. */
+/** The table in docs/internals/protocol.md, "Exactly-once writes", and protocol violations. */
 class ResendTest extends WithFakeNode {
     private CompletableFuture<PutResponse> put;
 
