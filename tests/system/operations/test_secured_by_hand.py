@@ -117,7 +117,7 @@ def encrypt(reader):
 
 
 def add_users(reader):
-    users, by_certificate = blocks("Users and roles", page="security")
+    users, by_certificate = blocks("Users and roles", page="users")
     users = re.sub(r"user add \w+", r"\g<0>:secret", users).replace("--user ada", "--user ada:secret")
     assert "red" in reader.run(users)
     reader.change("client-cert-auth = true\n")
@@ -136,7 +136,7 @@ def back_up(reader):
 
 
 def rotate(reader):
-    _, by_certificate = blocks("Users and roles", page="security")
+    _, by_certificate = blocks("Users and roles", page="users")
     renew, install = blocks("Renew or revoke a certificate")
     for one in reader.members:
         reader.run(renew, about=one)
