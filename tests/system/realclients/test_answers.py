@@ -391,7 +391,7 @@ def test_kvorum_answers_as_etcd_does(sides: tuple[Side, Side], row: str) -> None
 
 
 def test_a_repeated_lock_call_differs_from_etcds_only_by_one_write(sides: tuple[Side, Side]) -> None:
-    """See docs/install/from-etcd.md."""
+    """See docs/reference/differences.md."""
     ours, theirs = sides
     for ask in (grant(2002), lock(b"again", 2002)):
         assert ours.ask(ask) == theirs.ask(ask)
