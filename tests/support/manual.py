@@ -23,9 +23,14 @@ def blocks(text: str, language: str) -> list[str]:
     return [textwrap.dedent(block) for block in re.findall(rf"^ *```{language}\n(.*?)^ *```", text, re.S | re.M)]
 
 
+def lines(block: str) -> list[str]:
+    """The lines of a shell block. One that ends with a backslash is joined with the next."""
+    return re.sub(r" +\\\n *", " ", block).splitlines()
+
+
 def commands(title: str) -> list[str]:
     """All shell commands of a section, one per line."""
-    return [line for block in blocks(section(title), "sh") for line in block.splitlines()]
+    return [line for block in blocks(section(title), "sh") for line in lines(block)]
 
 
 def settings(title: str) -> str:
@@ -40,4 +45,4 @@ def steps(title: str) -> Iterator[tuple[bool, str]]:
         for block in blocks(step, "sh"):
             every, one = "n every machine" in step, "n one machine" in step
             assert every != one, f"this step does not say on which machines it runs: {step}"
-            yield from ((every, line) for line in block.splitlines())
+            yield from ((every, line) for line in lines(block))

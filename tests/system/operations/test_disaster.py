@@ -154,12 +154,13 @@ def delete_and_undo(site: Site, root: kvorum.Client) -> None:
     assert [value for value, _ in root.get_prefix("app/")] == [b"blue", b"3"]
 
 
-def restore(site: Site) -> int:
+def restore(site: Site, keeps_lease_ids: bool) -> int:
     """Follow the manual. Returns the restored revision."""
     for machine in site.machines[1:]:
         shutil.copy(site.key, machine.root / "etc/kvorum")
     revision = 0
-    for every, command in manual.steps("Restore from an archive"):
+    for every, written in manual.steps("Restore from an archive"):
+        command = written.replace(" --new-lease-ids", "") if keeps_lease_ids else written
         with pytest.MonkeyPatch.context() as patch:
             patch.delenv("KVORUMCTL_ENDPOINTS")  # it conflicts with --endpoints
             printed = site.run(command)
@@ -175,10 +176,14 @@ def restore(site: Site) -> int:
     return revision
 
 
-def check_keys(site: Site, server: ApiServer, revision: int) -> None:
+def check_keys(site: Site, server: ApiServer, revision: int, keeps_lease_ids: bool) -> None:
     expected = {write.key: write[1:4] for write in server.writes if write.revision <= revision}
     with site.client("apiserver") as client:
         found = {meta.key: (value, meta.lease_id, meta.mod_revision) for value, meta in client.get_prefix("/registry/")}
+        if not keeps_lease_ids:
+            new_ids = {lease: found[key][1] for key, (_, lease, _) in expected.items() if lease}
+            assert len(set(new_ids.values()) - {0, *new_ids}) == len(new_ids), "each lease has its own new ID"
+            expected = {key: (value, new_ids.get(lease, 0), mod) for key, (value, lease, mod) in expected.items()}
         if revision > server.writes[-1].revision:
             expected[server.unacknowledged] = found[server.unacknowledged]
         assert found == expected
@@ -195,9 +200,13 @@ def check_keys(site: Site, server: ApiServer, revision: int) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("server_name", ["fake_s3", "seaweed"])
+@pytest.mark.parametrize(("server_name", "keeps_lease_ids"), [("fake_s3", False), ("fake_s3", True), ("seaweed", True)])
 def test_a_mistake_is_undone_and_a_lost_cluster_restored(
-    server_name: str, request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    server_name: str,
+    keeps_lease_ids: bool,
+    request: pytest.FixtureRequest,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     location = request.getfixturevalue(server_name).location
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
@@ -243,8 +252,8 @@ def test_a_mistake_is_undone_and_a_lost_cluster_restored(
             state = state_of(Keyspace(engine))
         assert (state.hash, state.compacted) == (hashed.hash, hashed.compact_revision)
 
-        revision = restore(site)
+        revision = restore(site, keeps_lease_ids)
         lost = [destroyed - write.acknowledged for write in server.writes if write.revision > revision]
         print(f"lost the last {max(lost, default=0):.1f} s of {len(server.writes)} writes")
         assert max(lost, default=0) <= allowed
-        check_keys(site, server, revision)
+        check_keys(site, server, revision, keeps_lease_ids)
