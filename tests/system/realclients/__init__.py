@@ -2,6 +2,7 @@
 
     test_etcdctl.py             every command except those for users and changes of members
     test_go_client.py           etcd's own client for Go, with its recipes (goclient/)
+    test_connect_page.py        the manual's examples for Go and curl, on kvorum only
     test_node_client.py         etcd3 for Node (nodeclient/)
     test_python_clients.py      python-etcd3 and aetcd, in their own environments
     test_python_etcd3_suite.py  python-etcd3's own tests
