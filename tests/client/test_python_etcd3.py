@@ -1,4 +1,4 @@
-"""The client offers python-etcd3's interface, or docs/develop/python.md lists the difference. help() shows real
+"""The client offers python-etcd3's interface, or docs/reference/python.md lists the difference. help() shows real
 signatures."""
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from kvorum.sync import Lease
 from kvorum.sync.pipeline import Pipeline
 from tests.client.fake import FakeNode
 
-PAGE = (Path(__file__).parents[2] / "docs/develop/python.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/reference/python.md").read_text()
 ROWS = re.findall(r"^\| ([^|]*) \|", PAGE.partition("## Differences from python-etcd3")[2].partition("\n## ")[0], re.M)
 LISTED = {word for cell in ROWS for code in re.findall(r"`([^`]*)`", cell) for word in re.findall(r"[\w.]+", code)}
 

@@ -1,6 +1,6 @@
 """Everything that a release offered to programs is still there, and every addition is recorded.
 
-After a deliberate addition, run `python -m tests.releases.record_interface` and update docs/develop/python.md.
+After a deliberate addition, run `python -m tests.releases.record_interface` and update docs/reference/python.md.
 """
 
 from __future__ import annotations

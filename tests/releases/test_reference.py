@@ -20,18 +20,17 @@ from kvorum.undo import UndoOptions
 from tests.releases import listing
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGE = (DOCS / "develop/python.md").read_text()
 GENERATED = "kvorum.etcd_pb2"
 """Public, but protoc writes no `__all__`. The lists in protocol.txt have its messages."""
 
 
-def section(title: str) -> str:
-    return PAGE.partition(f"\n## {title}\n")[2].partition("\n## ")[0]
+def section(page: str, title: str) -> str:
+    return (DOCS / page).read_text().partition(f"\n## {title}\n")[2].partition("\n## ")[0]
 
 
 def table(title: str) -> dict[str, list[str]]:
     """The names in the second column, by the module in the first."""
-    rows = re.findall(r"^\| `([\w.]+)` \|([^|]*)\|", section(title), re.M)
+    rows = re.findall(r"^\| `([\w.]+)` \|([^|]*)\|", section("reference/python.md", title), re.M)
     return {module: sorted(re.findall(r"`(\w+)`", names)) for module, names in rows}
 
 
@@ -57,7 +56,7 @@ def test_every_other_module_is_marked_private() -> None:
     modules = [*listing.modules(), *map(importlib.import_module, ("cluster", "native", "storage"))]
     private = {module.__name__: module.__doc__ for module in modules if vars(module).get("__all__") == []}
     assert [name for name, text in private.items() if "Private" not in text] == []
-    assert set(re.findall(r"`([a-z][\w.]+)`", section("Private"))) == set(private)
+    assert set(re.findall(r"`([a-z][\w.]+)`", section("internals/clients.md", "Private"))) == set(private)
     unmarked = {module.__name__ for module in modules if "__all__" not in vars(module)}
     assert {name for name in unmarked if "._" not in name and name.rpartition(".")[0] not in private} == {GENERATED}
 
@@ -135,7 +134,8 @@ def test_every_option_is_described() -> None:
 
 
 def test_the_calls_in_the_guide_have_the_first_arguments_of_the_methods() -> None:
-    calls = re.findall(r"`(\w+)\(([^`]*)\)`", section("Methods") + section("Watches") + section("Leases"))
+    guide = "".join(section("develop/python.md", title) for title in ("Methods", "Watches", "Leases"))
+    calls = re.findall(r"`(\w+)\(([^`]*)\)`", guide)
     checked = [(name, re.findall(r"\w+", listed)) for name, listed in calls if name in methods(kvorum.Client)]
     assert len(checked) > 30
     for name, listed in checked:
