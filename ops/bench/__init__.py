@@ -1,4 +1,4 @@
-"""The benchmark behind docs/reference/performance.md. Run `make bench`, or `python -m ops.bench` in the repository's
+"""The benchmark behind docs/internals/benchmarks.md. Run `make bench`, or `python -m ops.bench` in the repository's
 root.
 
     __main__     the driver, with the list of sections; each section is the module of its name

@@ -39,7 +39,7 @@ SAMPLES_AT_START, SAMPLES_BETWEEN = 3, 40
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        prog="python -m ops.bench", description="Compare kvorum with etcd, and write docs/reference/performance.md."
+        prog="python -m ops.bench", description="Compare kvorum with etcd, and write docs/internals/benchmarks.md."
     )
     parser.add_argument("sections", nargs="*", metavar="SECTION", help=f"default: all ({', '.join(SECTIONS)})")
     parser.add_argument("--quick", action="store_true", help="only see that the sections work; record nothing")

@@ -1,4 +1,4 @@
-"""Draws the plots of ops/bench/plots.py into docs/. `make site` and `make bench` run it."""
+"""Draws the plots of ops/bench/plots.py into docs/reference/. `make site` and `make bench` run it."""
 
 from __future__ import annotations
 
@@ -66,4 +66,4 @@ def _bars(axes: Any, plot: Plot) -> None:
 if __name__ == "__main__":
     with rc_context(STYLE):
         for file, one in plots(runs.read(page.RUNS)).items():
-            draw(one, page.PAGE.with_name(file))
+            draw(one, page.PLOTS / file)

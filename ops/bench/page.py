@@ -1,4 +1,4 @@
-"""Renders the recorded runs into the marked regions of docs/reference/performance.md.
+"""Renders the recorded runs into the marked regions of docs/internals/benchmarks.md.
 
 A number is the median of a section's runs, and a ratio their range. `python -m ops.bench.page` rewrites the page
 without measuring.
@@ -17,7 +17,9 @@ from ops.bench.figures import Figure, Table, is_tie
 from ops.bench.runs import Run, Summary
 from ops.bench.systems import ROOT
 
-PAGE, RUNS = ROOT / "docs/reference/performance.md", ROOT / "ops/bench/runs.jsonl"
+PAGE = ROOT / "docs/internals/benchmarks.md"
+PLOTS = ROOT / "docs/reference"
+RUNS = ROOT / "ops/bench/runs.jsonl"
 WIDTH = 120
 _THREE, _ONE = ("throughput", "three members"), ("throughput", "one member")
 _EVERYDAY, _KEYS = ("everyday", "everyday load"), ("keyspace", "many keys")

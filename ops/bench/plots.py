@@ -27,7 +27,7 @@ class Plot(NamedTuple):
 
 
 def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
-    """Each by the name of its file in docs/."""
+    """Each by the name of its file in docs/reference/."""
 
     def median(field: str, section: str, table: str, row: str) -> float:
         return float(statistics.median(getattr(one, field) for one in page.figures(recorded, section, table, row)))

@@ -108,7 +108,7 @@ def test_the_manual_has_a_region_for_each_section() -> None:
 
 def test_the_plots_show_the_recorded_runs() -> None:
     for file, plot in plots(runs.read(page.RUNS)).items():
-        assert plot.checksum in page.PAGE.with_name(file).read_text(), "run `make site`"
+        assert plot.checksum in (page.PLOTS / file).read_text(), "run `make site`"
 
 
 def test_the_manual_shows_the_recorded_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
