@@ -1,4 +1,5 @@
-"""A new RPC needs its messages, one row in the method table, its handler, and the client's method (CONTRIBUTING.md).
+"""A new RPC needs its messages, one row in the method table, its handler, and the client's method
+(docs/internals/changes.md).
 
 These tests name a missing or inconsistent part. The gateway and the JSON encoding follow from kvorum/wire.py and
 kvorum/etcd.proto.

@@ -21,7 +21,7 @@ def _open(disk: Disk) -> SimWal:
 
 
 def test_time_advances_by_events_and_events_of_one_time_keep_their_order() -> None:
-    """CONTRIBUTING.md: a seeded clock."""
+    """docs/internals/tests.md: a seeded clock."""
     world, output = World(1), []
     for delay, word in ((20, "late"), (10, "first"), (10, "second")):
         world.after(delay, lambda word=word: output.append((world.now, word)))

@@ -1,4 +1,4 @@
-"""What may excuse an election or a delay in a test has limits, and CONTRIBUTING.md names the same ones."""
+"""What may excuse an election or a delay in a test has limits, and the manual names the same ones."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_load_scales_times_by_a_bounded_factor(monkeypatch):
 
 
 def test_the_manual_names_the_limits_that_the_tests_check():
-    pages = (ROOT / "docs/reference/guarantees.md").read_text() + (ROOT / "CONTRIBUTING.md").read_text()
+    pages = (ROOT / "docs/reference/guarantees.md").read_text() + (ROOT / "docs/internals/tests.md").read_text()
     manual = " ".join(pages.split())
     for passage in (
         f"within {promises.FAILOVER_ELECTIONS} election timeouts, and {promises.SPLIT_VOTE_ELECTIONS} more for each",
