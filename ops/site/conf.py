@@ -19,10 +19,11 @@ REFERENCE = (
     *("errors", "recipes", "undo", "testing", "low-level"),
 )
 """The pages of docs/reference/, in the order of the sidebar."""
+FORWARDING = "<!-- Released messages link to this page. -->"
 
 project, release = "kvorum", __version__
 root_doc = "docs/README"
-include_patterns = ["*.md", "docs", "docs/*.md", "docs/reference", "docs/reference/*.rst"]
+include_patterns = ["*.md", "docs", "docs/**"]
 extensions = ["myst_parser", "ops.site.reference"]
 myst_heading_anchors = 4
 highlight_language = "none"
@@ -30,6 +31,7 @@ smartquotes = False  # it would turn the two hyphens of a flag into a dash
 html_theme = "furo"
 html_show_copyright = False
 html_static_path = ["static"]
+html_search_scorer = "scorer.js"
 
 autodoc_mock_imports = ["pytest"]
 autodoc_member_order = "bysource"
@@ -49,14 +51,19 @@ def _toctree(caption: str, pages: list[str]) -> str:
 
 def _add_navigation(app: Sphinx, page: str, source: list[str]) -> None:
     """Each section of the index becomes a group in the sidebar, and so does the Python reference."""
-    reference = [f"reference/{name}" for name in REFERENCE]
     if page == root_doc:
         for group, text in re.findall(r"^## (.+)\n([^#]*)", source[0], re.M):
             source[0] += _toctree(group, re.findall(r"\]\((.+?)\.md\)", text))
-        source[0] += _toctree("Python reference", reference)
-    elif page == "docs/python":  # these links would lead nowhere on a Git host
-        links = "".join(f"- [](<{name}.rst>)\n" for name in reference)
+        source[0] += _toctree("Python reference", [f"reference/{name}" for name in REFERENCE])
+    elif page == "docs/reference/python":  # these links would lead nowhere on a Git host
+        links = "".join(f"- [](<{name}.rst>)\n" for name in REFERENCE)
         source[0] = source[0].replace("<!-- The site lists the pages of the reference here. -->\n", links)
+
+
+def _hide_forwarding_page(app: Sphinx, page: str, source: list[str]) -> None:
+    """Keep a page that only serves the links in released messages out of the sidebar and the search."""
+    if source[0].startswith(FORWARDING):
+        source[0] = f"---\norphan: true\nnosearch: true\n---\n{source[0]}"
 
 
 def _mark_diagrams(app: Sphinx, page: str, source: list[str]) -> None:
@@ -83,6 +90,7 @@ def _finish(app: Sphinx, error: Exception | None) -> None:
 
 def setup(app: Sphinx) -> None:
     app.connect("source-read", _add_navigation)
+    app.connect("source-read", _hide_forwarding_page)
     app.connect("source-read", _mark_diagrams)
     app.connect("html-page-context", _load_mermaid)
     app.connect("build-finished", _finish)

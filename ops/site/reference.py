@@ -91,7 +91,7 @@ class _Source(str):
 
 
 def _skip(app: Sphinx, kind: str, name: str, thing: Any, skipped: bool, options: Any) -> bool | None:
-    """docs/develop/python.md lists the deprecated names."""
+    """docs/reference/python.md lists the deprecated names."""
     return True if str(getattr(thing, "__doc__", "")).startswith(("Deprecated", "Internal")) else None
 
 
