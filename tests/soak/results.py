@@ -69,7 +69,8 @@ class Result:
             name = f"{case.get('file')}::{case.get('name')}" if case.get("classname") else case.get("name")
             skipped = case.find("skipped")
             if case.find("failure") is not None or case.find("error") is not None:
-                self.failed += [name] * (name not in self.failed)  # a failed teardown is reported separately
+                if name not in self.failed:  # a failed teardown is reported separately
+                    self.failed.append(name)
             elif skipped is not None and skipped.get("type") != "pytest.xfail":
                 self.skipped.append(f"{name}: {skipped.get('message')}")
             else:
