@@ -30,6 +30,10 @@ PLACEHOLDER = re.compile(r"/[A-Z]+/")
 """A folder in capitals stands for a variable part of a path."""
 ARCHIVED = ROOT / "tests/releases"
 """Its subfolders have files of earlier releases, which name the paths of their time."""
+FORWARDING = [
+    ROOT / f"docs/{name}.md" for name in ("backup", "configuration", "deploy", "install", "kubernetes", "recovery")
+]
+"""Released messages and files name these pages, which lead to today's."""
 
 PATH = re.compile(
     rf"(?<![\w./$%<>{{}}*-])(?:{'|'.join(FOLDERS)})/(?:[\w.*-]+/)*"
@@ -145,7 +149,20 @@ def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
 def test_the_index_lists_every_page() -> None:
     index = ROOT / "docs/README.md"
     listed = {(index.parent / link).resolve() for link in LINK.findall(texts()[index])}
-    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - listed == {index}
+    assert {*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")} - listed == {index, *FORWARDING}
+
+
+def test_what_released_messages_link_to_stays() -> None:
+    assert all(page.exists() for page in FORWARDING)
+    assert "salvage-a-damaged-store" in anchors(ROOT / "docs/backup.md")
+    assert anchors(ROOT / "docs/operations.md") >= {
+        "a-member-that-is-not-ready",
+        "continue-after-the-loss-of-the-majority",
+        "if-lost-members-return",
+        "recover-from-a-nospace-alarm",
+        "repair-a-damaged-store",
+        "replace-a-member",
+    }
 
 
 def test_the_readme_is_short() -> None:
