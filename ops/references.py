@@ -55,7 +55,7 @@ reloaded while the node runs. As in etcd, a number with a leading 0 is octal.
 `0.0.0.0` and `[::]` each listen on both IPv4 and IPv6. Without an advertised URL, `0.0.0.0` is advertised as the
 address of the default route. Port 0 picks a free port, which is logged.
 
-[ops/kvorum.toml](../ops/kvorum.toml) is a commented sample, which the packages copy to `/etc/kvorum/` if no
+[ops/kvorum.toml](../../ops/kvorum.toml) is a commented sample, which the packages copy to `/etc/kvorum/` if no
 file is there."""
 
 ETCD_SETTINGS_INTRODUCTION = """\
@@ -66,8 +66,8 @@ effect."""
 METRICS_INTRODUCTION = """\
 Every member serves these metrics at `/metrics` on its metrics and client ports. Those that etcd also has use etcd's
 names, types, labels and buckets; [Differences from etcd](differences.md#metrics) lists the differences in
-meaning. Some series appear only after their first event. [Monitoring](../operate/monitoring.md) describes the dashboards
-and alerts."""
+meaning. Some series appear only after their first event. [Monitoring](../operate/monitoring.md) describes the
+dashboards and alerts."""
 
 BACKUP_METRICS_INTRODUCTION = """\
 `kvorumctl backup run` serves these metrics at the address of `--metrics-listen`."""

@@ -31,7 +31,7 @@ smartquotes = False  # it would turn the two hyphens of a flag into a dash
 html_theme = "furo"
 html_show_copyright = False
 html_static_path = ["static"]
-html_search_scorer = "scorer.js"
+html_search_scorer = str(Path(__file__).with_name("scorer.js"))
 
 autodoc_mock_imports = ["pytest"]
 autodoc_member_order = "bysource"
