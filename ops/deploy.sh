@@ -4,8 +4,8 @@
 #   ops/deploy.sh INVENTORY [OPTION...]   the options are ansible-playbook's
 #   ops/deploy.sh --lint                  run ansible-lint
 #
-# $PACKAGE names an archive or a Debian package, as FILE or FILE@sha256:CHECKSUM, or is `previous`. Without it, the
-# archive of this clone is built.
+# $PACKAGE names a tarball or a Debian package, as FILE or FILE@sha256:CHECKSUM, or is `previous`. Without it, the
+# tarball of this clone is built.
 # $REMOVE, $RESTORE and the other options of docs/install/deploy.md become the variables kvorum_remove and so on.
 set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Make a package of kvorum in build/packages/, and print its path. The Makefile runs this.
 #
-# dist   the archive of the release tree, which has its own Python and libraries (ops/release/)
+# dist   the tarball of the release tree, which has its own Python and libraries (ops/release/)
 # deb    that tree as a Debian package
 # image  that tree as a container image
 # wheel  kvorum (the client) and kvorum-server (a node), with the wheels of everything that they need. They install

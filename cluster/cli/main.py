@@ -223,8 +223,8 @@ def _parser() -> argparse.ArgumentParser:
     restore.add_argument(
         "--history",
         metavar="N",
-        help="restore from this history of an archive, as `kvorumctl backup list` numbers them; each restore of the "
-        "cluster begins a new history",
+        help="restore from this timeline of an archive, as `kvorumctl backup list` numbers them; each restore of the "
+        "cluster begins a new timeline",
     )
     _add_identity(restore)
     restore.add_argument("--config-file", metavar="FILE", help="the node's configuration file (TOML or YAML)")
@@ -239,7 +239,7 @@ def _parser() -> argparse.ArgumentParser:
         type=_count,
         default=0,
         metavar="N",
-        help="add N to the latest revision, which for an archive is the highest of all its histories (default: 0)",
+        help="add N to the latest revision, which for an archive is the highest of all its timelines (default: 0)",
     )
     restore.add_argument(
         "--mark-compacted",

@@ -274,7 +274,7 @@ class Client(BrowseMethods):
         return Txn(self.transaction)
 
     def namespace(self, prefix: Key) -> Self:
-        """A view of this client in which every key is under `prefix`. It shares the connections; closing it does
+        """A client in which every key is under `prefix`. It shares the connections of this one; closing it does
         nothing."""
         return View._of(self, prefix)
 

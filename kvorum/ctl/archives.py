@@ -37,7 +37,7 @@ _OPTIONS = (
     click.option(
         "--history",
         metavar="N",
-        help="Read this history of the archive, as `backup list` numbers them.  [default: the cluster's]",
+        help="Read this timeline of the archive, as `backup list` numbers them.  [default: the cluster's]",
     ),
 )
 

@@ -22,7 +22,7 @@ from kvorum.ctl.options import Command, Settings, with_settings
 def list_chains(settings: Settings, location: str) -> None:
     """Prints one line for each snapshot in ARCHIVE, with the revisions and times that can be restored from it. Needs
     neither a cluster nor a private key. Fails if a file is missing or truncated; `backup verify` also finds altered
-    ones. Warns of histories that overlap in time."""
+    ones. Warns of timelines that overlap in time."""
     printer = settings.printer()
     printer.refuse("protobuf", "fields")
     with opened(location) as archive:

@@ -35,7 +35,7 @@ ANSWER_SECONDS_MAX = 1.0
 
 @click.command("top", cls=Command, short_help="Shows the members and their load, refreshed in place")
 @click.option(
-    "--once", is_flag=True, help="Print the view once and exit. This is the default if the output is not a terminal."
+    "--once", is_flag=True, help="Print the screen once and exit. This is the default if the output is not a terminal."
 )
 @click.option("--interval", default="2s", type=Duration(), help="Time between two refreshes.  [default: 2s]")
 @with_settings

@@ -105,7 +105,7 @@ export class Client {
     this.leases = new Leases(this.#channel, renewals);
   }
 
-  /** A view of this client in which all keys and names are under `prefix`. It shares the client's connections. */
+  /** A client in which all keys and names are under `prefix`. It shares this client's connections. */
   namespace(prefix: Bytes): Client {
     const whole = Buffer.concat([this.#scope.namespace, bytes("prefix", prefix)]);
     return new Client(new View(this.#transport, whole) as ClientOptions);
@@ -214,7 +214,7 @@ export class Client {
 
   /**
    * Ends all calls, watches and renewals. Leases and locks that were not given up expire after their TTL.
-   * On a view, it does nothing.
+   * On a namespace, it does nothing.
    */
   close(): Promise<void> {
     return this.#isView ? Promise.resolve() : this.#transport.close();

@@ -63,13 +63,13 @@ public final class Client implements AutoCloseable {
         return new ClientBuilder(endpoints);
     }
 
-    /** A view of this client whose calls have another deadline. It is cheap. Closing either closes both. */
+    /** A client whose calls have another deadline. It is cheap. Closing either closes both. */
     public Client withTimeout(Duration timeout) {
         return new Client(core, Arguments.nanos("timeout", timeout), namespace, closesCore);
     }
 
     /**
-     * A view of this client that adds the prefix to all keys and names, and strips it from results. It is cheap, views
+     * A client that adds the prefix to all keys and names, and strips it from results. It is cheap, namespaces
      * nest, and closing one does nothing. Users, roles and their permissions are not affected.
      */
     public Client namespace(ByteString prefix) {
