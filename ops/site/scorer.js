@@ -15,12 +15,19 @@ var Scorer = {
   heading: 40,
   // Generated pages and internals contain nearly every word, so they count half.
   secondary: /^(CHANGELOG|CONTRIBUTING|docs\/internals\/|docs\/reference\/(cli|configuration|metrics)\.)|\.rst$/,
+  // These count as the same word when a heading is chosen. The page must still contain the query's own words.
+  synonyms: new Map([
+    ["forgot", "lost"],
+    ["loss", "lost"],
+    ["golang", "go"],
+    ["quorum", "majority"],
+  ]),
 
   stems(text) {
     const stemmer = new Stemmer();
     const ignored = new Set(stopwords);
     const words = splitQuery(text.toLowerCase()).filter((word) => !ignored.has(word));
-    return new Set(words.map((word) => stemmer.stemWord(word)));
+    return new Set(words.map((word) => stemmer.stemWord(Scorer.synonyms.get(word) ?? word)));
   },
 
   // The fit is 1 if the heading has exactly the query's words, and 0 if it has none of them.
