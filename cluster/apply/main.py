@@ -102,7 +102,7 @@ def main(argv: Sequence[str]) -> int:
     metrics.open(f"{metrics_directory(config.run_dir)}/apply")
     metrics.compiled.set(not compile.why_interpreted)
     repair = StoreRepair(config, metrics)
-    reserve = ReserveFile(config.data_dir, disk_sizes(config.data_dir))
+    reserve = ReserveFile(config.data_dir, config.wal_dir, disk_sizes(config.data_dir))
     keyspace: Keyspace | None = None
     try:
         engine, keyspace = repair.open()

@@ -3,6 +3,9 @@
 A deletion frees no space before its tombstones are flushed and compacted, and that needs space first. The file is
 deleted when that work lacks space (cluster/apply/space/defragmenter.py), and is recreated when space is free again. Its
 content is irrelevant, so a crash leaves nothing to repair.
+
+On a small disk, the file waits for the WAL's first two segments. Until they exist, their space looks free, and the file
+could take what a restored member needs for writes.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import os
 from pathlib import Path
 
 from cluster.runtime import log
+from native import segments
 from storage.log.wal import node_segment_bytes
 from storage.sizes.disk import SEGMENT_BYTES, DiskSizes
 
@@ -18,8 +22,10 @@ from storage.sizes.disk import SEGMENT_BYTES, DiskSizes
 class ReserveFile:
     """Implements cluster.apply.space.defragmenter.Reserve with a file in `data_dir`."""
 
-    def __init__(self, data_dir: str, disk: DiskSizes) -> None:
+    def __init__(self, data_dir: str, wal_dir: str, disk: DiskSizes) -> None:
         self._path = Path(data_dir, "reserve")
+        self._wal_dir = Path(wal_dir)
+        self._awaits_wal = disk.is_small and not self._is_wal_allocated()
         self._failures = log.RateLimited()
         self.file_bytes = disk.reserve_bytes * node_segment_bytes() // SEGMENT_BYTES
         self.held = self._path.exists() and self._path.stat().st_size == self.file_bytes
@@ -27,6 +33,10 @@ class ReserveFile:
             self._path.unlink(missing_ok=True)
 
     def hold(self) -> None:
+        """Call it whenever the disk has space for the file, until it is `held`."""
+        if self._awaits_wal:
+            self._awaits_wal = not self._is_wal_allocated()
+            return  # the caller may have measured the space before the WAL took it
         try:
             fd = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
             try:
@@ -42,3 +52,12 @@ class ReserveFile:
             log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
         self._path.unlink(missing_ok=True)
         self.held = False
+
+    def _is_wal_allocated(self) -> bool:
+        try:
+            if self._wal_dir.stat().st_dev != self._path.parent.stat().st_dev:
+                return True
+            files = segments.listing(self._wal_dir)
+        except FileNotFoundError:  # the raft process has yet to create the directory
+            return False
+        return len(files.segments) + len(files.spares) >= 2

@@ -163,12 +163,29 @@ def test_damage_that_a_defragmentation_finds_ends_the_process() -> None:
         harness.tick(2)
 
 
+OTHER_DISK = "/proc"
+
+
+def test_the_reserve_file_of_a_small_disk_waits_for_two_segments_and_a_new_measurement(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", str(MIB))
+    wal = tmp_path / "wal"
+    reserve = ReserveFile(str(tmp_path), str(wal), DiskSizes(400 * MIB))
+    reserve.hold()
+    wal.mkdir()
+    for name in ("0000000000000001.wal", "spare.tmp", "0000000000000001.spare"):
+        (wal / name).touch()
+        reserve.hold()
+        assert not (tmp_path / "reserve").exists()
+    reserve.hold()
+    assert reserve.held
+
+
 @pytest.mark.parametrize(("segment", "size"), [("", RESERVE), (str(MIB), MIB)])
 def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path, monkeypatch, segment, size) -> None:
     monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", segment)
-    ReserveFile(str(tmp_path), DiskSizes()).hold()
+    ReserveFile(str(tmp_path), OTHER_DISK, DiskSizes()).hold()
     assert size <= (tmp_path / "reserve").stat().st_blocks * 512 < 2 * size
-    reserve = ReserveFile(str(tmp_path), DiskSizes())
+    reserve = ReserveFile(str(tmp_path), OTHER_DISK, DiskSizes())
     assert reserve.held
     reserve.release()
     assert not reserve.held
@@ -177,8 +194,8 @@ def test_the_reserve_file_takes_blocks_and_outlives_its_process(tmp_path, monkey
 
 def test_a_reserve_file_for_another_size_of_the_disk_is_replaced(tmp_path, monkeypatch) -> None:
     monkeypatch.setenv("TEST_KVORUM_SEGMENT_BYTES", str(MIB))
-    ReserveFile(str(tmp_path), DiskSizes()).hold()
-    reserve = ReserveFile(str(tmp_path), DiskSizes(256 * MIB))
+    ReserveFile(str(tmp_path), OTHER_DISK, DiskSizes()).hold()
+    reserve = ReserveFile(str(tmp_path), OTHER_DISK, DiskSizes(256 * MIB))
     assert (reserve.held, list(tmp_path.iterdir())) == (False, [])
     reserve.hold()
     assert (tmp_path / "reserve").stat().st_size == MIB // 4
