@@ -30,7 +30,7 @@ def test_a_new_member_takes_writes_after_it_has_made_all_its_reserves(tmp_path, 
     with small_disk(cluster.data_dir(0), mebibytes) as disk, cluster, kvorum.client(cluster.endpoints) as client:
         eventually(lambda: len(wal_files(cluster)) == 2 and (disk / "reserve").exists())
         for number in range(20):
-            client.put(f"key{number}", bytes(100_000))
+            client.put(f"key{number}", os.urandom(100_000))
         assert not list(client.list_alarms())
         assert f"disk {mebibytes} MiB: reserves 2 x {mebibytes // 16} MiB" in cluster.log(0)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import re
 
 import kvorum
@@ -15,9 +16,11 @@ SETTINGS = {"snapshot-catchup-entries": "10"}
 
 
 def fill(cluster: Cluster, word: str, count: int = 50, size: int = 1000) -> None:
+    """The values do not compress, so they keep their size in the store and in a snapshot."""
     with kvorum.client(cluster.endpoints, timeout=20.0) as client:
         for number in range(count):
-            value = f"{word}{number}".ljust(size, ".")
+            label = f"{word}{number}"
+            value = label + os.urandom(size).hex()[len(label) : size]
             retry(lambda number=number, value=value: client.put(f"{word}/{number}", value))
 
 
