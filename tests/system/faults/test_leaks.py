@@ -91,6 +91,8 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
     pair = Pair(tmp_path_factory.mktemp("leaks"))
     with pair:
         pair.ask(Method.PUT, pb.PutRequest(key=b"key", value=bytes(100_000)))
+        for node in range(2):  # this starts the store's threads, which otherwise wait for its first blob file
+            retry(lambda node=node: pair.request(node, Method.DEFRAGMENT, pb.DefragmentRequest()))
         yield pair
 
 
