@@ -247,7 +247,7 @@ class Endpoints:
 
     def reasons(self) -> str:
         """The last failure of each endpoint, in one line."""
-        texts = {e.address: "; over gRPC: ".join(filter(None, (e.note, e.reason))) or e.symptom for e in self._list}
+        texts = {e.address: _failure(e) for e in self._list}
         return "; ".join(f"{address}: {text}" for address, text in texts.items() if text)
 
     def draw(self) -> None:
@@ -257,3 +257,9 @@ class Endpoints:
 
     def _find(self, address: str) -> _Endpoint:
         return next(e for e in self._list if e.address == address)
+
+
+def _failure(endpoint: _Endpoint) -> str:
+    if endpoint.note:
+        return f"{endpoint.note}; over gRPC: {endpoint.reason or 'no response yet'}"
+    return endpoint.reason or endpoint.symptom

@@ -175,3 +175,11 @@ def test_the_arguments_of_python_etcd3_name_an_endpoint(client, arguments, optio
 def test_wrong_arguments_of_python_etcd3_are_named(options, error) -> None:
     with pytest.raises((TypeError, ValueError), match=error):
         kvorum.client(**options)
+
+
+def test_a_slow_grpc_dial_is_not_reported_as_the_failure_of_the_native_port_alone():
+    endpoints = Endpoints(["a"], Random(0))
+    endpoints.note("a", "connection refused")
+    assert endpoints.reasons() == "a: connection refused; over gRPC: no response yet"
+    endpoints.failed("a", 0.0, "connection reset")
+    assert endpoints.reasons() == "a: connection refused; over gRPC: connection reset"
