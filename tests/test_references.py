@@ -7,6 +7,7 @@ import re
 import pytest
 
 from ops import references
+from tests.support.manual import ROOT
 
 
 @pytest.mark.parametrize("name", references.PAGES)
@@ -31,7 +32,7 @@ def test_the_metric_reference_has_the_series_that_an_idle_node_omits() -> None:
 
 def test_the_metric_reference_has_every_metric_that_the_server_declares() -> None:
     """Reads the sources, so it does not depend on how the reference finds the metrics."""
-    sources = "".join(path.read_text(encoding="utf-8") for path in (references.DOCS.parent / "cluster").rglob("*.py"))
+    sources = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "cluster").rglob("*.py"))
     declared = set(re.findall(r'(?:\.gauge|\.counter|\.histogram|MetricFamily)\(\s*"(\w+)"', sources))
     assert {"etcd_server_healthcheck", "kvorum_process_up"} <= declared
     listed = references.metric_families()
