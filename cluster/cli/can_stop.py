@@ -72,6 +72,7 @@ def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
 def _in_turn(member: _Member, command: Sequence[str]) -> int:
     began = busy_at = time.monotonic()
     while True:
+        asked_at = time.monotonic()
         verdict = member.verdict()
         if verdict.answer is Answer.ONLY_VOTER or (verdict.answer is Answer.YES and not member.votes):
             return _conclude(verdict, command)
@@ -89,7 +90,8 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
                 finally:
                     if time.monotonic() + CALL_SECONDS < expiry:  # later, the lease may be another caller's
                         _end_turn(member.data_dir)
-        if time.monotonic() > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
+        # A verdict can take longer than SETTLE_SECONDS, and then describe a restart that has ended meanwhile.
+        if asked_at > min(busy_at + SETTLE_SECONDS, began + QUEUE_SECONDS_MAX):
             return _conclude(verdict, ())
         time.sleep(0.5)
 

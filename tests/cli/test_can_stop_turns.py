@@ -1,0 +1,43 @@
+"""How long `kvorum can-stop -- COMMAND` waits for a yes."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.cli import can_stop
+from kvorum.overview.quorum import Answer, Verdict
+
+
+class SlowMember:
+    """Also the clock. Each verdict waits in vain for a peer, until that peer is back at `peer_returns_at`."""
+
+    votes = True
+    data_dir = ""
+
+    def __init__(self, peer_returns_at):
+        self.now = 0.0
+        self._peer_returns_at = peer_returns_at
+
+    def sleep(self, seconds):
+        self.now += seconds
+
+    def verdict(self):
+        if self.now >= self._peer_returns_at:
+            return Verdict(Answer.YES, "")
+        self.sleep(can_stop.CONTACT_SECONDS)
+        return Verdict(Answer.UNKNOWN, "")
+
+    def is_turn_taken(self):
+        return False
+
+    def take_turn(self):
+        return ""
+
+
+@pytest.mark.parametrize(("peer_returns_at", "answer"), [(4, Answer.YES), (20, Answer.UNKNOWN)])
+def test_a_restart_that_ends_during_a_slow_verdict_is_awaited(tmp_path, monkeypatch, peer_returns_at, answer):
+    member = SlowMember(peer_returns_at)
+    monkeypatch.setattr(can_stop, "time", SimpleNamespace(monotonic=lambda: member.now, sleep=member.sleep))
+    monkeypatch.setattr(can_stop, "_end_turn", lambda data_dir: None)
+    assert can_stop._in_turn(member, ["touch", str(tmp_path / "ran")]) == answer
+    assert (tmp_path / "ran").exists() == (answer is Answer.YES)
