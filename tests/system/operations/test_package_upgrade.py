@@ -97,8 +97,9 @@ def test_a_single_member_and_its_failures():
         assert machine.run("kvorumctl get k") == "k\nv\n"
 
         machine.copy(released_package(BEFORE_ARCHIVE), "/var/tmp/old.deb")
-        machine.run("dpkg -i /var/tmp/old.deb")
-        assert PACKAGED[BEFORE_ARCHIVE] in machine.run(SEEN_VERSION), "the way back"
+        refused(machine, "dpkg -i /var/tmp/old.deb", "does not serve after its restart")
+        assert PACKAGED[BEFORE_ARCHIVE] in machine.run("kvorum version")
+        assert "format 7" in machine.run("journalctl -u kvorum -n 20"), "the store's format closes the way back"
         machine.run(UPGRADE)
         assert kvorum.__version__ in machine.run(SEEN_VERSION)
         assert machine.run("kvorumctl get k") == "k\nv\n"
