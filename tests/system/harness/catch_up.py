@@ -15,12 +15,13 @@ from tests.system.harness.verdict import head, retry
 SETTINGS = {"snapshot-catchup-entries": "10"}
 
 
-def fill(cluster: Cluster, word: str, count: int = 50, size: int = 1000) -> None:
-    """The values do not compress, so they keep their size in the store and in a snapshot."""
+def fill(cluster: Cluster, word: str, count: int = 50, size: int = 1000, *, compressible: bool = False) -> None:
+    """By default the values do not compress, so they keep their size in the store and in a snapshot."""
     with kvorum.client(cluster.endpoints, timeout=20.0) as client:
         for number in range(count):
             label = f"{word}{number}"
-            value = label + os.urandom(size).hex()[len(label) : size]
+            padding = "." * size if compressible else os.urandom(size).hex()
+            value = label + padding[len(label) : size]
             retry(lambda number=number, value=value: client.put(f"{word}/{number}", value))
 
 

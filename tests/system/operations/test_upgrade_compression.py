@@ -42,7 +42,7 @@ def test_snapshots_pass_in_both_directions_and_compression_begins_with_the_last_
 
     def restart_behind(node, source, word):
         assert cluster.stop(node) == 0
-        catch_up.fill(cluster, word, size=VALUE_BYTES)
+        catch_up.fill(cluster, word, size=VALUE_BYTES, compressible=True)
         serving = (node + 1) % 3
         revision = cluster.request(serving, Method.RANGE, pb.RangeRequest(key=b"a")).header.revision
         cluster.request(serving, Method.COMPACT, pb.CompactionRequest(revision=revision - 1))
@@ -53,14 +53,14 @@ def test_snapshots_pass_in_both_directions_and_compression_begins_with_the_last_
         expect_no_alarm(cluster)
 
     with cluster:
-        catch_up.fill(cluster, "first", size=VALUE_BYTES)
+        catch_up.fill(cluster, "first", size=VALUE_BYTES, compressible=True)
         restart_behind(0, ROOT, "from an old member")
         restart_behind(1, ROOT, "from either")
         restart_behind(2, earlier, "from a new member")
         assert [compressed(cluster, node) for node in range(3)] == [{False}] * 3
 
         restart_behind(2, ROOT, "for the last member")
-        catch_up.fill(cluster, "upgraded", size=VALUE_BYTES)
+        catch_up.fill(cluster, "upgraded", size=VALUE_BYTES, compressible=True)
         restart_behind(0, ROOT, "with compressed files")
         eventually(lambda: [compressed(cluster, node) for node in range(3)] == [{True}] * 3)
         summed, ordered = (cluster.request(0, Method.HASH_KV, pb.HashKVRequest(ordered=old)) for old in (False, True))
