@@ -32,7 +32,7 @@ _LZ4_HEADER = struct.pack("<IIIxB16x", _MAGIC, 1, 0, 4)
 _RECORD = struct.Struct("<QQ8xII")
 _FOOTER = struct.Struct("<IQ16xI")
 _BLOB_LINE = re.compile(
-    r"^blob_file_number: (\d+) total_blob_count: (\d+) total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$", re.M
+    r"\nblob_file_number: (\d+) total_blob_count: (\d+) total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$", re.M
 )
 _TABLE_LINE = re.compile(r"^ (\d+):\d+\[.*\] blob_file:(\d+)", re.M)
 _BLOB_ERROR = re.compile(r"(?i)\bblob (?:file|log|record|crc|size|offset)|reading blob|column family ID mismatch")

@@ -3,10 +3,14 @@
 RocksDB records only the compressed sizes. So a thread reads the record headers of each new file once, and those of all
 files after an opening. Until then a file counts with its size on disk, which understates the reclaimable space and
 delays a collection. A file's garbage is taken to be as compressible as the whole file.
+
+RocksDB lists the files together with each table's first and last key, and holds the GIL meanwhile. With very long keys,
+that stalls the process noticeably, so a pause follows an expensive listing.
 """
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -14,6 +18,10 @@ from pathlib import Path
 
 from storage.engine import blob_files
 from storage.engine.blob_garbage import BlobBytes, BlobFile
+
+CHEAP_LISTING_SECONDS = 0.02
+PAUSE_FACTOR = 10
+"""The pause after a listing, as a multiple of its CPU time beyond CHEAP_LISTING_SECONDS."""
 
 
 class BlobSizes:
@@ -24,6 +32,7 @@ class BlobSizes:
         self._thread = ThreadPoolExecutor(1, "rocks-blob-sizes")
         self._job: Future[None] | None = None
         self._job_began_with = BlobBytes(0, 0)
+        self._paused_until = 0.0
         self._saved_by_file: dict[int, int] = {}
         self._measured = (BlobBytes(0, 0), BlobBytes(0, 0))  # on disk, and without compression
         self._closing = False
@@ -39,7 +48,7 @@ class BlobSizes:
         job, self._job = self._job, None
         if job is not None:
             job.result()
-        if on_disk != self._job_began_with:
+        if on_disk != self._job_began_with and time.monotonic() >= self._paused_until:
             self._job_began_with = on_disk
             self._job = self._thread.submit(self._measure)
 
@@ -55,7 +64,10 @@ class BlobSizes:
         return BlobBytes(max(total, live), live)
 
     def _measure(self) -> None:
+        began = time.thread_time()
         files = self._list_files()
+        excess_seconds = time.thread_time() - began - CHEAP_LISTING_SECONDS
+        self._paused_until = time.monotonic() + PAUSE_FACTOR * excess_seconds
         saved_by_file = {}
         total = live = 0
         for file in files:
