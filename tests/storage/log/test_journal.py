@@ -59,8 +59,8 @@ def test_a_new_log_is_empty_and_begins_at_one(tmp_path: Path) -> None:
     assert found == Recovered(HardState(), (0, 0), [], 0)
     assert (journal.first_index, journal.last_index, journal.durable()) == (1, 0, 0)
     assert (tmp_path / "deep" / "down" / "wal").stat().st_mode & 0o777 == 0o700
+    journal.close()  # until then, its thread can rename a spare
     assert {path.stat().st_mode & 0o777 for path in (tmp_path / "deep" / "down" / "wal").iterdir()} == {0o600}
-    journal.close()
 
 
 def test_what_was_appended_is_there_after_opening_again(tmp_path: Path) -> None:
