@@ -274,7 +274,7 @@ def test_an_entry_that_rotted_is_not_given_out(tmp_path: Path) -> None:
 
 
 def test_what_gathers_during_a_sync_is_synced_once(tmp_path: Path) -> None:
-    """docs/internals/formats.md, group commit: 1000 calls while one sync is under way are one more write and one more
+    """docs/internals/formats.md, group commit: 1000 calls while one sync is in flight are one more write and one more
     sync."""
     gate, syncing = threading.Event(), threading.Event()
 
