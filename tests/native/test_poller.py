@@ -153,9 +153,9 @@ def test_a_full_queue_and_a_stranger_are_told_apart(context: zmq.Context[zmq.Soc
     end, other = ends.add(router), ends.add(dealer)
     assert ends.send(end, b"x", to=b"nobody") == errno.EHOSTUNREACH
     sent = 0
-    while not ends.send(end, b"%d" % sent + bytes(100_000), to=name):
+    while not (refusal := ends.send(end, b"%d" % sent + bytes(100_000), to=name)):
         sent += 1
-    assert ends.send(end, b"x", to=name) == errno.EAGAIN
+    assert refusal == errno.EAGAIN  # a further send can succeed: libzmq's thread drains the queue into the socket
     assert sent >= 4
     taken: list[list[bytes]] = []
     while len(taken) < sent:
