@@ -218,6 +218,7 @@ class Node:
         self.boot = 1
         self.strike: dict[str, int] = {}
         """Armed failpoints, with the number of hits that are still allowed before the process is killed."""
+        self._replacement_crashed = False
         self.refused = False
         """The node does not run: it was removed, has lost its disk, or does not belong to the cluster yet."""
         self.heard = False
@@ -560,11 +561,14 @@ class Node:
             self.apply.wake()
 
     def _replace_store(self, new: Store | None) -> None:
-        """A crash may come before it."""
+        """A crash may come before it, but not twice in a row, because the recovery has a deadline."""
         assert self.applyd is not None
         before, has_leader = self.applyd.keyspace.applied[0], self.applyd.raft.status.leader
         self.kill(self.apply)
-        if new is None or self.world.happens(0.3):
+        if new is None:
+            return
+        self._replacement_crashed = self.world.happens(0.3) and not self._replacement_crashed
+        if self._replacement_crashed:
             return
         seen, index, start = self.world.seen, applied(new).index, max(self.disk.synced.prev[0], self.disk.released)
         assert index >= start, f"member {self.id} gives up its store for one at {index}; its log begins after {start}"
