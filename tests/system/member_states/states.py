@@ -128,10 +128,15 @@ def low_on_space(cluster, node, hold):
 
 @on_small_disk
 def out_of_space(cluster, node, hold):
-    """The disk fills once. The member may go on with its reserve and the space in its WAL."""
+    """The disk fills once. The member may go on with its reserve and the space in its WAL.
+
+    The writes leave it time to move its clients (docs/internals/recovery.md). `stalled_by_full_disk` has bursts.
+    """
     ballast = fill(cluster.data_dir(node))
     eventually(lambda: "the disk has only" in cluster.log(node))
-    catch_up.fill(cluster, "more", 20, 1_000_000)
+    for number in range(20):
+        catch_up.fill(cluster, f"more{number}", 1, 1_000_000)
+        time.sleep(0.1)
     hold()
     with kvorum.client(cluster.endpoint(node), discover=False) as client:
         assert client.get("native", serializable=True)[0] == b"v"
