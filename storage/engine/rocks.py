@@ -406,8 +406,7 @@ class RocksEngine:
 
     def fit_compactions(self, free_bytes: int) -> None:
         """Suspend automatic compactions while one might not fit on the disk, where it would only take the space of the
-        flushes. Writes do not stall meanwhile, and the free space bounds the growth of level 0, whose new tables are
-        compressed. Raises OSError."""
+        flushes. Writes do not stall meanwhile, and the free space bounds the growth of level 0. Raises OSError."""
         self._compactions.fit(free_bytes)
 
     def collect_garbage(self, data_bytes: int) -> bool:

@@ -34,7 +34,6 @@ from storage.engine.blob_sizes import BlobSizes
 from storage.engine.copies import data_files
 from storage.engine.marker_waste import MarkerWaste
 from storage.engine.rocks_errors import translated
-from storage.engine.rocks_options import ENOUGH_SPACE, SHORT_OF_SPACE
 from storage.failpoint import hit
 from storage.sizes.disk import COMPACTION_BYTES, DiskSizes
 
@@ -124,7 +123,7 @@ class Compactions:
         )
         if short != self._suspended:
             self._suspended = short
-            self._set_options(SHORT_OF_SPACE if short else ENOUGH_SPACE)
+            self._set_options({"disable_auto_compactions": str(short).lower()})
 
     def check(self) -> int:
         """See RocksEngine.check."""

@@ -19,14 +19,6 @@ OPEN_FILES_MAX = 1024
 MANIFEST_BYTES = 1 << 20
 """RocksDB begins a new MANIFEST beyond this size, after about 5,000 flushes. Every opening replays the whole file. The
 engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
-SHORT_OF_SPACE = {"disable_auto_compactions": "true", "compression_per_level": "kLZ4Compression"}
-"""For an open store whose disk is nearly full. The space that is kept for deletions follows from the size of the
-tables, which may be compressed (storage/sizes/disk.py). So the tables that hold the deletions are compressed too."""
-ENOUGH_SPACE = {
-    "disable_auto_compactions": "false",
-    "compression_per_level": "kNoCompression:kNoCompression:kLZ4Compression",
-}
-"""Returns to the values of store_options()."""
 
 
 def store_options(disk: DiskSizes | None = None) -> Options:

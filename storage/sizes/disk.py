@@ -6,7 +6,7 @@ segments only after one, and deleted data is freed only after one.
     free on the disk                      below it
     ------------------------------------  -----------------------------------------------------------
     four times the blob garbage           the garbage is collected early
-    the tables + reserve_bytes            automatic compactions pause, and flushes are compressed
+    the tables + reserve_bytes            automatic compactions pause
     the snapshot + transfer_free_bytes    a snapshot is refused
     SEGMENT_BYTES + reserve_bytes         the WAL only reuses its segments
     rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless the others serve

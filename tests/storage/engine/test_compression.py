@@ -168,20 +168,3 @@ def test_damage_in_a_compressed_file_is_found_and_does_not_stop_the_measurement(
     with pytest.raises(StoreDamaged):
         verify(path)
     assert blob_files.saved_bytes(path) >= 0
-
-
-def test_a_flush_is_compressed_only_while_the_disk_is_nearly_full(tmp_path):
-    keys = [b"x%d" % number + bytes(100_000) for number in range(3)]
-    compressed = []
-    with closing(RocksEngine(tmp_path)) as engine:
-        for key, free_bytes in zip(keys, (1 << 40, 0, 1 << 40), strict=True):
-            engine.fit_compactions(free_bytes)
-            batch = Batch()
-            batch.put(key, b"value")
-            batch.put(b"y", b"the last key of a table is repeated in its index")
-            engine.write(batch)
-            engine.flush()
-            compressed.append(max(tmp_path.glob("*.sst")).stat().st_size < len(key))
-    assert compressed == [False, True, False]
-    with closing(RocksEngine(tmp_path)) as engine:
-        assert [engine.get(key) for key in keys] == [b"value"] * 3

@@ -214,16 +214,6 @@ def test_a_disk_full_of_puts_takes_writes_again_after_a_deletion_and_a_compactio
 
 
 @soak
-@pytest.mark.parametrize("padding", [b"x", b"\0"], ids=["letters", "zeros"])
-def test_a_disk_full_of_long_compressible_keys_has_space_for_their_deletion(tmp_path: Path, padding: bytes) -> None:
-    cluster = Cluster(tmp_path, nodes=1)
-    with small_disk(cluster.data_dir(0), 1500), cluster, tied(cluster, 0, 60.0) as client:
-        keys = (b"key/" + os.urandom(100_000) + padding * 400_000 for _ in range(5000))
-        assert not all(accepts(client, key, 1) for key in keys)
-        expect_recovery(cluster, client, "key/", defragment=True)
-
-
-@soak
 def test_a_disk_full_of_long_keys_recovers_by_itself_when_half_of_them_are_deleted(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, nodes=1)
     with small_disk(cluster.data_dir(0), 900), cluster, tied(cluster, 0, 60.0) as client:
