@@ -165,9 +165,12 @@ def test_a_deadline_that_passes_is_answered_by_the_edge(channel: grpc.Channel, r
     code, _ = failure(channel.unary_unary("/test.Echo/Silent"), b"x", timeout=0.05)
     assert code == grpc.StatusCode.DEADLINE_EXCEEDED
     chat = channel.stream_stream("/test.Echo/Chat")
-    with pytest.raises(grpc.RpcError) as error:
-        list(chat(iter(queue.Queue().get, None), timeout=0.05))
-    assert error.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+    for timeout in (0.05, 0.5, 5.0):  # a deadline can pass before grpcio has sent the call
+        with pytest.raises(grpc.RpcError) as error:
+            list(chat(iter(queue.Queue().get, None), timeout=timeout))
+        assert error.value.code() == grpc.StatusCode.DEADLINE_EXCEEDED
+        if any(event[5:7] == (edge.BEGUN, CHAT) for event, _, _ in running.answering.events):
+            break
     running.until(lambda a: any(event[5:7] == (edge.CANCELLED, CHAT) for event, _, _ in a.events))
     assert running.call(Edge.stats)["streams"] == 0
 

@@ -113,7 +113,7 @@ def test_crash_after_crash_and_in_the_middle_of_repair(tmp_path: Path, seed: int
             journal, found = open_journal(directory)
             begin = len(expected.states) - 1
             assert same_log(state_of(journal, found), expected.states[begin])
-            _any_step_of_opening(disk.ops, len(earlier), before, expected, durable, tmp_path, dice)
+            _any_step_of_opening(list(disk.ops), len(earlier), before, expected, durable, tmp_path, dice)
             opened = len(disk.ops)
             work(journal, disk, dice, expected, 16)
         ops = disk.ops[: dice.randint(opened, len(disk.ops))]
