@@ -1,9 +1,10 @@
-"""Waits for an Ending, in a thread or in a task."""
+"""Waits for an Ending, in a thread or in a task, and wakes a thread that polls."""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import threading
 from time import monotonic
 
@@ -63,3 +64,31 @@ async def wait_in_loop(ending: Ending) -> None:
         await ended.wait()
     finally:
         ending.forget(wake)
+
+
+class Wakeup:
+    """The self-pipe trick: `fd` polls readable from notify() until clear(). Any thread may call notify()."""
+
+    def __init__(self) -> None:
+        self._out, self._in = socket.socketpair()
+        self._out.setblocking(False)
+        self._in.setblocking(False)
+        self.fd = self._out.fileno()
+
+    def notify(self) -> None:
+        """Does nothing after close()."""
+        try:
+            self._in.send(b"!")
+        except BlockingIOError:  # the buffer is full, so `fd` is readable already
+            pass
+        except OSError:
+            if self._in.fileno() != -1:
+                raise
+
+    def clear(self) -> None:
+        with contextlib.suppress(BlockingIOError):
+            self._out.recv(4096)
+
+    def close(self) -> None:
+        self._in.close()
+        self._out.close()

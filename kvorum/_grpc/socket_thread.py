@@ -15,7 +15,7 @@ import ssl
 import threading
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from typing import Any
 
@@ -25,6 +25,7 @@ from kvorum import wire
 from kvorum._grpc.bridge import Bridge
 from kvorum._grpc.dialing import Misconfigured, dial
 from kvorum._grpc.statuses import Unprocessed
+from kvorum._waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import UNPROCESSED
 from kvorum.errors import Code
@@ -99,13 +100,17 @@ class _Worker:
         self._has_requests = asyncio.Event()
         self._takes_requests = True
         self._loop = _Loop(selectors.PollSelector())  # a forked child would share the state of epoll
+        self._is_closing = False
+        # call_soon_threadsafe() ignores every OSError, also the TimeoutError that a signal handler raises in it.
+        self._wakeup = Wakeup()
+        self._loop.add_reader(self._wakeup.fd, self._on_wakeup)
         self._task = self._loop.create_task(self._serve())
 
     def submit(self, batch: bytes) -> bool:
         """For the owner's thread. Whoever takes a batch from the queue accounts for it."""
         self._requests.append(batch)
         if self._takes_requests:
-            self._in_thread(self._has_requests.set)
+            self._wakeup.notify()
             return True
         try:
             self._requests.pop()
@@ -116,11 +121,12 @@ class _Worker:
     def close(self) -> None:
         """For any thread."""
         if os.getpid() == self._pid:
-            self._in_thread(self._task.cancel)
+            self._is_closing = True
+            self._wakeup.notify()
         self.readable.close()
 
     def run(self) -> None:
-        with self._bell, closing(self._loop):
+        with self._bell, closing(self._wakeup), closing(self._loop):
             reason = "connection closed"
             try:
                 with suppress(asyncio.CancelledError):
@@ -133,9 +139,12 @@ class _Worker:
                 with suppress(OSError):  # unlike close(), this wakes the owner even if a forked child has a copy
                     self._bell.shutdown(socket.SHUT_WR)
 
-    def _in_thread(self, function: Callable[[], object]) -> None:
-        with suppress(RuntimeError):  # the loop has ended
-            self._loop.call_soon_threadsafe(function)
+    def _on_wakeup(self) -> None:
+        self._wakeup.clear()
+        if self._requests:
+            self._has_requests.set()
+        if self._is_closing:
+            self._task.cancel()
 
     async def _serve(self) -> None:
         try:

@@ -18,6 +18,7 @@ import click
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
+from kvorum._waiting import Wakeup
 from kvorum.core.watch import WatchOptions
 from kvorum.ctl import child_command, environment, go_format, txn_parser
 from kvorum.ctl.errors import Exit, Failure, warn
@@ -26,7 +27,6 @@ from kvorum.ctl.parameter_types import Bytes, Revision
 from kvorum.ctl.printer import Printer
 from kvorum.results import PutEvent, WatchResponse
 from kvorum.sync.client import Client
-from kvorum.sync.wakeup import Wakeup
 
 F = TypeVar("F", bound=Callable[..., Any])
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import select
-import socket
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -18,39 +17,12 @@ from time import monotonic
 from typing import Generic, TypeVar
 
 from kvorum import _waiting
+from kvorum._waiting import Wakeup
 
 __all__: list[str] = []
 
 T = TypeVar("T")
 _WAIT_SECONDS_MAX = 86_400.0  # poll() takes at most 2**31 ms
-
-
-class Wakeup:
-    """The self-pipe trick: `fd` polls readable from notify() until clear(). Any thread may call notify()."""
-
-    def __init__(self) -> None:
-        self._out, self._in = socket.socketpair()
-        self._out.setblocking(False)
-        self._in.setblocking(False)
-        self.fd = self._out.fileno()
-
-    def notify(self) -> None:
-        """Does nothing after close()."""
-        try:
-            self._in.send(b"!")
-        except BlockingIOError:  # the buffer is full, so `fd` is readable already
-            pass
-        except OSError:
-            if self._in.fileno() != -1:
-                raise
-
-    def clear(self) -> None:
-        with contextlib.suppress(BlockingIOError):
-            self._out.recv(4096)
-
-    def close(self) -> None:
-        self._in.close()
-        self._out.close()
 
 
 class Poller(Wakeup):

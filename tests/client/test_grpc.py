@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 import sys
 import threading
@@ -10,6 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import pytest
 
+import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc.bridge import Bridge
 from kvorum.core.client_urls import ClientUrl, NativeFirst
@@ -65,6 +67,24 @@ def test_a_write_is_sent_once_and_its_unknown_outcome_is_reported(failing, comma
     code, out, err = failing.ctl(*command.split())
     assert (code, out, len(failing.calls)) == (1, b"", 1)
     assert b"may have been done" in err
+
+
+def test_the_timeout_of_a_signal_handler_is_not_swallowed_while_a_call_is_sent(server, monkeypatch):
+    send = socket.socket.send
+
+    def interrupted_send(self, *arguments):
+        sent = send(self, *arguments)
+        if threading.current_thread() is threading.main_thread():
+            monkeypatch.undo()
+            raise TimeoutError("from the handler")
+        return sent
+
+    with kvorum.client(f"http://{server.relay.address}", timeout=HANG_SECONDS) as client:
+        client.get("connects")
+        monkeypatch.setattr(socket.socket, "send", interrupted_send)
+        with pytest.raises(TimeoutError, match="from the handler"):
+            client.get("a")
+        assert client.get("a") == (None, None)
 
 
 def test_a_read_is_sent_again(failing):
