@@ -7,6 +7,7 @@ tests/system/operations/test_servers.py installs the wheels of `make wheel` and 
 from __future__ import annotations
 
 import json
+import os
 import re
 import runpy
 import shutil
@@ -24,6 +25,8 @@ from tests.system.harness.cluster import ROOT, eventually
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # the builds share the cores
 
+FLAGS_OF_THE_CLONE = f"-O2 {os.environ.get('CFLAGS', '')}"
+"""OPTIMIZED in the Makefile. With other flags, pip would not reuse the modules that `make soak` has compiled."""
 USERS_OF_DEPENDENCIES = [
     *("tests/apply/auth/test_jwt_tokens.py", "tests/apply/auth/test_passwords.py", "tests/config/test_discovery.py"),
     *(
@@ -111,7 +114,7 @@ def test_from_a_built_clone_twice_without_changing_it(clone: Path, commands: Pat
 
     before = files()
     for _ in range(2):
-        run(commands / "pip", "install", ".", cwd=clone)
+        run(commands / "pip", "install", ".", cwd=clone, CFLAGS=FLAGS_OF_THE_CLONE)
     assert files() == before
     shutil.rmtree(clone)
     check_node(commands)
@@ -126,7 +129,7 @@ def test_from_a_source_distribution(clone: Path, commands: Path, tmp_path: Path)
     run("tar", "xf", f"kvorum-{__version__}.tar.gz", cwd=tmp_path)
     sources = tmp_path / f"kvorum-{__version__}"
     shutil.copytree(clone / "native/compiled", sources / "native/compiled")
-    run(commands / "pip", "install", sources)
+    run(commands / "pip", "install", sources, CFLAGS=FLAGS_OF_THE_CLONE)
     check_node(commands)
 
 
