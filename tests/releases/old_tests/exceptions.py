@@ -187,6 +187,13 @@ FAILING = (
         "A snapshot was refused with 20 MiB free on a disk of 400 MiB, although it fits. Now it succeeds.",
         "a refusal never happened",
     ),
+    Excepted(
+        ("0.5.0",),
+        "cli/test_image.py::test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot",
+        Reason.INTERNALS,
+        "It calls cluster.cli.image._has_data(), with a constant that it reaches through that module's imports.",
+        "no attribute 'data_dir'",
+    ),
 )
 """On today's clients and commands."""
 
@@ -218,6 +225,7 @@ OF_INTERNALS = {
 _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes.memory:SIZES.exports"}
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
 _SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
+_RECOVERY = {f"cluster.startup:{name}": f"cluster.datadir.{name}" for name in ("force_new_cluster", "whole_log")}
 MOVED = {
     "0.3.0": {
         "cluster.apply.session.store_health": "cluster.apply.proposer.store_health",
@@ -226,7 +234,7 @@ MOVED = {
         **_SHARED,
     },
     "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED,
-    "0.5.0": _DATA_DIR | _SHARED,
+    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY,
 }
 """Private modules, and private names as module:name, that tests of public behaviour import, each with its present
 name. An alias keeps those tests running."""
