@@ -47,8 +47,6 @@ WRONG = [
     no("member remove"),
     no("member remove 1 2"),
     no("member remove 1234"),
-    no("member remove xyz"),
-    no("member remove 12345678901234567"),
     no("member update"),
     no("member update 1234"),
     no("member update 1234 --peer-urls={other}"),
@@ -56,6 +54,7 @@ WRONG = [
     no("member promote 1234"),
     no("member promote {node1-id}"),
 ]
+BAD_IDS = [no("member remove xyz"), no("member remove 12345678901234567")]
 BAD_URLS = [
     no(f"member {command} --peer-urls={url}")
     for command in ("add x", "update 1234")
@@ -187,8 +186,8 @@ def play(ctls: tuple[Ctl, Ctl], steps: list[Step]) -> None:
     [
         pytest.param(client, steps, id=f"{client}-{name}")
         for client in ("3.5", "3.4", "kvorumctl")
-        for name, steps in (("wrong", WRONG), ("bad-urls", BAD_URLS), ("changes", CHANGES))
-        if (client, name) != ("kvorumctl", "bad-urls")  # it has texts of its own: tests/client/ctl/refused.txt
+        for name, steps in (("wrong", WRONG), ("malformed", BAD_IDS + BAD_URLS), ("changes", CHANGES))
+        if (client, name) != ("kvorumctl", "malformed")  # it has texts of its own: tests/client/ctl/refused.txt
     ],
 )
 def test_commands(clusters: Clusters, client: str, steps: list[Step]) -> None:
