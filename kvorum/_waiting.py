@@ -81,6 +81,8 @@ class Wakeup:
             self._in.send(b"!")
         except BlockingIOError:  # the buffer is full, so `fd` is readable already
             pass
+        except TimeoutError:  # from a signal handler
+            raise
         except OSError:
             if self._in.fileno() != -1:
                 raise

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 import selectors
+import signal
 import socket
 import ssl
 import threading
@@ -126,6 +127,7 @@ class _Worker:
         self.readable.close()
 
     def run(self) -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGPIPE})  # the program may have made it fatal
         with self._bell, closing(self._wakeup), closing(self._loop):
             reason = "connection closed"
             try:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import signal
 import socket
 import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import grpc
 import pytest
@@ -14,6 +16,7 @@ import pytest
 import kvorum
 from kvorum import etcd_pb2 as pb
 from kvorum._grpc.bridge import Bridge
+from kvorum._waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl, NativeFirst
 from kvorum.ctl.protocols import Protocols
 from kvorum.overview.addresses import addresses
@@ -85,6 +88,41 @@ def test_the_timeout_of_a_signal_handler_is_not_swallowed_while_a_call_is_sent(s
         with pytest.raises(TimeoutError, match="from the handler"):
             client.get("a")
         assert client.get("a") == (None, None)
+
+
+def test_the_timeout_of_a_signal_handler_is_not_swallowed_while_the_thread_ends(monkeypatch):
+    wakeup = Wakeup()
+
+    def interrupted_send(*_):
+        monkeypatch.undo()
+        wakeup.close()
+        raise TimeoutError
+
+    monkeypatch.setattr(wakeup, "_in", Mock(send=interrupted_send))
+    with pytest.raises(TimeoutError):
+        wakeup.notify()
+    wakeup.notify()
+
+
+def test_the_thread_of_a_connection_raises_no_sigpipe(server, monkeypatch):
+    handle, signals = Bridge.handle, []
+
+    def handle_after_a_broken_pipe(self, record):
+        ours, theirs = socket.socketpair()
+        theirs.close()
+        with ours, pytest.raises(BrokenPipeError):
+            ours.send(b"x")
+        handle(self, record)
+
+    with kvorum.client(f"http://{server.relay.address}", timeout=HANG_SECONDS) as client:
+        client.get("connects")
+        monkeypatch.setattr(Bridge, "handle", handle_after_a_broken_pipe)
+        before = signal.signal(signal.SIGPIPE, lambda number, _: signals.append(number))
+        try:
+            client.get("a")
+        finally:
+            signal.signal(signal.SIGPIPE, before)
+    assert not signals
 
 
 def test_a_read_is_sent_again(failing):
