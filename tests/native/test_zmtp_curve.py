@@ -6,6 +6,7 @@ from __future__ import annotations
 import random
 import socket
 import threading
+import time
 from pathlib import Path
 
 import pytest
@@ -19,7 +20,6 @@ from tests.conftest import PortBlock
 from tests.native.curve_ends import CLIENT, SERVER, STRANGER, caller, listener
 from tests.support.talks import Context, Lone, Place, heard, is_cut_off, libzmq, until
 from tests.support.zmtp import COMMAND, GREETING, MORE, frame, ready
-from tests.timing import upper_bound
 
 CURVE = GREETING.replace(b"NULL\0", b"CURVE")
 
@@ -43,17 +43,16 @@ def test_messages_of_every_size_go_there_and_back(context: Context, place: Place
 
 
 @pytest.mark.integration
-@pytest.mark.alone
 def test_pings_are_answered_also_between_the_parts_of_a_message(context: Context, place: Place) -> None:
     """libzmq ends a connection without an answer to its pings."""
     end = listener(place)
     dealer = libzmq(context, zmq.DEALER)
-    dealer.heartbeat_ivl = 50
-    dealer.heartbeat_timeout = int(1000 * upper_bound(0.5))
+    dealer.heartbeat_ivl, dealer.heartbeat_timeout = 50, 2000
     dealer.curve_serverkey, (dealer.curve_publickey, dealer.curve_secretkey) = SERVER[0], CLIENT
     dealer.connect(place.url)
     names = set()
-    for _ in range(20):
+    deadline = time.monotonic() + 3.0  # beyond the timeout
+    while time.monotonic() < deadline:
         dealer.send_multipart([b"1" * 100_000, b"2", b"3"])
         [[name, *parts]] = end.take(1)
         names.add(name)
