@@ -11,8 +11,8 @@ from pathlib import Path
 from tests import skips
 from tests.system.harness.cluster import ROOT, Cluster
 
-NEWEST = "ccb17c05987bc38311eae86ef650ad58283848b5"
-"""The newest release, 0.5.0."""
+NEWEST = "8bf6f1f22d3846c2a983229b39c1e37e76ad432d"
+"""The newest release, 0.6.0."""
 BEFORE_COMPRESSION = "ccb17c05987bc38311eae86ef650ad58283848b5"
 """Release 0.5.0, the last one without store format 7 and the summed HashKV."""
 BEFORE_RETURN_PATHS = "d3921b8707c985b21a9ff41f0f94a75463d34556"
@@ -23,7 +23,13 @@ BEFORE_FORMAT_6 = "c5716aa75f048b0c939b3d10b935dc2af08311a5"
 """Release 0.2.0, the last one whose references to large values have no metadata."""
 BEFORE_SESSIONS = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
 """The last release without client sessions, the journal and store format 5."""
-PACKAGED = {BEFORE_FORMAT_6: "0.2.0", BEFORE_ARCHIVE: "0.3.0", BEFORE_RETURN_PATHS: "0.4.0", NEWEST: "0.5.0"}
+PACKAGED = {
+    BEFORE_FORMAT_6: "0.2.0",
+    BEFORE_ARCHIVE: "0.3.0",
+    BEFORE_RETURN_PATHS: "0.4.0",
+    BEFORE_COMPRESSION: "0.5.0",
+    NEWEST: "0.6.0",
+}
 """The releases whose Debian packages the tests upgrade, with their versions."""
 
 BUILD = """

@@ -201,26 +201,26 @@ FAILING_WITH_OLD_CLIENTS: tuple[Excepted, ...] = ()
 """On the release's own clients and today's server."""
 
 OF_INTERNALS = {
-    "bindings/test_interface.py": "tests.releases.compatibility",
-    "cli/test_salvage.py": "storage.keyspace",
-    "cli/test_tools_on_damaged_store.py": "storage.keyspace",
-    "client/test_channel.py": "kvorum.core.channel",
-    "client/test_channel_at_random.py": "kvorum.core.channel",
-    "client/test_chunks.py": "kvorum.core.chunks",
-    "client/test_diagnosis.py": "kvorum.overview.diagnosis",
-    "client/test_json_codec.py": "kvorum.json_codec",
-    "client/test_lookup.py": "kvorum._lookup",
-    "client/test_printable.py": "kvorum._printable",
-    "client/test_progress.py": "kvorum._cli",
-    "client/test_publications.py": "kvorum.core.publications",
-    "client/test_quorum.py": "kvorum.overview.quorum",
-    "client/test_sessions_at_random.py": "kvorum.core.session",
-    "client/test_time_marks.py": "kvorum._time_marks",
-    "client/test_watch.py": "kvorum.core.watch_channel",
-    "system/operations/test_etcdutl_restore.py": "cluster.startup.data_dir",
-    "system/operations/test_restore_refusals.py": "cluster.startup.data_dir",
+    "bindings/test_interface.py": ("tests.releases.compatibility",),
+    "cli/test_salvage.py": ("storage.keyspace",),
+    "cli/test_tools_on_damaged_store.py": ("storage.keyspace",),
+    "client/test_channel.py": ("kvorum.core.channel",),
+    "client/test_channel_at_random.py": ("kvorum.core.channel",),
+    "client/test_chunks.py": ("kvorum.core.chunks",),
+    "client/test_diagnosis.py": ("kvorum.overview.diagnosis",),
+    "client/test_json_codec.py": ("kvorum.json_codec",),
+    "client/test_lookup.py": ("kvorum._lookup",),
+    "client/test_printable.py": ("kvorum._printable", "kvorum._shared.printable"),
+    "client/test_progress.py": ("kvorum._cli", "kvorum._shared.cli"),
+    "client/test_publications.py": ("kvorum.core.publications",),
+    "client/test_quorum.py": ("kvorum.overview.quorum",),
+    "client/test_sessions_at_random.py": ("kvorum.core.session",),
+    "client/test_time_marks.py": ("kvorum._time_marks", "kvorum._shared.time_marks"),
+    "client/test_watch.py": ("kvorum.core.watch_channel",),
+    "system/operations/test_etcdutl_restore.py": ("cluster.startup.data_dir", "cluster.datadir.data_dir"),
+    "system/operations/test_restore_refusals.py": ("cluster.startup.data_dir", "cluster.datadir.data_dir"),
 }
-"""Files that do not run, each with a module on whose private names its tests are built."""
+"""Files that do not run, each with a module on whose private names its tests are built, under each name it has had."""
 
 _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes.memory:SIZES.exports"}
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}

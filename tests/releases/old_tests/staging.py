@@ -59,10 +59,17 @@ def stage(release: str, tree: Path) -> None:
     trees.extract(RELEASES[release], tree, *_OF_RELEASE)
     for name in _OF_TODAY:
         (tree / name).symlink_to(ROOT / name)
-    page = tree / "docs/java.md"  # its Maven dependency selects the client under test
+    page = _page(tree, "develop", "java.md")  # its Maven dependency selects the client under test
     page.write_text(page.read_text().replace(f"<version>{release}<", f"<version>{kvorum.__version__}<"))
-    page = tree / "docs/protocol.md"  # tests run its first program, and look up today's methods and errors in it
+    # Tests run its first program, and look up today's methods and errors in it.
+    page = _page(tree, "internals", "protocol.md")
     page.write_text(page.read_text() + (ROOT / "docs/internals/protocol.md").read_text())
+
+
+def _page(tree: Path, folder: str, name: str) -> Path:
+    """The manual has folders from 0.6.0 on."""
+    page = tree / "docs" / folder / name
+    return page if page.exists() else tree / "docs" / name
 
 
 def add_todays_bindings(release: str, tree: Path) -> None:

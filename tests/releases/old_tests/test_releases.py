@@ -85,7 +85,7 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
         seen |= files
         public = {re.match(r"[\w.]+:\w+", line)[0] for line in compatibility.recorded(commit[:7], "python")}
         for file in files & OF_INTERNALS.keys():
-            assert imported(tree / "tests" / file, OF_INTERNALS[file]) - public, (release, file)
+            assert any(imported(tree / "tests" / file, name) - public for name in OF_INTERNALS[file]), (release, file)
         for old in MOVED.get(release, ()):
             assert not any(name == old or name.startswith(f"{old}:") for name in public)
             with pytest.raises((ImportError, AttributeError)):

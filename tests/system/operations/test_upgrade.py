@@ -60,8 +60,22 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
 @pytest.mark.soak(except_for=["newest"])
 @pytest.mark.parametrize(
     "release",
-    [trees.NEWEST, trees.BEFORE_RETURN_PATHS, trees.BEFORE_ARCHIVE, trees.BEFORE_FORMAT_6, trees.BEFORE_SESSIONS],
-    ids=["newest", "before return paths", "before the archive", "before format 6", "before sessions"],
+    [
+        trees.NEWEST,
+        trees.BEFORE_COMPRESSION,
+        trees.BEFORE_RETURN_PATHS,
+        trees.BEFORE_ARCHIVE,
+        trees.BEFORE_FORMAT_6,
+        trees.BEFORE_SESSIONS,
+    ],
+    ids=[
+        "newest",
+        "before compression",
+        "before return paths",
+        "before the archive",
+        "before format 6",
+        "before sessions",
+    ],
 )
 def test_members_of_two_versions_are_one_cluster(tmp_path: Path, release: str) -> None:
     """An upgrade under load, the way back for one member, and the rest of the upgrade."""
