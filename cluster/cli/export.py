@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 
 from cluster.cli.wal import format_obstacle
+from cluster.datadir import wrong_path
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.decision import decide
 from cluster.datadir.observation import Stage, Wal, observe, recorded_identity
@@ -43,7 +44,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
             return _damaged(where, "its file CURRENT is missing")
         if damage.aside(where / "store").exists():
             return _damaged(where, f"it was moved to {damage.aside(where / 'store')}")
-        return refused(f"{where} contains no store")
+        return refused(wrong_path.explain(where) or f"{where} contains no store")
     try:
         damage.verify(where / "store")
         engine = RocksEngine(where / "store")
@@ -82,6 +83,9 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
             return f"{directory}: no such directory"
     if not os.access(data_dir, os.R_OK | os.X_OK):
         return f"cannot read {data_dir}: run this command as the node's user"
+    has_own_data = store.exists() or damage.aside(store).exists() or (wal.is_relative_to(data_dir) and wal.exists())
+    if not has_own_data and (mistake := wrong_path.explain(data_dir)):
+        return f"{data_dir} contains no store. {mistake}"
     if reason := format_obstacle(data_dir, wal):
         return reason
     # A start refuses more than this, but the other states leave data that is worth saving.

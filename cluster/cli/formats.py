@@ -7,6 +7,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
+from cluster.datadir import wrong_path
 from cluster.runtime.exits import Exit
 from storage import row_keys
 from storage.engine.rocks import RocksEngine
@@ -24,7 +25,7 @@ def main(data_dir: str, wal_dir: str) -> int:
         with closing(RocksEngine.view(where / "store")) as store:
             state = store.get(row_keys.STATE)
     except (OSError, ValueError, KeyError, TypeError) as error:
-        print(f"kvorum: cannot read the formats of {where}: {error}", file=sys.stderr)
+        print(f"kvorum: cannot read the formats of {where}: {wrong_path.explain(where) or error}", file=sys.stderr)
         return Exit.USAGE
     print(json.dumps({"directory": directory, "wal": wal, "store": state[0] if state else 0}))
     return 0

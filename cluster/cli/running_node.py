@@ -18,7 +18,7 @@ from typing import Any
 from cluster.config import node
 from cluster.config.curve import Curve
 from cluster.config.sources import gather
-from cluster.datadir import files, places
+from cluster.datadir import files, places, wrong_path
 from cluster.datadir.decision import decide
 from cluster.datadir.observation import observe
 from cluster.runtime.secret_file import SecretFile
@@ -55,6 +55,8 @@ def runs(data_dir: str) -> bool:
         return True
     except FileNotFoundError:
         if not files.has_member(data_dir):
+            if mistake := wrong_path.explain(data_dir):
+                raise ValueError(mistake) from None
             reason = decide(observe(data_dir, os.path.join(data_dir, "wal")), None).reason
             raise ValueError(f"{data_dir} is not the data directory of a member: {reason}") from None
     return False

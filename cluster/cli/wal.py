@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from cluster.datadir import files
+from cluster.datadir import files, wrong_path
 from cluster.runtime.exits import Exit
 from native.segments import Dumped, other_format
 from storage import formats
@@ -48,6 +48,8 @@ def main(act: str, directory: str) -> int:
         return Exit.USAGE
     if nothing:
         print(f"kvorum: {path} contains no log", file=sys.stderr)
+        if mistake := wrong_path.explain(directory):
+            print(f"kvorum: {mistake}", file=sys.stderr)
         return Exit.USAGE
     return 0 if sound else Exit.DAMAGED
 

@@ -107,7 +107,9 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
     if config is not None and config.initial_cluster_error and seen.etcd is not Etcd.DATABASE:
         return _refuse(Exit.USAGE, config.initial_cluster_error)  # it seemed to have a member when they were read
     if refusal := _lost_member_file(seen):
-        return refusal
+        return refusal._replace(reason=f"{refusal.reason}. {seen.wrong_path}") if seen.wrong_path else refusal
+    if seen.wrong_path:
+        return _refuse(Exit.USAGE, f"{seen.wrong_path}. Give the member's --data-dir, or an empty one for a new member")
     if seen.etcd in (Etcd.WAL, Etcd.FILES):
         return Decision(Action.IMPORT, "there are files of etcd, but not its database")
     if seen.wal_content:
@@ -116,11 +118,9 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
             f"{seen.wal_dir} contains {seen.wal_content[0]!r}, but its member.json is missing in {seen.data_dir}",
         )
     if seen.content:
-        return _refuse(
-            Exit.USAGE,
-            f"{seen.data_dir} is not empty and is not a data directory: it contains {seen.content[0]!r}. Move that "
-            f"away for the first start{seen.where_to_act}. Or give another --data-dir",
-        )
+        problem = f"{seen.data_dir} is not empty and is not a data directory: it contains {seen.content[0]!r}"
+        remedy = f"Move that away for the first start, unless it holds a member's data{seen.where_to_act}"
+        return _refuse(Exit.USAGE, f"{problem}. {remedy}. Or give another --data-dir" if config else problem)
     if seen.etcd is Etcd.DATABASE:
         return Decision(Action.IMPORT, "the directory has etcd's database")
     if config is not None and config.initial_cluster_state == "existing":

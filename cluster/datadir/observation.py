@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import access, files, member_file
+from cluster.datadir import access, files, member_file, wrong_path
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.files import Meaning
 from cluster.datadir.member_file import Identity
@@ -77,6 +77,8 @@ class Observation(NamedTuple):
     """The same for the WAL's directory."""
     where_to_act: str = ""
     """Without a member: the end of a remedy that moves files (access.py)."""
+    wrong_path: str = ""
+    """With `content`: where the data is, if it is near the directory (wrong_path.py)."""
     failure: UnusableDataDir | None = None
     """Something could not be read. The other fields are then unknown."""
 
@@ -130,8 +132,10 @@ def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
     if identity is not None:
         return seen._replace(was_contacted=seen.is_provisional and _lists_itself(data, identity))
     wal_content = files.entries(wal) - etcd_files.entries(wal)
+    content = _content(data, wal, named_entries)
     return seen._replace(
-        content=_content(data, wal, named_entries),
+        content=content,
+        wrong_path=wrong_path.explain(data) if content else "",
         wal_content=tuple(sorted(wal_content)),
         where_to_act=access.where_to_act(data, wal),
     )
