@@ -91,7 +91,6 @@ from storage.engine.rocks_errors import StoreDamaged
 from storage.failpoint import hit
 from storage.keyspace import Change, Commit, Keyspace, Outcome
 from storage.log.entry import Entry
-from storage.proposal_format import origin_of
 from storage.state.requests import Limits
 
 REPORT_BYTES: Final = 1 << 20
@@ -173,7 +172,7 @@ class Applyd:
         lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
 
         self.raft = raft = session.raft
-        raft.check_epoch()
+        raft.update_epoch()
         self._calls, self._auth, self._reads, self.space = calls, auth, reads, space
         self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
 
@@ -407,8 +406,8 @@ class Applyd:
         """Whether the entry must wait for the next turn. Only the cost of this member's own entries is known."""
         if entry.index <= self._apply_through or entry.kind:
             return False
-        origin, epoch, number = origin_of(entry.data)
-        cost = self.raft.proposals.load_of(number).cost if self.raft.proposals.is_own(origin, epoch) else 0
+        proposals = self.raft.proposals
+        cost = proposals.load_of(proposals.number_of(entry.data)).cost
         return self._clock() + cost * COST_SECONDS >= self._apply_until
 
     def _apply_batch(self, entries: list[Entry], messages: int) -> Commit:
@@ -423,8 +422,8 @@ class Applyd:
             if entry.kind:  # CONFIG is the only kind besides NORMAL, which is 0
                 txn.configure(entry.index, entry.term, entry.data)
                 continue
-            origin, epoch, number = origin_of(entry.data)
-            is_own = proposals.is_own(origin, epoch)
+            number = proposals.number_of(entry.data)
+            is_own = number != 0
             before = self._cost_clock() if is_own else 0.0
             try:
                 outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
@@ -438,10 +437,10 @@ class Applyd:
                 break
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
-        self.raft.check_epoch()
         self._publish(commit, messages, own[-1][0] if own else 0, began)
         for number, outcome, seconds, costs in own:
             self._respond_to_writes(number, outcome, seconds, costs)
+        self.raft.update_epoch()
         return commit
 
     def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:

@@ -21,7 +21,6 @@ from cluster.apply.measurements import Measurements
 from cluster.apply.membership import list_members
 from cluster.apply.proposer.builder import SessionOptions
 from cluster.apply.proposer.high_water import open_high_water
-from cluster.apply.proposer.raft_client import OutdatedEpoch
 from cluster.apply.proposer.store_health import StoreHealth
 from cluster.apply.reporter import StoreWrites
 from cluster.apply.snapshots.builder import SnapshotOptions
@@ -36,6 +35,8 @@ from cluster.config import tokens
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.config.root_password import can_read_again
+from cluster.datadir.epochs import new_nonce, next_epoch
+from cluster.datadir.unusable import UnusableDataDir
 from cluster.ipc.shared_clock import SharedClock
 from cluster.runtime import log, memory_limit
 from cluster.runtime.cost_clock import CostClock
@@ -82,16 +83,6 @@ def _audit_log(config: NodeConfig, metrics: ApplyMetrics) -> tuple[AuditFile | N
     return file, audit.Audit(config.name, config.audit_log_reads, file.write)
 
 
-def _outdated_data_dir(config: NodeConfig, evidence: OutdatedEpoch) -> str:
-    return (
-        f"{config.data_dir} is an old copy or a new directory, and does not belong to the WAL in {config.wal_dir}: "
-        f"{evidence}. Writes through this member would be dropped. Start it with the data directory that it had last, "
-        f"and check that this is mounted. If that is lost, run `kvorumctl member remove {config.member_id:x}` and "
-        "`kvorumctl member add` at another member, and start this node with the settings that the latter prints and "
-        "with both directories empty. If there is no other member, restore a backup"
-    )
-
-
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("apply")
@@ -117,8 +108,8 @@ def main(argv: Sequence[str]) -> int:
             return 0
     except UnknownFormat as unknown:
         return process.fatal(Exit.DAMAGED, f"{config.data_dir}: {unknown}")
-    except OutdatedEpoch as outdated:
-        return process.fatal(Exit.DAMAGED, _outdated_data_dir(config, outdated))
+    except UnusableDataDir as unusable:
+        return process.fatal(unusable.code, str(unusable))
     except Stranded as stranded:
         return process.fatal(Exit.DAMAGED, str(stranded))
     except OSError as error:
@@ -147,6 +138,8 @@ def _options(
     return Options(
         SessionOptions(
             epoch=epoch,
+            nonce=new_nonce(),
+            next_epoch=partial(next_epoch, config.data_dir),
             election_ticks=config.election_ms // config.heartbeat_ms,
             timeout_ticks=(5000 + 2 * config.election_ms) // config.heartbeat_ms,
             high_water=open_high_water(config.wal_dir),
@@ -201,7 +194,7 @@ def _serve(
     repair: StoreRepair,
     reserve: ReserveFile,
 ) -> int:
-    """Run the loop on the open store. Returns the exit code. Raises Stranded, OutdatedEpoch, or the store's OSError."""
+    """Run the loop on the open store. Returns the exit code. Raises Stranded, UnusableDataDir or OSError."""
     try:
         link = ApplyLink(config, metrics)
     except OSError as error:

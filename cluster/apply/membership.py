@@ -99,7 +99,9 @@ class MembershipChanges:
         started = {each.member.ID for each in published if each.member.name}
         plan = self._plan(before, started, parse(caller.method, payload))
         self._number += 1
-        plan.roster.proposer, plan.roster.incarnation, plan.roster.number = raft.member_id, raft.epoch, self._number
+        plan.roster.proposer = raft.member_id
+        plan.roster.incarnation = raft.epoch
+        plan.roster.number = raft.nonce + self._number
         plan.roster.forced.extend(before.roster.forced)
         request = ChangeRequest(before.index, plan.kind, plan.member.ID, plan.roster.SerializeToString())
         self._in_flight = _InFlight(caller, payload, arrived, self._number, plan.member, request.pack())
@@ -136,7 +138,7 @@ class MembershipChanges:
             if (roster.proposer, roster.incarnation, roster.number) == (
                 self._raft.member_id,
                 self._raft.epoch,
-                change.number,
+                self._raft.nonce + change.number,
             ):
                 self._respond(change, outcome)
                 return

@@ -6,12 +6,6 @@ Locks. The supervisor's lock keeps a second supervisor out. That is not enough a
 processes receive SIGKILL too, but one of them may be in an uninterruptible fsync, and would finish its write while its
 successor already uses the files. So each process inherits an open file with a flock of its own. The kernel releases
 that lock only when the last thread of the process has ended, and the next supervisor waits for it.
-
-Epochs. The epoch of a process identifies it among all that have run here. Log entries carry the epoch of the apply
-process that proposed them, and processes recognise messages of a predecessor by it. So no epoch may be used twice, even
-after a crash. `next_epoch` returns a number only after the file with it has been synced and renamed over the old one,
-and the directory synced. A crash leaves the old or the new file; either holds at least every number ever returned, so
-the next number is larger. The lock makes the supervisor the only caller.
 """
 
 from __future__ import annotations
@@ -25,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import files, member_file, ownership, provisional
+from cluster.datadir import epochs, files, member_file, ownership, provisional
 from cluster.datadir.decision import Action, Decision, Discard, decide, decide_without_discarding, owner_of
 from cluster.datadir.etcd import etcd_data, etcd_files
 from cluster.datadir.member_file import Identity
@@ -83,13 +77,8 @@ class DataDir:
         os.close(self._lock_fd)
 
     def next_epoch(self) -> int:
-        """Allocate an epoch larger than any that was ever returned for this directory. Costs two fsyncs.
-
-        Raises UnusableDataDir if the file holds no number, and OSError if the disk fails or is full.
-        """
-        epoch = self._last_epoch() + 1
-        replace_file(self.path, files.EPOCH, f"{epoch}\n")
-        return epoch
+        """See `epochs.next_epoch`."""
+        return epochs.next_epoch(self.path)
 
     def release_reserve(self) -> None:
         """Free the space of cluster/apply/space/reserve_file.py, while apply is not running. It reserves it again."""
@@ -143,19 +132,6 @@ class DataDir:
         """Write pids.json. Errors are ignored, because nothing depends on it."""
         with contextlib.suppress(OSError):
             replace_file(self.path, "pids.json", json.dumps(pids) + "\n", durable=False)
-
-    def _last_epoch(self) -> int:
-        path = os.path.join(self.path, files.EPOCH)
-        try:
-            with open(path, encoding="ascii", errors="replace") as file:
-                text = file.read()
-        except FileNotFoundError:
-            raise UnusableDataDir(
-                Exit.DAMAGED, f"{path} is missing: the next epoch could be one that was used before"
-            ) from None
-        if not text.strip().isdecimal():
-            raise UnusableDataDir(Exit.DAMAGED, f"{path} is damaged: expected a number, found {text[:40]!r}")
-        return int(text)
 
     def _claim(self) -> None:
         """Make the directory that of the member with which the node starts."""

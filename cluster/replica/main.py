@@ -12,6 +12,7 @@ from pathlib import Path
 from cluster.config.node import NodeConfig
 from cluster.datadir import provisional
 from cluster.datadir.data_dir import UnusableDataDir
+from cluster.datadir.epochs import new_nonce
 from cluster.datadir.files import is_vacant
 from cluster.datadir.own_log import OwnLog
 from cluster.ipc.message_types import Applied, Attach, Fenced
@@ -98,7 +99,7 @@ def build(
         uncommitted_bytes_max=SIZES.proposals,
         reserve_bytes=WAL_RESERVE_BYTES,
     )
-    core = Raft(config, log, found.hard_state, random.Random(f"{node.member_id}/{epoch}"))
+    core = Raft(config, log, found.hard_state, random.Random(new_nonce()))
     led_ms, recorder = last_quorum.read(node.data_dir).time_ms, last_quorum.Recorder(node.data_dir, node.run_dir)
     raftd = Raftd(
         core,
@@ -109,6 +110,7 @@ def build(
         membership=(base, data),
         election_ticks=election_ticks,
         session=epoch << 32,
+        nonce=new_nonce(),
         catch_up_entries=node.snapshot_catchup_entries,
         strict_reconfig=node.strict_reconfig_check,
         members_unknown=applied < first - 1,

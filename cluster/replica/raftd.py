@@ -165,6 +165,7 @@ class Raftd:
         election_ticks: int,
         catch_up_entries: int,
         session: int = 0,
+        nonce: int = 0,
         strict_reconfig: bool = True,
         members_unknown: bool = False,
         has_damaged_store: bool = False,
@@ -208,7 +209,8 @@ class Raftd:
         self._sponsor = Sponsor(auto_join or Policy(), core, self._peers, self._changes, logger)
         self._second_cluster = second_cluster or SecondCluster(logger)
         self._epoch = 0
-        self._ids = RequestIds(0)
+        self._nonce = nonce
+        self._ids = RequestIds(0, nonce)
         self._feed = ApplyFeed(core, link)
         self._proposer = 0  # the peer that has forwarded the newest proposal; 0: it came from this node
         self._silent_ticks = 0
@@ -450,7 +452,7 @@ class Raftd:
             )
         self._session += 1
         if epoch != self._epoch:
-            self._ids = RequestIds(epoch)
+            self._ids = RequestIds(epoch, self._nonce)
         self._epoch, self._attached, self._silent_ticks = epoch, True, 0
         self._feed.begin(self._session, applied)
         self._snapshots.attached()

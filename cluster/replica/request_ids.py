@@ -7,7 +7,8 @@ Each apply process numbers its proposals, read index requests and membership cha
 process that made the request: it waits in the core or in a connection between members. If it were mistaken for a reply
 to the successor's request of the same number, it would reject a batch that is then applied, or confirm reads with an
 index from before their arrival. So the raft process adds the epoch of apply to each number. Peers return the 64 bits
-unchanged, whatever their version.
+unchanged, whatever their version. An old copy of the data directory repeats epochs, so the raft process also adds its
+own nonce (cluster/datadir/epochs.py).
 
 An id has 24 bits for the epoch and 40 for the number. Larger values wrap around without an error: an id repeats only
 after 2**24 process starts, or if a process has made more than 2**40 requests of one type. Pure.
@@ -25,8 +26,8 @@ _ID_MASK: Final = (1 << 64) - 1
 class RequestIds:
     """The ids of the requests of the apply process `epoch`."""
 
-    def __init__(self, epoch: int) -> None:
-        self._offset = (epoch & _EPOCH_MASK) << _NUMBER_BITS
+    def __init__(self, epoch: int, nonce: int) -> None:
+        self._offset = ((epoch & _EPOCH_MASK) << _NUMBER_BITS) + nonce
         self._newest = 0
 
     def id_of(self, number: int) -> int:

@@ -155,9 +155,9 @@ class ApplydHarness:
             self.turn(Tick())
 
 
-def attached(quota_bytes: int = 0) -> ApplydHarness:
+def attached(quota_bytes: int = 0, **options: Any) -> ApplydHarness:
     """A process that is attached to a leader, has answered its first read index, and has sent nothing since."""
-    made = ApplydHarness(quota_bytes=quota_bytes)
+    made = ApplydHarness(quota_bytes=quota_bytes, **options)
     made.attach()
     made.catch_up()
     made.raft.clear()

@@ -71,6 +71,8 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
     Without a `clock`, time stands still."""
     clock = given.get("clock", lambda: 1000.0)
     values: dict[str, Any] = {
+        "nonce": 0,
+        "next_epoch": lambda above: above + 1,
         "high_water": HighWater(),
         "clock": clock,
         "cost_clock": clock,

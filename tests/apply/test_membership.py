@@ -246,6 +246,16 @@ def test_a_change_that_another_one_has_overtaken_is_checked_again() -> None:
     assert unpack(change.request).base == 0
 
 
+def test_a_change_of_a_forgotten_process_with_the_same_epoch_is_another_change() -> None:
+    forgotten = begin(attached(nonce=1000), call(Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=3)))
+    harness = attached(nonce=2000)
+    begin(harness, call(Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=2)))
+    commit(harness, unpack(forgotten.request).context, (1, 2))
+    assert harness.answers() == {}
+    commit(harness, unpack(begin(harness).request).context, (1,))
+    assert harness.answers()[1][0] == Code.OK
+
+
 def test_a_second_change_waits_for_the_first_and_names_its_outcome() -> None:
     harness = attached()
     first_change = begin(

@@ -105,6 +105,7 @@ class RaftdHarness:
         lookout: Lookout | None = None,
         members_unknown: bool = False,
         has_damaged_store: bool = False,
+        nonce: int = 0,
     ) -> None:
         self.connections = 0
         self.wal = Wal(terms, hard_state)
@@ -150,6 +151,7 @@ class RaftdHarness:
             lookout=lookout,
             members_unknown=members_unknown,
             has_damaged_store=has_damaged_store,
+            nonce=nonce,
         )
 
     # cluster.replica.raftd.Link

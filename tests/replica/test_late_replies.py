@@ -19,20 +19,24 @@ from cluster.raft.message import DropReason, Message, MessageType
 from cluster.replica.request_ids import RequestIds
 from tests.replica.raftd_harness import RaftdHarness, acknowledged, append
 
+NONCE = (1 << 61) - 12345
 
-def follower(epoch: int) -> tuple[RaftdHarness, int]:
+
+def follower(epoch: int, nonce: int = 0) -> tuple[RaftdHarness, int]:
     """Member 1, which follows member 2, and the session of its apply process."""
-    harness = RaftdHarness()
+    harness = RaftdHarness(nonce=nonce)
     session = harness.attach(epoch=epoch)
     harness.turn(append(1))
     return harness, session
 
 
 def restart(harness: RaftdHarness, processes: str) -> tuple[RaftdHarness, int]:
+    if processes == "all, on an old copy":
+        return follower(epoch=2, nonce=NONCE)
     return (harness, harness.attach(epoch=9)) if processes == "apply" else follower(epoch=9)
 
 
-@pytest.mark.parametrize("processes", ["apply", "apply and raft"])
+@pytest.mark.parametrize("processes", ["apply", "apply and raft", "all, on an old copy"])
 @pytest.mark.parametrize("reason", list(DropReason))
 def test_late_refusal_does_not_reject_the_batch_of_a_restarted_process(processes: str, reason: DropReason) -> None:
     """The leader may have accepted the second batch, so a definite error for it would break K10."""
@@ -59,7 +63,7 @@ def test_late_refusal_from_before_an_upgrade_is_dropped() -> None:
     assert harness.sent_to_apply(Rejected) == []
 
 
-@pytest.mark.parametrize("processes", ["apply", "apply and raft"])
+@pytest.mark.parametrize("processes", ["apply", "apply and raft", "all, on an old copy"])
 def test_late_refusal_does_not_reject_the_membership_change_of_a_restarted_process(processes: str) -> None:
     request = ChangeRequest(0, None, 2, b"x").pack()
     harness, session = follower(epoch=2)
@@ -103,7 +107,7 @@ def test_round_of_a_leader_does_not_confirm_the_reads_of_a_restarted_process() -
 @pytest.mark.parametrize("epoch", [1, (1 << 24) - 1, 1 << 24, 1 << 50])
 @pytest.mark.parametrize("number", [1, 1 << 32, (1 << 40) + 5])
 def test_request_id_fits_into_64_bits_and_belongs_to_one_epoch(epoch: int, number: int) -> None:
-    ids, successor = RequestIds(epoch), RequestIds(epoch + 1)
+    ids, successor = RequestIds(epoch, NONCE), RequestIds(epoch + 1, NONCE)
     request_id = ids.id_of(number)
     successor.id_of(1)
     assert 0 <= request_id < 1 << 64

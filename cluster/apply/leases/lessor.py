@@ -64,7 +64,7 @@ class Lessor:
             self._send_response,
             self._reset,
             send_to_relays=self._send_to_relays,
-            first=session.raft.epoch << 32,
+            first=(session.raft.epoch << 32) + session.raft.nonce,
         )
         self.lookahead = Lookahead()
         self._asked = (0, 0)  # the term and the leader to which calls were sent
@@ -132,7 +132,7 @@ class Lessor:
             self._stop()
             return
         term = raft.status.term
-        if self._leases.lessor == (term, raft.member_id, raft.epoch):
+        if self._leases.lessor == (term, raft.member_id, raft.proposals.epoch):
             if not self._timer.leading:
                 self._resetting.clear()
                 self._timer.lead(self._clock())

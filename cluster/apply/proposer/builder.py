@@ -17,6 +17,10 @@ from storage.keyspace import Keyspace
 class SessionOptions(NamedTuple):
     epoch: int
     """Increases with every start of the apply process."""
+    nonce: int
+    """Tells this process from a forgotten one with the same epoch (cluster/datadir/epochs.py)."""
+    next_epoch: Callable[[int], int]
+    """Durably allocates an epoch above the given one."""
     election_ticks: int
     timeout_ticks: int
     """The request timeout."""
@@ -46,6 +50,14 @@ def build_session(
     options: SessionOptions, keyspace: Keyspace, node: Node, metrics: ApplyMetrics, to_raft: Callable[[Message], None]
 ) -> Session:
     raft = RaftClient(
-        keyspace, node.member_id, options.epoch, to_raft, options.election_ticks, options.high_water, options.wall_clock
+        keyspace,
+        node.member_id,
+        options.epoch,
+        options.nonce,
+        options.next_epoch,
+        to_raft,
+        options.election_ticks,
+        options.high_water,
+        options.wall_clock,
     )
     return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.cost_clock, options.rng)

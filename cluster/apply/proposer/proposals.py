@@ -11,7 +11,17 @@
 A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process,
 and a number. A batch can be sent again under the same number, because the store applies the numbers of an epoch only in
 ascending order, and so each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied
-after a higher number of the same epoch. Only then does it get a new number. Pure.
+after a higher number of the same epoch. Only then does it get a new number.
+
+On an old copy of the data directory, a *forgotten* process can have used the same epoch, or a higher one. Its batches
+can be committed at any time, also after this process has caught up. Two rules cover that:
+
+- The number in a header is this process's nonce (cluster/datadir/epochs.py) plus the batch's number. So a forgotten
+  batch is not mistaken for a pending one, except with a probability of 2**-61 for each batch of the two processes.
+- Once the store has applied a forgotten batch that is beyond those of this process, it skips all pending ones. They are
+  then proposed again in a higher epoch.
+
+Pure.
 """
 
 from __future__ import annotations
@@ -22,7 +32,7 @@ from typing import Final
 
 from cluster.apply.proposer.callers import SHORT, Caller, Write
 from storage.mvcc import limits
-from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, pack_proposal, time_in, time_record
+from storage.proposal_format import PROPOSAL_HEAD, TIME_BYTES, origin_of, pack_proposal, time_in, time_record
 
 _TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
 
@@ -65,9 +75,10 @@ class Pending:
 
 
 class Proposals:
-    """All pending batches of one epoch, by number.
+    """All pending batches of one process, by number.
 
     Args:
+      nonce: added to the number in each header.
       send: sends (number, data) to the raft process. Returns False if there is no leader.
       retry_ticks: a batch is sent again after this time without a result. The time doubles with each attempt.
       limited: whether all members implement storage/mvcc/limits.py, so that entries can request those limits.
@@ -79,13 +90,18 @@ class Proposals:
         self,
         member: int,
         epoch: int,
+        nonce: int,
         send: Callable[[int, bytes], bool],
         retry_ticks: int,
         limited: Callable[[], bool] = lambda: False,
         time_ms: Callable[[], int] = lambda: 0,
         level: Callable[[], int] = lambda: 0,
     ) -> None:
-        self._member, self._epoch, self._retry_ticks = member, epoch, retry_ticks
+        self._member = member
+        self.epoch = epoch
+        """The epoch of the pending batches."""
+        self._nonce = nonce
+        self._retry_ticks = retry_ticks
         self._propose, self._limited, self._time_ms, self._level = send, limited, time_ms, level
         self._number = 0
         self._pending: OrderedDict[int, Pending] = OrderedDict()
@@ -118,7 +134,7 @@ class Proposals:
         mark = limits.MARK if self._limited() else b""
         if mark and (time_ms := self._time_ms()):
             mark += time_record(time_ms, self._level())
-        data = pack_proposal(self._member, self._epoch, self._number, mark, *batches)
+        data = pack_proposal(self._member, self.epoch, self._nonce + self._number, mark, *batches)
         pending = Pending(self._number, data, callers, now, once, load)
         self._pending[pending.number] = pending
         self.bytes += len(data)
@@ -126,12 +142,23 @@ class Proposals:
         self._send(pending, now)
         return pending.number
 
-    def is_own(self, origin: int, epoch: int) -> bool:
-        return origin == self._member and epoch == self._epoch
+    def number_of(self, data: bytes) -> int:
+        """The number of the batch in an entry with this data; 0 unless this process has proposed it in this epoch."""
+        origin, epoch, in_header = origin_of(data)
+        if origin != self._member or epoch != self.epoch:
+            return 0
+        number = in_header - self._nonce
+        return number if 0 < number <= self._number else 0
 
-    def may_have_proposed(self, epoch: int, number: int) -> bool:
-        """Whether this process or one of its predecessors can have proposed this batch of the member."""
-        return epoch < self._epoch or (epoch == self._epoch and number <= self._number)
+    def is_overtaken_by(self, epoch: int, in_header: int) -> bool:
+        """Whether this batch of the member is beyond all that this process has proposed."""
+        return epoch > self.epoch or (epoch == self.epoch and in_header > self._nonce + self._number)
+
+    def move_to(self, epoch: int, now: int) -> None:
+        """Continue in a higher epoch. All pending batches must be overtaken, or they could be applied twice."""
+        self.epoch = epoch
+        for pending in list(self._pending.values()):
+            self._replace_overtaken(pending, now)
 
     def complete(self, number: int, now: int, rest: bytes = b"", applied: int = 0) -> list[Caller]:
         """Batch `number` was applied. Returns its callers in the order of its records, or none if it has expired.
@@ -144,9 +171,7 @@ class Proposals:
             first = next(iter(self._pending.values()))
             if first.number >= number:
                 break
-            self._remove(first)
-            if not first.once:
-                self._add_again(first, first.records(), 0, now)
+            self._replace_overtaken(first, now)
         pending = self._pending.get(number)
         if pending is None:
             return []
@@ -155,6 +180,11 @@ class Proposals:
             return pending.callers
         self._add_again(pending, rest, applied, now)
         return pending.callers[:applied]
+
+    def _replace_overtaken(self, pending: Pending, now: int) -> None:
+        self._remove(pending)
+        if not pending.once:
+            self._add_again(pending, pending.records(), 0, now)
 
     def _add_again(self, earlier: Pending, batch: bytes, applied: int, now: int) -> None:
         """Propose records in a new batch, because the old one can no longer apply them. They keep its deadline."""

@@ -27,6 +27,7 @@ from cluster.ipc.message_types import (
     Status,
 )
 from cluster.raft.membership import NEVER
+from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -42,13 +43,10 @@ BACKLOG_ENTRIES_MAX = 5000
 """The limit for entries that are committed and not applied yet, as in etcd."""
 
 
-class OutdatedEpoch(Exception):
-    """This member has proposed a batch that its data directory does not account for."""
-
-
 class RaftClient:
     """Args:
-    epoch: increases with every start of this process.
+    epoch: increases with every start of this process. Its batches can have a higher one (`update_epoch`).
+    nonce, next_epoch: see cluster/datadir/epochs.py.
     send: sends a message to the raft process.
     election_ticks: the election timeout. Proposals without a result are sent again after this time.
     high_water: this member's high-water mark. Response headers take their term from it, because raft's is unknown at
@@ -61,6 +59,8 @@ class RaftClient:
         keyspace: Keyspace,
         member_id: int,
         epoch: int,
+        nonce: int,
+        next_epoch: Callable[[int], int],
         send: Callable[[Message], None],
         election_ticks: int,
         high_water: HighWater,
@@ -68,6 +68,8 @@ class RaftClient:
     ) -> None:
         self._keyspace = keyspace
         self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
+        self.nonce = nonce
+        self._next_epoch = next_epoch
         self.ticks = 0
         self.session = 0
         """0 while this process is not attached."""
@@ -80,6 +82,7 @@ class RaftClient:
         self.proposals = Proposals(
             member_id,
             epoch,
+            nonce,
             self._send_proposal,
             election_ticks,
             self.features.limits,
@@ -131,18 +134,21 @@ class RaftClient:
         backlog = self.status.commit - self._keyspace.applied[0]
         return self.proposals.bytes > SIZES.proposals or backlog > BACKLOG_ENTRIES_MAX
 
-    def check_epoch(self) -> None:
-        """Raise OutdatedEpoch if the store has a batch of this member that is beyond those of this process. The store
-        would skip all proposals up to that one as duplicates (storage/state/write_txn.py).
+    def update_epoch(self) -> None:
+        """Move the proposals to a higher epoch if the store would skip them as duplicates (storage/state/write_txn.py).
+        Call it only when every batch that the store has applied is completed. Raises like `next_epoch`.
 
-        No successor of this process can be the proposer, because it starts only when this one has released its lock.
+        A crash is harmless: the new epoch is durable before a batch has it, and the next process checks again.
         """
         last = self._keyspace.origins.get(self.member_id)
-        if last is not None and not self.proposals.may_have_proposed(last[0], last[1]):
-            raise OutdatedEpoch(
-                f"the cluster has applied batch {last[1]} of this member's epoch {last[0]}, which this process of "
-                f"epoch {self.epoch} cannot account for"
-            )
+        if last is None or not self.proposals.is_overtaken_by(last[0], last[1]):
+            return
+        epoch = self._next_epoch(last[0])
+        log.warn(
+            f"the data directory is an old copy: the cluster has writes of a later start of this member (epoch "
+            f"{last[0]}). The member continues with epoch {epoch}"
+        )
+        self.proposals.move_to(epoch, self.ticks)
 
     def attach(self, snapshot: int) -> None:
         """Request a new session, with all entries that the store has not applied yet. `snapshot`: see Attach."""

@@ -34,7 +34,7 @@ def callers(name: bytes) -> list[Caller]:
 def test_one_that_has_waited_often_does_not_hold_up_another() -> None:
     """The first has been sent twice and waits longer by now; the second has been sent once."""
     road = Road()
-    proposals = Proposals(1, 1, road.send, PATIENCE)
+    proposals = Proposals(1, 1, 0, road.send, PATIENCE)
     proposals.add([b"a"], callers(b"a"), 0)
     proposals.resend(2 * PATIENCE, all=False)
     assert road.taken() == [1, 1]
@@ -48,7 +48,7 @@ def test_one_that_has_waited_often_does_not_hold_up_another() -> None:
 
 def test_what_was_overtaken_is_added_anew_and_answered_once() -> None:
     road = Road()
-    proposals = Proposals(1, 1, road.send, PATIENCE)
+    proposals = Proposals(1, 1, 0, road.send, PATIENCE)
     for name in (b"a", b"b"):
         proposals.add([name], callers(name), 0)
     assert proposals.complete(2, 5) == callers(b"b")
@@ -60,7 +60,7 @@ def test_what_was_overtaken_is_added_anew_and_answered_once() -> None:
 
 def test_what_is_worth_it_only_once_is_dead_when_it_was_overtaken() -> None:
     road = Road()
-    proposals = Proposals(1, 1, road.send, PATIENCE)
+    proposals = Proposals(1, 1, 0, road.send, PATIENCE)
     assert proposals.add([b"a"], callers(b"a"), 0, once=True) == 1
     assert proposals.add([b"b"], callers(b"b"), 0) == 2
     proposals.resend(2 * PATIENCE, all=False)
@@ -72,7 +72,7 @@ def test_what_is_worth_it_only_once_is_dead_when_it_was_overtaken() -> None:
 def test_what_was_never_sent_is_sent_to_the_first_leader() -> None:
     road = Road()
     road.open = False
-    proposals = Proposals(1, 1, road.send, PATIENCE)
+    proposals = Proposals(1, 1, 0, road.send, PATIENCE)
     proposals.add([b"a"], callers(b"a"), 0)
     assert road.taken() == []
     road.open = True

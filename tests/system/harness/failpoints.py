@@ -17,6 +17,7 @@ RUN_BY = {
     "cluster/watch/delivery.py": "watch",
     "cluster/supervisor/supervisor.py": "supervisor",
     "cluster/datadir/data_dir.py": "supervisor",
+    "cluster/datadir/epochs.py": "supervisor",
 }
 """The process that runs the code of a file."""
 TESTED_ELSEWHERE = {
