@@ -167,6 +167,7 @@ MODULES = {
         "cluster.replica.crash_detector",
         "cluster.replica.health",
         "cluster.replica.leader_contact",
+        "cluster.replica.lost_entries",
         "cluster.replica.log_retention",
         "cluster.replica.request_ids",
         "cluster.replica.snapshots",

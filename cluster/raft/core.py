@@ -163,6 +163,12 @@ class Raft(Elections):
             return True
         return any(append.messages for append in in_flight)  # from before it was the leader
 
+    def agreed_index(self, term: int) -> int:
+        """The index up to which this member knows by itself that its log agrees with that of the leader of `term`."""
+        if self.log.last_term == term:
+            return self.log.last_index
+        return max(self.log.committed, self._acknowledged if term == self.term else 0)
+
     # Inputs
 
     def step(self, message: Message) -> None:

@@ -97,6 +97,7 @@ from cluster.replica.links import FromPeer, Link
 from cluster.replica.listening import Listening
 from cluster.replica.log_retention import LogRetention
 from cluster.replica.lookout import Lookout
+from cluster.replica.lost_entries import LostEntries, sign_of_life
 from cluster.replica.member_changes import MemberChanges
 from cluster.replica.participation import Participation, PeerLogIds, already_bootstrapped, check_log
 from cluster.replica.peers import Peers, read_membership
@@ -216,6 +217,7 @@ class Raftd:
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
         self._contact = LeaderContact(core)
+        self._lost_entries = LostEntries(core)
         self._crashes = CrashDetector(core)
         self._has_old_members = False
         self._is_store_impaired = False
@@ -298,19 +300,19 @@ class Raftd:
     def _step(self, m: peer.Message) -> None:
         """Pass a peer's message to the core, unless it is invalid (cluster/raft/validation.py)."""
         wrong = validate_message(self.core, m)
-        if not wrong:
-            if m.type is peer.MessageType.PROPOSE:
-                self._proposer = m.sender
-            self._crashes.on_message(m)
-            self.core.step(m)
-            self._contact.on_message(m)
-            return
-        self.metrics.implausible_messages.add()
-        self._implausible.warn(f"dropped a {m.type.name} message of peer {m.sender:x}: {wrong}")
-        if m.type in (peer.MessageType.HEARTBEAT, peer.MessageType.COMMIT) and m.commit:
-            # Perhaps this member has lost its log. Then it must not help to replace the leader, which has the entries.
-            # So pass on the message without its commit index: the core still learns that there is a leader.
-            self._step(peer.Message(peer.MessageType.COMMIT, m.to, m.sender, m.term))
+        if wrong:
+            self.metrics.implausible_messages.add()
+            self._implausible.warn(f"dropped a {m.type.name} message of peer {m.sender:x}: {wrong}")
+            has_commit = m.type in (peer.MessageType.HEARTBEAT, peer.MessageType.COMMIT)
+            if not has_commit or validate_message(self.core, sign_of_life(m)):
+                return
+            # Only the commit index is impossible, so this member may have lost entries.
+        m = self._lost_entries.screen(m)
+        if m.type is peer.MessageType.PROPOSE:
+            self._proposer = m.sender
+        self._crashes.on_message(m)
+        self.core.step(m)
+        self._contact.on_message(m)
 
     def _collect_syncs(self) -> None:
         if not self._syncing and not self.link.wal_readable:
@@ -569,6 +571,7 @@ class Raftd:
     def _tick(self) -> None:
         self._ticks += 1
         self._silent_ticks += 1
+        self._lost_entries.tick()
         if self._members_unknown and self._attached and self._peers.up_to_date:
             self._check_log()
         if self._participation.applicant is None:  # a removed member that holds nothing applies again
