@@ -1,9 +1,11 @@
 """Finds this member's trouble, as far as apply can see it, and decides whether the member is ready.
 
 A member is *ready* if it has applied a read index, and can write. /readyz, the log and systemd's notification report
-that. The read index must be applied within an election timeout of its request, because a long catch-up leaves a new
-backlog. A member that has been out of touch (cluster/replica/leader_contact.py) needs another. A learner that
-promotes itself (--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
+that once the other processes' ports serve too (cluster/runtime/health_checks.py).
+
+The read index must be applied within an election timeout of its request, because a long catch-up leaves a new backlog.
+A member that has been out of touch (cluster/replica/leader_contact.py) needs another. A learner that promotes itself
+(--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
 
 cluster/serving/availability.py decides from the trouble whether clients should use other members. Native clients move
 on after an error, so they get one if this member cannot apply their calls: it *refuses*. Status and serializable reads

@@ -42,6 +42,10 @@ class ClientPort:
         an error, after which not every client tries another member."""
 
     @property
+    def serves(self) -> bool:
+        return bool(self.mode == edge.SERVE)
+
+    @property
     def refuses(self) -> bool:
         return self.mode in (edge.REFUSE, edge.SHUT)
 

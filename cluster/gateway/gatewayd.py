@@ -78,8 +78,8 @@ REFUSING_HANG_ELECTIONS = 4
 """The same in election timeouts, once the member has left. A restarted apply process holds requests for three."""
 WATCH_HANG_SECONDS = 10.0
 """Watch is treated as disconnected after this long without a tick."""
-REFUSING_WAIT_MS: Final = 20
-"""While clients are refused, every turn checks whether the member is back, because they come as soon as it is ready."""
+RETURN_WAIT_MS: Final = 20
+"""While the port does not serve, every turn checks whether the member is back, because readiness waits for the port."""
 
 
 class Link(outgoing.Sender, Protocol):
@@ -119,6 +119,7 @@ class Gateway:
         *,
         message_max: int = (1536 + 512) << 10,
         metrics_path: str = "",
+        gateways: Sequence[str] = (),
         tick_seconds: float = 0.1,
         election_ticks: int = 10,
         access: Access = ALL,
@@ -142,7 +143,7 @@ class Gateway:
         self._port, self._election_ticks = ClientPort(election_ticks, link.crashing), election_ticks
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
-        self._json_settings = message_max, metrics_path, tick_seconds, access, json_api
+        self._json_settings = message_max, metrics_path, gateways, tick_seconds, access, json_api
         self._status_requested = 0  # tick at which the pending status request was sent, or 0
         self._tick_seconds, self._hang_ticks = tick_seconds, round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
@@ -163,7 +164,7 @@ class Gateway:
     def wait_ms(self) -> int:
         """How long the event loop can sleep if nothing arrives."""
         wait_ms = 0 if self._jobs.busy else self._outgoing.wait_ms
-        return min(wait_ms, REFUSING_WAIT_MS) if self.dispatcher.refuses else wait_ms
+        return wait_ms if self._port.serves else min(wait_ms, RETURN_WAIT_MS)
 
     @property
     def deferred_ticks(self) -> int:
@@ -175,7 +176,7 @@ class Gateway:
 
     @property
     def _is_settled(self) -> bool:
-        return self.dispatcher.leader.known and self._port.mode == edge.SERVE
+        return self.dispatcher.leader.known and self._port.serves
 
     @property
     def has_sent_all(self) -> bool:
@@ -203,7 +204,7 @@ class Gateway:
                 self._tick()
         while self._hanging:
             self.link.reconnect(self._hanging.pop())
-        if self.dispatcher.refuses:
+        if not self._port.serves:
             self._update_port()
         self._outgoing.flush()
         if not self._outgoing.apply_is_full:
@@ -297,6 +298,7 @@ class Gateway:
             self.front.set_mode(port.mode)  # first, so that the clients of the ended streams reconnect elsewhere
             dispatcher.refuses = port.refuses
             self.metrics.refusing.set(port.refuses)
+            self.metrics.serving.set(port.serves)
             if port.refuses and self._json is not None:
                 self._json.close_idle()
         if port.refuses:
@@ -424,6 +426,7 @@ def main(argv: Sequence[str]) -> int:
         metrics,
         message_max=limits.message_max,
         metrics_path=metrics_socket_path(config.run_dir),
+        gateways=config.gateways,
         tick_seconds=config.heartbeat_ms / 1000,
         election_ticks=config.election_ms // config.heartbeat_ms,
         access=Access(config.cors, config.host_whitelist),
@@ -444,6 +447,7 @@ def main(argv: Sequence[str]) -> int:
         gateway.turn()
         metrics.last_turn.set_to_current_time()
         heap.turn()
+    metrics.serving.set(False)
     gateway.drain()
     gateway.dispatcher.stop()
     deadline = time.monotonic() + DRAIN_SECONDS

@@ -1,4 +1,8 @@
-"""Counts the results of /health, /livez and /readyz.
+"""Reads the state of a node's processes for /health, /livez and /readyz, and counts the results.
+
+A node is *ready* if apply reports that the member is (cluster/apply/readiness.py), and the watch process and each
+gateway report that their ports serve. The probes, the log and systemd's notification all ask `is_unready`. The reports
+are gauges, which the supervisor resets when their process ends.
 
 The supervisor and the gateways serve these endpoints, and all write to the same metrics file. Checks are rare, so
 concurrent updates are unlikely, and at worst lose one count.
@@ -8,12 +12,13 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Sequence
 from functools import cached_property
 
 from cluster.runtime import crash_loops
 from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import Labels, MetricSet, SeriesSpec
-from cluster.runtime.metrics import LAST_TURN, ApplyMetrics, metrics_directory
+from cluster.runtime.metrics import LAST_TURN, SERVING, ApplyMetrics, GatewayMetrics, WatchMetrics, metrics_directory
 
 FILE = "health"
 HANG_SECONDS = 5.0
@@ -62,10 +67,15 @@ class HealthMetrics(MetricSet):
 
 
 class HealthChecks:
-    """Publishes the results of health checks in the run directory, or nowhere if `run_dir` is ""."""
+    """Publishes the results of health checks in the run directory, or nowhere if `run_dir` is "".
 
-    def __init__(self, run_dir: str) -> None:
+    gateways: the names of the node's gateway processes.
+    """
+
+    def __init__(self, run_dir: str, gateways: Sequence[str]) -> None:
         self._run_dir = run_dir
+        self._port_owners: dict[str, MetricSet] = {"watch": WatchMetrics()}
+        self._port_owners.update({name: GatewayMetrics(name) for name in gateways})
 
     @cached_property
     def _metrics(self) -> HealthMetrics:
@@ -78,9 +88,18 @@ class HealthChecks:
         return ApplyMetrics()
 
     def is_unready(self) -> bool:
-        """Whether apply reports that this member is not ready."""
+        """Apply is read first, because the gateways follow its state."""
+        if not self._run_dir:
+            return False
         path = os.path.join(metrics_directory(self._run_dir), "apply")
-        return os.path.exists(path) and not self._apply.value(path, "kvorum_member_ready")
+        return not self._apply.value(path, "kvorum_member_ready") or bool(self.port_problem())
+
+    def port_problem(self) -> str:
+        """Names a process whose ports do not serve. "" if all do."""
+        for name, metrics in self._port_owners.items():
+            if not metrics.value(os.path.join(metrics_directory(self._run_dir), name), SERVING):
+                return f"its {name} process does not serve clients"
+        return ""
 
     def awaits_data(self) -> bool:
         """Whether apply reports that it is catching up or waiting, and does not hang."""

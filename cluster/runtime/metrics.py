@@ -15,6 +15,7 @@ from cluster.runtime.etcd_requests import APPLIED_TYPES, PROMOTE_FAILURES, REQUE
 from cluster.runtime.metric_set import OWN, Labels, MemberMetricSet, MetricSet, SeriesSpec, exponential_buckets
 
 LAST_TURN = "kvorum_process_last_turn_timestamp_seconds"
+SERVING = "kvorum_process_serving"
 _MILLISECONDS = exponential_buckets(0.001, 14)
 """etcd's standard latency buckets, from 1 ms to 8 s."""
 _SUCCESS = {True: "true", False: "false"}
@@ -24,6 +25,11 @@ def _last_turn(metrics: MetricSet, process: str) -> Gauge:
     """Every event loop runs at least once per tick, so an old value indicates a hung process."""
     help = "Unix time of the process's last event loop turn; 0 before the first. An old value indicates a hang."
     return metrics.gauge(LAST_TURN, help, (("process", process),))
+
+
+def _serving(metrics: MetricSet, process: str) -> Gauge:
+    help = "1 while the watch or gateway process serves new clients on its ports. /readyz requires it of each."
+    return metrics.gauge(SERVING, help, (("process", process),))
 
 
 class RaftMetrics(MemberMetricSet):
@@ -526,6 +532,7 @@ class WatchMetrics(MetricSet):
     def __init__(self) -> None:
         super().__init__()
         self.last_turn = _last_turn(self, "watch")
+        self.serving = _serving(self, "watch")
         self.watchers = self.gauge("etcd_debugging_mvcc_watcher_total", "Number of active watchers.")
         self.streams = self.gauge("etcd_debugging_mvcc_watch_stream_total", "Number of open watch streams.")
         self.slow_watchers = self.gauge(
@@ -595,6 +602,7 @@ class GatewayMetrics(MetricSet):
         super().__init__()
         which = (("process", name),)
         self.last_turn = _last_turn(self, name)
+        self.serving = _serving(self, name)
         self.calls = self.counter(
             "kvorum_gateway_calls_total", "Calls of etcd's API that the gateway process received.", which
         )

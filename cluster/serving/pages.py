@@ -8,7 +8,8 @@ per request. To suit both, a page is a generator that yields queries and is sent
 
 As in etcd, /health reports "true" if no alarm is active, there is a leader, and a linearizable read succeeds. That read
 requires a quorum, and requires this node to be applying committed entries. etcd serves nothing until the member list
-has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires it.
+has the member's name and URLs, and installers rely on that. So the check of a linearizable read also requires that
+the node is ready.
 
 /livez and /health?serializable=true are liveness probes. A member that is catching up, or waits for its admission,
 passes them without a read, which could wait for its store, because a restart would only make it begin again.
@@ -54,7 +55,7 @@ class LeaderQuery(NamedTuple):
 
 
 class UnreadyQuery(NamedTuple):
-    """The result is whether the member is still not ready (cluster/apply/readiness.py), after waiting for up to
+    """The result is whether the node is still not ready (cluster/runtime/health_checks.py), after waiting for up to
     READINESS_SECONDS. A new member serves its first requests a few ticks earlier."""
 
 
@@ -106,7 +107,7 @@ def page(method: str, target: str, results: HealthChecks) -> Steps[Page]:
     elif serializable and results.awaits_data():
         health = _health_page("")
     else:
-        health = yield from _health(query.get("exclude", []), serializable=serializable)
+        health = yield from _health(query.get("exclude", []), results, serializable=serializable)
     results.health(health[0] == 200)
     return health
 
@@ -126,7 +127,7 @@ def headers_of(page: Page) -> list[tuple[str, str]]:
     return headers
 
 
-def _health(exclude: Sequence[str], *, serializable: bool) -> Steps[Page]:
+def _health(exclude: Sequence[str], results: HealthChecks, *, serializable: bool) -> Steps[Page]:
     """Check in etcd's order: alarms, the leader, then a read."""
     failure, status = yield StatusQuery()
     active = [alarm for alarm in _alarms_in(status) if alarm not in exclude]
@@ -137,7 +138,7 @@ def _health(exclude: Sequence[str], *, serializable: bool) -> Steps[Page]:
         reason = "RAFT NO LEADER"
     elif failure := failure or (yield ReadQuery(serializable)):
         reason = f"RANGE ERROR:{failure}"
-    elif not (serializable or _alarms_in(status)) and (failure := (yield from _check_readiness())):
+    elif not (serializable or _alarms_in(status)) and (failure := (yield from _check_readiness(results))):
         reason = f"RANGE ERROR:{failure}"  # an excluded alarm may be the cause, and must not count
     return _health_page(reason)
 
@@ -188,17 +189,18 @@ def _run_check(check: str, results: HealthChecks) -> Steps[str]:
         return failure or ("not supported for learner" if status.isLearner else "")
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
-    if results.is_waiting() and (reason := (yield from _check_readiness())):
+    if results.is_waiting() and (reason := (yield from _check_readiness(results))):
         return reason  # likewise
     failure = yield ReadQuery(check == "serializable_read")
-    return failure or ("" if check == "serializable_read" else (yield from _check_readiness()))
+    return failure or ("" if check == "serializable_read" else (yield from _check_readiness(results)))
 
 
-def _check_readiness() -> Steps[str]:
+def _check_readiness(results: HealthChecks) -> Steps[str]:
     if not (yield UnreadyQuery()):
         return ""
     failure, status = yield StatusQuery()
-    return str(failure or (status.not_ready and NOT_READY + status.not_ready))
+    problem = status.not_ready or results.port_problem()
+    return str(failure or (problem and NOT_READY + problem))
 
 
 def _alarms_in(status: pb.StatusResponse) -> list[str]:

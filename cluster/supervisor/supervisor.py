@@ -29,17 +29,17 @@ import errno
 import os
 import resource
 import secrets
-import socket
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from cluster.config import exposure, listeners
+from cluster.config import exposure
 from cluster.config.node import NodeConfig
 from cluster.datadir import provisional
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.runtime import crash_loops, log, memory_limit, systemd
 from cluster.runtime.exits import FINAL, Exit, describe, exit_for_setting
+from cluster.runtime.health_checks import HealthChecks
 from cluster.runtime.metrics import LAST_TURN, metric_sets, metrics_directory
 from cluster.runtime.run_dir import RunDir
 from cluster.runtime.stop_times import GRACE_SECONDS, gateways_grace_seconds
@@ -140,6 +140,7 @@ class Supervisor:
         os.mkdir(metrics_directory(run_dir.path), 0o700)
         self._node_json = os.path.join(run_dir.path, "node.json")
         self.config.save(self._node_json)
+        self._checks = HealthChecks(run_dir.path, self.config.gateways)
         self._crash_loops: list[str] = []
         run_dir.missing()
 
@@ -332,16 +333,10 @@ class Supervisor:
 
     def _report(self) -> Iterator[float]:
         """Report readiness to the log and to systemd. Then notify systemd's watchdog periodically, as long as no
-        process hangs. Yields the seconds until the next check.
-
-        cluster/apply/readiness.py decides whether the member is ready.
-        """
-        while not self._accepts_clients():
+        process hangs. Yields the seconds until the next check."""
+        while self._checks.is_unready():
             yield 0.05
             self.run_dir.missing()  # records new files sooner than `_watch`
-        while not self._metric("apply", "kvorum_member_ready"):
-            yield 0.05
-            self.run_dir.missing()
         log.info(f"member {self.config.member_id:x} serves on {self.config.listen_native}")
         log.info("ready to serve client requests")  # etcd's message, which scripts wait for
         systemd.notify("READY=1")
@@ -356,10 +351,6 @@ class Supervisor:
                 log.error(f"{' and '.join(hanging)} made no progress for {pause:g} s")
             else:
                 systemd.notify("WATCHDOG=1")
-
-    def _accepts_clients(self) -> bool:
-        urls = (self.config.listen_native, self.config.listen_watch, *self.config.listen_gateway)
-        return all(map(_accepts_connections, urls))
 
     def _metric(self, process: str, name: str) -> float:
         return self._metric_sets[process].value(os.path.join(metrics_directory(self.config.run_dir), process), name)
@@ -380,10 +371,3 @@ def _check_audit_log(config: NodeConfig) -> None:
     except OSError as error:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT):
             raise OSError(f"cannot write {config.audit_log} (--audit-log): {error.strerror}") from error
-
-
-def _accepts_connections(url: str) -> bool:
-    family, address = listeners.address(url)
-    with socket.socket(family, socket.SOCK_STREAM) as probe:
-        probe.settimeout(0.2)
-        return probe.connect_ex(address) == 0

@@ -59,6 +59,7 @@ def main(argv: Sequence[str]) -> int:
     process.wake_without_preempting()
     pacer, cpu_wait, delivered = Pacer(), CpuWait(), 0  # the link has started ZeroMQ's threads, which count too
     heap = Heap()
+    metrics.serving.set(True)
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)
         delivered += watchd.turn()

@@ -47,6 +47,8 @@ def main(name: str, argv: Sequence[str]) -> int:
     if isinstance(metrics, ApplyMetrics):
         metrics.ready.set(verb != "behind")
     with socket.create_server((host, int(port))):
+        if name in ("watch", "gateway"):
+            metrics.serving.set(True)
         while not stopped:
             metrics.last_turn.set_to_current_time()
             time.sleep(0.02)

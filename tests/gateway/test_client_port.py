@@ -20,6 +20,17 @@ def mode_after(world, ticks):
     return world.front.mode
 
 
+def test_a_port_that_holds_clients_reports_at_once_that_it_serves_again():
+    world = World()
+    serving = world.gateway.metrics.serving
+    for _ in range(2):
+        world.link.reports.raft = {"trouble": BEHIND}
+        assert (mode_after(world, 1), serving.value) == (edge.HOLD, 0)
+        world.link.reports.raft = {}
+        world.run()
+        assert (world.front.mode, serving.value) == (edge.SERVE, 1)
+
+
 def test_lasting_trouble_ends_every_kind_of_stream_and_no_call():
     world = World()
     world.event(edge.BEGUN, CALL, method=Method.WATCH)

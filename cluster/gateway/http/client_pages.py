@@ -10,7 +10,7 @@ from __future__ import annotations
 import http.client
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from queue import Empty, SimpleQueue
 from typing import Any
 
@@ -46,12 +46,13 @@ class ClientPages:
         leader: HasLeader,
         cluster_version: Callable[[], str],
         metrics_path: str,
+        gateways: Sequence[str],
         tick_seconds: float,
         on_refusal: Callable[[], None],
     ) -> None:
         self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path, on_refusal)
         self._cluster_version, self._run_dir = cluster_version, os.path.dirname(metrics_path)
-        self._checks = HealthChecks(self._run_dir)
+        self._checks = HealthChecks(self._run_dir, gateways)
         self._ticks_max = max(1, int(pages.CHECK_SECONDS_MAX / tick_seconds))
         self._ticks = 0
         self._calls: dict[int, tuple[_Request, Callable[[str], Any]]] = {}  # pending calls, with error handlers

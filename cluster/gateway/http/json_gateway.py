@@ -8,7 +8,7 @@ This module routes requests; cluster/gateway/http/json_exchange.py has the calls
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.http import http1
@@ -129,6 +129,7 @@ class JsonGateway:
         dispatcher: Dispatcher,
         message_max: int,
         metrics_path: str,
+        gateways: Sequence[str],
         tick_seconds: float,
         access: Access,
         json_api: bool,
@@ -141,6 +142,7 @@ class JsonGateway:
             dispatcher.leader,
             lambda: dispatcher.cluster_version,
             metrics_path,
+            gateways,
             tick_seconds,
             refused,
         )

@@ -90,7 +90,7 @@ def test_labelled_series_appear_after_their_first_use(run_dir: Path) -> None:
 
 def test_health_checks_of_all_processes_are_counted_together(run_dir: Path) -> None:
     for failure in ("", "", "timed out"):
-        steps = pages.page("GET", "/livez/serializable_read", health_checks.HealthChecks(str(run_dir)))
+        steps = pages.page("GET", "/livez/serializable_read", health_checks.HealthChecks(str(run_dir), ()))
         next(steps)
         with pytest.raises(StopIteration):
             steps.send(failure)
