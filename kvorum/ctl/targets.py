@@ -88,7 +88,7 @@ def targets(settings: Settings, cluster: bool | None) -> Targets:
         return Targets([Target(endpoint) for endpoint in settings.endpoints], [])
     roster = _roster(settings)
     disagreements = [f"{_named(entry)} {entry.disagreement}" for entry in roster.entries if entry.disagreement]
-    return Targets([_target(entry) for entry in roster.entries], [*roster.outsiders, *disagreements])
+    return Targets([_target(entry) for entry in roster.entries], [*roster.splits, *roster.outsiders, *disagreements])
 
 
 def _roster(settings: Settings) -> Roster:
@@ -107,7 +107,8 @@ def _roster(settings: Settings) -> Roster:
 
 def _target(entry: Entry) -> Target:
     if not entry.endpoint:
-        return Target(f"{entry.member.ID:x}", f"{_named(entry)} has never started")
+        state = "has not joined the cluster yet" if entry.is_founder else "has never started"
+        return Target(f"{entry.member.ID:x}", f"{_named(entry)} {state}")
     error = f"{_named(entry)} was not reached: {entry.error}" if entry.error else ""
     return Target(entry.endpoint.removeprefix("tcp://"), error, entry)
 

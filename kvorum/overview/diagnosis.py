@@ -61,22 +61,30 @@ def _second_cluster(survey: Survey) -> Iterator[Problem]:
 
 
 def _other_clusters(survey: Survey) -> Iterator[Problem]:
-    remedy = (
-        "Compare `kvorumctl member list` at each node. After a restore with different --initial-cluster lists, restore "
-        "all members again. Stop a node that has formed a cluster of its own."
-    )
+    remedy = f'Otherwise keep one cluster, and stop the other nodes: see "Separate clusters" in {RUNBOOK}.'
+    mistake = f"Correct --endpoints if it is a mistake. {remedy}"
+    for text in survey.splits:
+        yield Problem("", f"The nodes do not form one cluster: {text}.", mistake)
     for text in survey.outsiders:
-        yield Problem("", f"The endpoint {text}.", f"Correct --endpoints if it is a mistake. {remedy}")
+        yield Problem("", f"The endpoint {text}.", mistake)
     for one in survey.members:
         if one.disagreement:
-            yield Problem(one.name, f"It {one.disagreement}.", f"One of the two may still be catching up. {remedy}")
+            yield Problem(one.name, f"It {one.disagreement}.", f"Wait if one is cut off or catching up. {remedy}")
 
 
 def _quorum(survey: Survey) -> Iterator[Problem]:
     voters = [one for one in survey.members if not one.is_learner]
     up = [one for one in voters if one.status is not None]
     needed = len(voters) // 2 + 1
-    if survey.leader is None and len(up) < needed <= len(up) + sum(one.misdirected for one in voters):
+    if survey.leader is None and survey.all_wait:
+        waiting = _names([one for one, _ in survey.answering])
+        what = f"There is no leader: the members that answer ({waiting}) wait to bootstrap their cluster or to join it."
+        remedy = (
+            "Their logs say what they wait for (`journalctl -u kvorum`). For a new cluster, start all members with the "
+            "same --initial-cluster and --initial-cluster-token, and check that they reach each other's peer URLs."
+        )
+        yield Problem("", what, remedy)
+    elif survey.leader is None and len(up) < needed <= len(up) + sum(one.misdirected for one in voters):
         remedy = "Check on their machines whether they run and have a leader."
         yield Problem("", "No leader is known, and too few members were reached to tell why.", remedy)
     elif survey.leader is None and len(up) < needed:
@@ -98,9 +106,17 @@ def _quorum(survey: Survey) -> Iterator[Problem]:
 
 def _silent(survey: Survey) -> Iterator[Problem]:
     for one in survey.members:
-        if not one.has_started:
+        if not one.has_started and (one.is_founder or survey.all_wait):
+            what = "It has not announced itself to the members that answer: it may be down, or running and waiting."
             remedy = (
-                f"Start it with the settings that `member add` printed, or run `kvorumctl member remove {one.id:x}`."
+                f"Its peer URL is {', '.join(one.peer_urls)}. Start it if it is down. If it runs, read its log, or add "
+                "its address to --endpoints."
+            )
+            yield Problem(one.name, what, remedy)
+        elif not one.has_started:
+            remedy = (
+                f"Start it with the settings that `member add` printed, or run `kvorumctl member remove {one.id:x}`. "
+                "If its process runs, its log says what it waits for."
             )
             yield Problem(one.name, "It was added and has never started.", remedy)
         elif one.misdirected:
@@ -204,7 +220,10 @@ def _reads(survey: Survey) -> Iterator[Problem]:
             yield Problem(one.name, f"It answers, but a read failed: {one.read_error}.", remedy)
         for text in status.errors:
             if text.startswith(NOT_READY):
-                cause = f"It sends its clients to the other members: {text.removeprefix(NOT_READY)}."
+                effect = (
+                    "It runs, but serves no data" if survey.all_wait else "It sends its clients to the other members"
+                )
+                cause = f"{effect}: {text.removeprefix(NOT_READY)}."
                 yield Problem(one.name, cause, f'See "A member that is not ready" in {RUNBOOK}.')
             elif text.startswith("kvorum: ") and not text.startswith((_NO_SPACE, _DAMAGED)):
                 yield Problem(one.name, f"It reports: {text.removeprefix('kvorum: ')}.", "Wait until it has finished.")

@@ -29,7 +29,7 @@ class Verdict(NamedTuple):
 
 
 def is_unadmitted(member: Seen) -> bool:
-    return bool(member.metrics.get("kvorum_member_waiting")) and member.metrics.get("kvorum_raft_takes_part") == 0
+    return member.waits and member.metrics.get("kvorum_raft_takes_part") == 0
 
 
 def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -> Verdict:
@@ -43,8 +43,8 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
         return Verdict(Answer.UNKNOWN, f"Cluster {survey.cluster_id:x} has no member {member_id:x}.")
     if is_unadmitted(member):
         return Verdict(Answer.YES, f"{member.name} can stop: it is not admitted, so no quorum includes it.")
-    if doubts := [*survey.outsiders, *(f"{one.name} {one.disagreement}" for one in survey.members if one.disagreement)]:
-        return _unknown(member, doubts)
+    if survey.conflicts:
+        return _unknown(member, survey.conflicts)
     if member.is_learner:
         return Verdict(Answer.YES, f"{member.name} can stop: it is a learner.")
     voters = [one for one in survey.members if not one.is_learner]
@@ -80,7 +80,7 @@ def _unknown(member: Seen, reasons: list[str]) -> Verdict:
 def _ailment(voter: Seen) -> str:
     """Why the quorum cannot rely on this voter; "" if it can."""
     if not voter.has_started:
-        return "has never started"
+        return "has not joined the cluster yet" if voter.is_founder else "has never started"
     if voter.status is None:
         return f"was not reached ({voter.error})"
     if not voter.status.leader:

@@ -5,6 +5,9 @@
 
 `kvorumctl top`, `kvorumctl check health` and the status page of a node all show a survey. They differ in how they reach
 the members, so they pass in `ask`.
+
+Copies of a whole cluster can agree in all that roster.py compares. The reads tell them apart: within one cluster, a
+linearizable read has seen every revision and every election that any member has reported before it.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ class Seen:
         self.id, self.is_learner, self.endpoint = member.ID, member.isLearner, endpoint
         self.name = member.name or f"{member.ID:x}"
         self.has_started = bool(member.name or endpoint)
+        self.is_founder = False
+        self.peer_urls = list(member.peerURLs)
         self.status: pb.StatusResponse | None = None
         self.error = ""
         self.misdirected = False
@@ -41,6 +46,8 @@ class Seen:
         self.read_error = ""
         self.read_seconds = 0.0
         """How long a linearizable read took. 0 if there was none."""
+        self.read_revision = 0
+        """The revision of that read. 0 if it is unknown."""
         self.at = 0.0
         """When the status arrived, by this machine's monotonic clock."""
         self.clock_seconds: tuple[float, float] | None = None
@@ -51,16 +58,28 @@ class Seen:
         """The metrics by name, as on /metrics. A histogram has only NAME_sum and NAME_count."""
         return {one.name: one.value for one in self.status.metrics} if self.status else {}
 
+    @property
+    def waits(self) -> bool:
+        """Whether it waits for its admission or for its cluster's data."""
+        return bool(self.metrics.get("kvorum_member_waiting"))
+
 
 class Survey:
     """`outsiders` has a sentence for each endpoint that the user named and whose node is not a member. `committed` is
     the cluster's commit index before any status was requested. The statuses are from different moments, so comparing
-    them with each other would show a lag that does not exist."""
+    them with each other would show a lag that does not exist. `splits` has a sentence for each proof that nodes with
+    this cluster's IDs do not form one cluster."""
 
     def __init__(
-        self, cluster_id: int, members: Iterable[Seen], outsiders: Iterable[str] = (), committed: int = 0
+        self,
+        cluster_id: int,
+        members: Iterable[Seen],
+        outsiders: Iterable[str] = (),
+        committed: int = 0,
+        splits: Iterable[str] = (),
     ) -> None:
         self.cluster_id, self.outsiders, self.committed = cluster_id, list(outsiders), committed
+        self.splits = list(splits)
         self.members = sorted(members, key=lambda one: (one.name, one.id))
 
     @property
@@ -68,9 +87,20 @@ class Survey:
         return [(one, one.status) for one in self.members if one.status is not None]
 
     @property
+    def conflicts(self) -> list[str]:
+        """All evidence that the nodes do not form one cluster."""
+        disagreements = [f"{one.name} {one.disagreement}" for one in self.members if one.disagreement]
+        return [*self.splits, *self.outsiders, *disagreements]
+
+    @property
     def complete(self) -> bool:
-        """Whether every member has responded with its expected ID, and all nodes report the same member list."""
-        return not self.outsiders and all(one.status is not None and not one.disagreement for one in self.members)
+        """Whether every member has responded with its expected ID, and all nodes form one cluster."""
+        return not self.conflicts and all(one.status is not None for one in self.members)
+
+    @property
+    def all_wait(self) -> bool:
+        """Whether only waiting members have responded. They do not know which other members have started."""
+        return bool(self.answering) and all(one.waits for one, _ in self.answering)
 
     @property
     def leader(self) -> Seen | None:
@@ -104,19 +134,39 @@ class Surveyor:
         for entry in roster.entries:
             seen = Seen(entry.member, entry.endpoint)
             seen.error, seen.misdirected, seen.disagreement = entry.error, entry.misdirected, entry.disagreement
+            seen.is_founder = entry.is_founder
             members.append(seen)
         with ThreadPoolExecutor(max(len(members), 1)) as pool:
-            committed = max(pool.map(self._commit_index, members), default=0)
+            before = dict(zip(members, pool.map(self._first_status, members), strict=True))
             list(pool.map(self._look, members))
-        return Survey(roster.cluster_id, members, roster.outsiders, committed)
+        committed = max((status.raftIndex for status in before.values()), default=0)
+        splits = roster.splits or _missed_revisions(before) or self._rival_leaders(before)
+        return Survey(roster.cluster_id, members, roster.outsiders, committed, splits)
 
-    def _commit_index(self, seen: Seen) -> int:
+    def _first_status(self, seen: Seen) -> pb.StatusResponse:
+        """Empty if the member does not respond."""
         if seen.endpoint and not seen.error:
             try:
-                return pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b"")).raftIndex
+                return pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b""))
             except errors.KvorumError as error:
                 seen.error = error.text
-        return 0
+        return pb.StatusResponse()
+
+    def _rival_leaders(self, before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
+        """Describes members that have served their reads under different leaders."""
+        followers = {status.leader: one for one, status in before.items() if status.leader and one.read_seconds}
+        if len(followers) < 2:
+            return []
+        lasting = [one.endpoint for one in followers.values() if self._has_same_leader(one, before[one])]
+        return [f"{' and '.join(lasting)} serve under different leaders"] if len(lasting) > 1 else []
+
+    def _has_same_leader(self, seen: Seen, before: pb.StatusResponse) -> bool:
+        try:
+            now = pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b""))
+        except errors.KvorumError as error:
+            seen.read_error = error.text
+            return False
+        return (now.header.member_id, now.raftTerm, now.leader) == (seen.id, before.raftTerm, before.leader)
 
     def _look(self, seen: Seen) -> None:
         if not seen.endpoint or seen.error:
@@ -156,9 +206,27 @@ class Surveyor:
     def _read(self, seen: Seen) -> None:
         began = time.monotonic()
         try:
-            self._ask(seen.endpoint, Method.RANGE, pb.RangeRequest(key=b"health").SerializeToString())
+            response = self._ask(seen.endpoint, Method.RANGE, pb.RangeRequest(key=b"health").SerializeToString())
+            seen.read_revision = pb.RangeResponse.FromString(response).header.revision
         except errors.KvorumError as error:
             if error.code is not errors.Code.PERMISSION_DENIED:  # a permission error has gone through consensus too
                 seen.read_error = error.text
                 return
         seen.read_seconds = time.monotonic() - began
+
+
+def _missed_revisions(before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
+    """Describes reads that lack a revision which a member had before them.
+
+    A waiting member may hold a backup that it is about to discard, also between its two statuses.
+    """
+    held = [
+        (min(status.header.revision, one.status.header.revision), one.endpoint)
+        for one, status in before.items()
+        if one.status is not None and not one.waits
+    ]
+    newest, holder = max(held, default=(0, ""))
+    stale = [f"{one.read_revision} at {one.endpoint}" for one in before if 0 < one.read_revision < newest]
+    if not stale:
+        return []
+    return [f"{holder} has revision {newest}, but a later linearizable read found revision {' and '.join(stale)}"]

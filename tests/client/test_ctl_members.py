@@ -35,6 +35,7 @@ class Node:
     def _hello(self, _: Record) -> Answer:
         endpoints = [pb.Endpoint(member_id=id, native=address) for id, address in self.members.items() if address]
         hello = pb.HelloResponse(header=self._header, protocol=PROTOCOL, name=f"n{self._id}", members=endpoints)
+        hello.instance_id = self.address
         return hello.SerializeToString()
 
     def _handle(self, record: Record) -> Answer:
@@ -114,6 +115,13 @@ def test_a_second_cluster_with_the_same_ids_is_noticed(nodes: list[Node], comman
     nodes[0].members = {1: nodes[0].address}
     code, text = run(command, nodes[1])
     assert (code, "lists the members 1, but n2 lists 1 2 3" in text) == (1, True), text
+
+
+@each_command
+def test_a_clone_of_a_member_is_noticed(nodes: list[Node], start: Start, command: str) -> None:
+    clone = Node(start, 3, dict(nodes[0].members))
+    code, text = run(command, *nodes, clone)
+    assert (code, "are different nodes, but each is member 3" in text) == (1, True), text
 
 
 def test_a_member_that_is_just_starting_is_waited_for(nodes: list[Node], monkeypatch: pytest.MonkeyPatch) -> None:
