@@ -1382,7 +1382,7 @@ class MemberPublish(_message.Message):
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., endpoint: _Optional[_Union[Endpoint, _Mapping]] = ..., leader_priority: _Optional[int] = ..., etcd_version: _Optional[str] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class Membership(_message.Message):
-    __slots__ = ("members", "removed", "proposer", "incarnation", "number", "forced", "now_ms", "led_ms")
+    __slots__ = ("members", "removed", "proposer", "incarnation", "number", "forced", "now_ms", "led_ms", "tokens")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     PROPOSER_FIELD_NUMBER: _ClassVar[int]
@@ -1391,6 +1391,7 @@ class Membership(_message.Message):
     FORCED_FIELD_NUMBER: _ClassVar[int]
     NOW_MS_FIELD_NUMBER: _ClassVar[int]
     LED_MS_FIELD_NUMBER: _ClassVar[int]
+    TOKENS_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[Member]
     removed: _containers.RepeatedCompositeFieldContainer[Member]
     proposer: int
@@ -1399,7 +1400,8 @@ class Membership(_message.Message):
     forced: _containers.RepeatedCompositeFieldContainer[ForcedRemoval]
     now_ms: int
     led_ms: int
-    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ..., forced: _Optional[_Iterable[_Union[ForcedRemoval, _Mapping]]] = ..., now_ms: _Optional[int] = ..., led_ms: _Optional[int] = ...) -> None: ...
+    tokens: str
+    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ..., forced: _Optional[_Iterable[_Union[ForcedRemoval, _Mapping]]] = ..., now_ms: _Optional[int] = ..., led_ms: _Optional[int] = ..., tokens: _Optional[str] = ...) -> None: ...
 
 class ForcedRemoval(_message.Message):
     __slots__ = ("ID", "time_ms")

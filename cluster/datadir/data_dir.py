@@ -114,10 +114,8 @@ class DataDir:
     def discard_provisional(self) -> None:
         """See `provisional.discard`. Raises UnusableDataDir."""
         config = self.config
-        # With "existing", the cluster itself has named the successor, which may be a founder that starts late.
-        keeps_refusal = config.initial_cluster_state != "existing"
         try:
-            provisional.discard(self.path, config.wal_dir, config.store_dir, keeps_refusal=keeps_refusal)
+            provisional.discard(self.path, config.wal_dir, config.store_dir)
         except OSError as error:
             raise cannot_use(error.filename or self.path, error) from error
 

@@ -42,10 +42,8 @@ class Discard(Enum):
 
     NOTHING = auto()
     EVERYTHING = auto()
-    IDENTITY = auto()
-    """It takes the identity that the settings give, and still knows that its cluster exists."""
     IF_ADDED_AGAIN = auto()
-    """It takes the ID that the cluster has for its peer URL, if that is another one."""
+    """It takes the identity that the cluster has for its peer URL, if that is another one."""
 
 
 class Decision(NamedTuple):
@@ -243,38 +241,39 @@ def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
 
 
 def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
-    """How the node starts if its provisional member gives way to the settings. None if the member stays, because its
-    peers may have recorded the ID of its log.
-
-    A member that was refused, added or contacted knows that its cluster exists. It forgets that only for another token.
-    """
+    """How the node starts if its provisional member gives way to the settings; None if the member stays. Its contacts
+    with running clusters outlast it (succession.py)."""
     identity = seen.identity
     if identity is None or identity.members is None or config.initial_cluster_error:
         return None
+    if _is_outdated(seen, identity, config):
+        emptied = Observation(seen.data_dir, seen.wal_dir, etcd=seen.etcd)
+        return _without_member(emptied, config)._replace(discard=Discard.EVERYTHING)
     if config.initial_cluster_state == "existing":
         return Decision(Action.JOIN, "the member has never participated", discard=Discard.IF_ADDED_AGAIN)
-    is_restored = seen.wal is Wal.RESTORED
-    has_only_copy = is_restored and not config.initial_backup  # the backup could not be restored again
-    is_blocked = seen.is_refused or seen.was_contacted
-    token = config.initial_cluster_token
-    if ownership.is_explicit(token) and token != identity.token and (is_blocked or not has_only_copy):
-        return _begin_again(seen, config)
-    if has_only_copy or not config.auto_join or identity.joined:
-        return None
-    has_other_list = _addresses(identity.members) != _addresses(config.members)
-    if seen.is_refused:
-        reason = "the member knows that its cluster exists, and has other addresses for it"
-        return Decision(Action.JOIN, reason, discard=Discard.IDENTITY) if has_other_list else None
-    if seen.was_contacted:
-        return None
-    if has_other_list or (not is_restored and (config.initial_backup or identity.cluster_id != config.cluster_id)):
-        return _begin_again(seen, config)
     return None
 
 
-def _begin_again(seen: Observation, config: NodeConfig) -> Decision:
-    emptied = Observation(seen.data_dir, seen.wal_dir, etcd=seen.etcd)
-    return _without_member(emptied, config)._replace(discard=Discard.EVERYTHING)
+def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> bool:
+    """Whether the node starts as on an empty directory."""
+    token = config.initial_cluster_token
+    joins = config.initial_cluster_state == "existing"
+    wants_new_cluster = ownership.is_explicit(token) and token != identity.token and not joins
+    knows_its_cluster = seen.is_refused or seen.was_contacted
+    is_restored = seen.wal is Wal.RESTORED
+    members = identity.members or ()
+    if is_restored and not _wants_backup(config):  # the backup could not be restored again
+        return wants_new_cluster and knows_its_cluster
+    has_lost_its_list = len(members) > 1 and not config.peers and not config.initial_cluster_text
+    if identity.joined or has_lost_its_list:  # the settings do not say who the members are
+        return wants_new_cluster
+    own = next(member for member in members if member.id == identity.member_id)
+    has_other_address = own.addresses != ownership.own_entry(config).addresses
+    has_other_list = _addresses(members) != _addresses(config.members)
+    if token != identity.token or has_other_address or has_other_list or seen.has_other_backup:
+        return True
+    began_as_founder = not is_restored and not knows_its_cluster
+    return began_as_founder and (joins or _wants_backup(config))
 
 
 def _addresses(members: tuple[Member, ...]) -> set[tuple[str, ...]]:

@@ -23,6 +23,9 @@ SUCCESSOR = "successor.json"
 ADMITTED = "log.json"
 REFUSED = "refused.json"
 PEERS = "peers.json"
+TOKENS = "tokens.json"
+CONTACTS = "contacts.json"
+ATTEMPTS = "attempts.json"
 EPOCH = "epoch"
 RECEIPT = "etcdutl.json"
 ORIGIN = "origin.json"
@@ -66,8 +69,12 @@ FILES = (
     File(PROVISIONAL, Meaning.NOTHING),
     File(SUCCESSOR, Meaning.NOTHING),
     File(ADMITTED, Meaning.NOT_EMPTY),
+    # What outlasts a provisional member, until one is admitted.
+    File(CONTACTS, Meaning.NOTHING),  # contacts.py
+    File(ATTEMPTS, Meaning.NOTHING),  # attempts.py
     # What it has recorded.
-    File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # cluster/replica/peer_logs.py
+    File(TOKENS, Meaning.NOTHING, is_record=True),  # cluster/replica/cluster_tokens.py
+    File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # peer_logs.py
     File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py
     File(RESERVE, Meaning.NOT_EMPTY, is_record=True),  # cluster/apply/space/reserve_file.py
     File("pids.json", Meaning.NOT_EMPTY, is_record=True),

@@ -36,6 +36,11 @@ class Identity(NamedTuple):
         )
 
     @property
+    def history_id(self) -> int:
+        """See NodeConfig.history_id."""
+        return self.cluster_id ^ self.snapshot_id
+
+    @property
     def may_lack_receipt(self) -> bool:
         """Whether an earlier release has restored this member, perhaps beside etcd's data."""
         return bool(self.snapshot_id) and not self.joined and self.adopted is None

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import access, files, member_file, wrong_path
+from cluster.datadir import access, files, member_file, origin, wrong_path
 from cluster.datadir.etcd import etcd_files
 from cluster.datadir.files import Meaning
 from cluster.datadir.member_file import Identity
@@ -71,6 +71,8 @@ class Observation(NamedTuple):
     etcd: Etcd = Etcd.NONE
     was_contacted: bool = False
     """A member with data has contacted this provisional one, and may still admit it (cluster/replica/lookout.py)."""
+    has_other_backup: bool = False
+    """This provisional member has restored another --initial-backup, or another point, than the settings name."""
     content: tuple[str, ...] = ()
     """Without a member: the entries that keep the directory from being empty, apart from etcd's."""
     wal_content: tuple[str, ...] = ()
@@ -114,7 +116,10 @@ def observe(data_dir: str, wal_dir: str, named_entries: Collection[str] = ()) ->
 
 
 def observe_node(config: NodeConfig) -> Observation:
-    return observe(config.data_dir, config.wal_dir, config.named_entries)
+    seen = observe(config.data_dir, config.wal_dir, config.named_entries)
+    if seen.is_provisional and seen.wal is Wal.RESTORED and config.initial_backup:
+        return seen._replace(has_other_backup=not origin.matches(config))
+    return seen
 
 
 def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:

@@ -13,17 +13,22 @@ import json
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import data_dir, files
-from cluster.runtime import log
+from cluster.datadir import files
+from cluster.runtime import atomic_file, log
+from kvorum._shared.filesystem import sync_dir
 from kvorum.backup.targets import request_digest
 
 
 def restored_request(config: NodeConfig) -> str:
     """The digest of --initial-backup and its point if the member's data comes from them, and otherwise ""."""
-    if not config.snapshot_id or not config.initial_backup:
+    if not config.snapshot_id or not config.initial_backup or not matches(config):
         return ""
-    requested = request_digest(config.initial_backup, config.initial_backup_point)
-    return requested if _read(config) in (None, _encode(requested)) else ""
+    return _requested(config)
+
+
+def matches(config: NodeConfig) -> bool:
+    """Whether no start had another --initial-backup or point."""
+    return _read(config) in (None, _encode(_requested(config)))
 
 
 def record(config: NodeConfig) -> None:
@@ -34,9 +39,14 @@ def record(config: NodeConfig) -> None:
     if _read(config) == text:
         return
     try:
-        data_dir.replace_file(config.data_dir, files.ORIGIN, text)
+        atomic_file.replace(f"{config.data_dir}/{files.ORIGIN}", text.encode(), mode=0o600, sync=True)
+        sync_dir(config.data_dir)
     except OSError as error:
         log.warn(f"cannot write {files.ORIGIN}: {error}")
+
+
+def _requested(config: NodeConfig) -> str:
+    return request_digest(config.initial_backup, config.initial_backup_point)
 
 
 def _encode(digest: str) -> str:

@@ -14,15 +14,13 @@ again. With --auto-join, it only keeps a provisional member from being admitted 
 
 from __future__ import annotations
 
-import errno
-import json
 import os
+from typing import Any
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import provisional
-from cluster.datadir.data_dir import UnusableDataDir, record_successor, replace_file
+from cluster.datadir import provisional, records
+from cluster.datadir.data_dir import UnusableDataDir, record_successor
 from cluster.datadir.files import ADMITTED, REFUSED
-from cluster.runtime import log
 from cluster.runtime.exits import Exit
 
 
@@ -65,22 +63,11 @@ class OwnLog:
         self._write(REFUSED, {"reason": reason})
 
     def _read(self, name: str) -> tuple[int | None, str]:
-        path = os.path.join(self._directory, name)
-        try:
-            with open(path, encoding="ascii") as file:
-                found = json.load(file)
-            return int(found["log_id"], 16), str(found.get("reason", ""))
-        except FileNotFoundError:
-            return None, ""
-        except (ValueError, KeyError, TypeError, OSError) as error:
-            raise UnusableDataDir(Exit.DAMAGED, f"cannot read {path}: {error!r}") from error
+        return records.read(self._directory, name, _decode) or (None, "")
 
     def _write(self, name: str, fields: dict[str, str]) -> None:
-        """A full disk is only logged: a member must be able to start on one."""
-        try:
-            replace_file(self._directory, name, json.dumps({"log_id": f"{self._log_id:x}", **fields}) + "\n")
-        except OSError as error:
-            problem = f"cannot write {os.path.join(self._directory, name)}: {error.strerror}"
-            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                raise UnusableDataDir(Exit.DISK_FAILED, problem) from error
-            log.warn(problem)
+        records.write(self._directory, name, {"log_id": f"{self._log_id:x}", **fields})
+
+
+def _decode(fields: dict[str, Any]) -> tuple[int, str]:
+    return int(fields["log_id"], 16), str(fields.get("reason", ""))

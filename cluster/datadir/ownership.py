@@ -16,7 +16,7 @@ from __future__ import annotations
 import shlex
 from typing import NamedTuple
 
-from cluster.config.initial_cluster import DEFAULT_TOKEN, Member
+from cluster.config.initial_cluster import DEFAULT_TOKEN, Member, member_id
 from cluster.config.node import NodeConfig
 from cluster.config.urls import for_clients, without_scheme
 
@@ -117,9 +117,16 @@ def _has_other_token(owner: Owner, config: NodeConfig, *, is_known: bool) -> boo
     """
     if not is_explicit(config.initial_cluster_token) or config.initial_cluster_token == owner.token:
         return False
+    if derives_id(owner.member, config.initial_cluster_token):  # a founder that started late, without the token
+        return False
     if owner.snapshot_id or owner.joined:
         return is_explicit(owner.token) and not is_known
     return True
+
+
+def derives_id(member: Member, token: str) -> bool:
+    """Whether the member is a founder of a cluster with this token."""
+    return member.id == member_id(member.peer_urls, token)
 
 
 def is_explicit(token: str) -> bool:

@@ -18,7 +18,7 @@ import os
 from pathlib import Path
 
 from cluster.datadir import member_file
-from cluster.datadir.files import EPOCH, FILES, MEMBER, PROVISIONAL, REFUSED, SUCCESSOR
+from cluster.datadir.files import ATTEMPTS, CONTACTS, EPOCH, FILES, MEMBER, PROVISIONAL, SUCCESSOR
 from cluster.datadir.observation import observe
 from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
@@ -41,21 +41,21 @@ def mark(data_dir: str) -> None:
 
 
 def unmark(data_dir: str) -> None:
-    """Raises OSError."""
-    marker = Path(data_dir, PROVISIONAL)
-    if marker.exists():
-        marker.unlink()
-        sync_dir(data_dir)
+    """Remove the mark, and the records that matter only before the admission. Raises OSError."""
+    for name in (PROVISIONAL, ATTEMPTS, CONTACTS):
+        path = Path(data_dir, name)
+        if path.exists():
+            path.unlink()
+            sync_dir(data_dir)
 
 
 def has_successor(data_dir: str) -> bool:
     return os.path.exists(os.path.join(data_dir, SUCCESSOR))
 
 
-def discard(data_dir: str, wal_dir: str, store: str, *, keeps_refusal: bool) -> None:
+def discard(data_dir: str, wal_dir: str, store: str) -> None:
     """Replace the member by its successor, if it has one. The directory must be locked, and no process of the member
-    may run. `keeps_refusal`: refused.json stays, unless the directory becomes empty or the successor was added to its
-    cluster. Raises OSError or UnusableDataDir."""
+    may run. Raises OSError or UnusableDataDir."""
     data = Path(data_dir)
     if not has_successor(data_dir):
         return
@@ -63,7 +63,8 @@ def discard(data_dir: str, wal_dir: str, store: str, *, keeps_refusal: bool) -> 
         (data / SUCCESSOR).unlink()
         return
     is_emptied = (data / SUCCESSOR).read_text() == NO_SUCCESSOR
-    successor = None if is_emptied else member_file.read(data_dir, SUCCESSOR)
+    if not is_emptied:
+        member_file.read(data_dir, SUCCESSOR)  # raises if it is damaged
     mark(data_dir)
     sync_dir(data_dir)
     _delete_wal(Path(wal_dir))
@@ -73,13 +74,12 @@ def discard(data_dir: str, wal_dir: str, store: str, *, keeps_refusal: bool) -> 
             path.unlink()
             hit("provisional.in_store")
         sync_dir(store)
-    keeps_refusal = keeps_refusal and successor is not None and not successor.joined
     for file in FILES:
-        if file.is_record and not (keeps_refusal and file.name == REFUSED):
+        if file.is_record:
             (data / file.name).unlink(missing_ok=True)
     sync_dir(data_dir)
     hit("provisional.before_rename")
-    if successor is None:
+    if is_emptied:
         for path in (data / MEMBER, data / EPOCH, *data.glob("LOCK.*"), *data.glob("*.new")):
             path.unlink(missing_ok=True)
         sync_dir(data_dir)

@@ -1,15 +1,24 @@
-"""Replaces a provisional member (provisional.py) at a node's start, if the decision says so."""
+"""Replaces a provisional member (provisional.py) at a node's start, if the decision says so.
+
+Its contacts and its introductions outlast it (contacts.py, attempts.py). Both are durable before the member is deleted,
+and harmless if it stays after a crash.
+"""
 
 from __future__ import annotations
 
 import contextlib
+from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import data_dir, provisional
+from cluster.datadir import attempts, contacts, data_dir, provisional
 from cluster.datadir.data_dir import DataDir
 from cluster.datadir.decision import Discard, decide
-from cluster.datadir.observation import observe_node
+from cluster.datadir.member_file import Identity
+from cluster.datadir.observation import Observation, observe_node
+from cluster.datadir.peer_logs import PeerLogs
+from cluster.ipc.sighting import Relation, Sighting, token_fingerprint
 from cluster.runtime import log
+from storage.migrations import detection
 
 
 def settle(config: NodeConfig) -> None:
@@ -24,14 +33,39 @@ def settle(config: NodeConfig) -> None:
         discard = decide(seen, config).discard
         if seen.identity is None or discard is Discard.NOTHING:
             return
-        successor = config if discard is Discard.IDENTITY else None
+        successor = None
         if discard is Discard.IF_ADDED_AGAIN:
             successor = _assigned(config)
-            if successor is None or successor.member_id == seen.identity.member_id:
+            if successor is None or _is_same_member(successor, seen.identity):
                 return
         log.info(f"discarding member {seen.identity.member_id:x}, which has never participated and has no data")
+        _keep_contact(seen, seen.identity)
+        _keep_attempt(seen, seen.identity)
         data_dir.record_successor(config.data_dir, successor)
         data.discard_provisional()
+
+
+def _is_same_member(config: NodeConfig, identity: Identity) -> bool:
+    return config.member_id == identity.member_id and config.history_id == identity.history_id
+
+
+def _keep_contact(seen: Observation, identity: Identity) -> None:
+    """If a cluster has added, contacted or refused the member, only files that are deleted with it may show that."""
+    token = token_fingerprint(identity.token or "").hex()
+    known = contacts.read(seen.data_dir)
+    explains_refusal = any(contact.relation is Relation.OWN and contact.own_token == token for contact in known)
+    if identity.joined or seen.was_contacted or (seen.is_refused and not explains_refusal):
+        urls = {member.id: ",".join(member.peer_urls) for member in identity.members or ()}
+        sighting = Sighting(0, identity.history_id, identity.member_id, urls, {})
+        contact = contacts.Contact(sighting, token, Relation.OWN)
+        if contact not in known:
+            contacts.write(seen.data_dir, [*known, contact], is_required=True)
+
+
+def _keep_attempt(seen: Observation, identity: Identity) -> None:
+    log_id = detection.claimed_log_id(Path(seen.wal_dir)) if seen.has_segments else None
+    if log_id is not None:
+        attempts.keep(seen.data_dir, identity, attempts.Attempt(log_id, PeerLogs(seen.data_dir).as_dict()))
 
 
 def _assigned(config: NodeConfig) -> NodeConfig | None:

@@ -1,38 +1,48 @@
 """What an empty node learns about a running cluster, and the rule that says whether that cluster is its own.
 
 The cluster's ID cannot decide that: the node derives another one from a shorter or a longer --initial-cluster, and a
-restore can keep the ID or change it. --initial-cluster-token decides. A cluster is the node's own in these cases:
+restore can keep the ID or change it. A cluster's identity is the set of tokens with which its members have run, and the
+members send it with their membership (cluster/replica/cluster_tokens.py):
 
-  - the node expects an existing cluster;
-  - the ID of a present or removed member was derived from the node's token. This works with every release;
-  - a member reports the node's token. This covers IDs from a restore with another token, or from etcd. Releases up to
-    0.5.0 do not report theirs;
-  - the node has no token, so it does not claim to begin another cluster, and the cluster has an address from its list.
-    Any other caller has probably dialled an outdated DNS record.
+    OWN        the cluster has the node's --initial-cluster-token
+    FOREIGN    it has named all of its tokens, and the node's is not among them
+    UNKNOWN    any other, which may be the node's own
 
-Pure.
+A node without a token does not claim to begin another cluster, so every cluster at a listed address is its own. Members
+of 0.6.0 or earlier send no identity, so for them the token is inferred from the IDs, where that is possible. Pure.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from enum import IntEnum
 from hashlib import sha256
 from typing import NamedTuple
 
-from cluster.config.initial_cluster import DEFAULT_TOKEN, member_id
+from cluster.config.initial_cluster import DEFAULT_TOKEN, cluster_id, member_id
 from cluster.config.node import NodeConfig
 from cluster.config.urls import without_scheme
 from kvorum import etcd_pb2 as pb
 
 
+class Relation(IntEnum):
+    """If the sightings of one cluster disagree, the highest counts. The numbers are stored."""
+
+    UNKNOWN = 0
+    FOREIGN = 1
+    OWN = 2
+
+
 class Sighting(NamedTuple):
-    """A message of the running member `sender`, or its response to a JOIN request.
+    """A message of the running member `sender`, or its response to a JOIN request. Tokens are fingerprints.
 
     Attributes:
-      receiver: the ID that the cluster has for this node's peer address; 0 in a response.
+      receiver: the ID that the cluster has for this node's peer address; 0 if the node has asked a listed member.
       urls, removed: the peer URLs of the present and of the removed members, separated by commas. They are empty if the
         message has no membership.
-      token: the `token_fingerprint` of the sender; empty if the message has none.
+      token: that of the sender's settings; empty if the message has none.
+      cluster_tokens: the cluster's identity; empty if the message has none.
+      is_first_membership: no member has been added, removed or moved.
     """
 
     sender: int
@@ -40,13 +50,16 @@ class Sighting(NamedTuple):
     receiver: int
     urls: Mapping[int, str]
     removed: Mapping[int, str]
-    token: bytes = b""
+    token: str = ""
+    cluster_tokens: tuple[str, ...] = ()
+    is_first_membership: bool = False
 
 
 def from_roster(sender: int, history_id: int, receiver: int, roster: pb.Membership, token: bytes = b"") -> Sighting:
     urls = {member.ID: ",".join(member.peerURLs) for member in roster.members}
     removed = {member.ID: ",".join(member.peerURLs) for member in roster.removed}
-    return Sighting(sender, history_id, receiver, urls, removed, token)
+    is_first = bool(urls) and not roster.proposer and not removed
+    return Sighting(sender, history_id, receiver, urls, removed, token.hex(), tuple(roster.tokens.split()), is_first)
 
 
 def token_fingerprint(token: str) -> bytes:
@@ -54,32 +67,61 @@ def token_fingerprint(token: str) -> bytes:
     return sha256(b"fingerprint " + token.encode()).digest()[:8]
 
 
+def own_token(config: NodeConfig) -> str:
+    """The node's token, in the form that a sighting has."""
+    return token_fingerprint(config.initial_cluster_token).hex()
+
+
 def has_token(config: NodeConfig) -> bool:
     return config.initial_cluster_token not in ("", DEFAULT_TOKEN)
 
 
 def is_own_cluster(config: NodeConfig, sighting: Sighting) -> bool:
-    """Whether the sighting shows that the cluster is this node's. A later one with more details may still show it."""
+    """Whether the node may join the cluster. A later sighting with more details may still show that."""
     expects_cluster = config.joined or config.initial_cluster_state == "existing"
-    return expects_cluster or has_own_token(config, sighting)
+    return expects_cluster or relation(config, sighting) is Relation.OWN
 
 
-def has_own_token(config: NodeConfig, sighting: Sighting) -> bool:
-    """Like `is_own_cluster`, by the token alone."""
-    token = config.initial_cluster_token
+def relation(config: NodeConfig, sighting: Sighting) -> Relation:
+    if _has_listed_id(config, sighting):
+        return Relation.OWN
+    if not has_token(config):
+        return _by_address(config, sighting)
+    if own_token(config) in (sighting.token, *sighting.cluster_tokens):
+        return Relation.OWN
+    if sighting.cluster_tokens:
+        return Relation.FOREIGN
+    return _inferred(config, sighting)
+
+
+def has_listed_address(config: NodeConfig, sighting: Sighting) -> bool:
+    """Whether a present or removed member has an address of the node's --initial-cluster."""
+    listed = {without_scheme(url) for member in config.members for url in member.peer_urls}
+    members = {**sighting.removed, **sighting.urls}
+    return any(without_scheme(url) in listed for urls in members.values() for url in urls.split(","))
+
+
+def _has_listed_id(config: NodeConfig, sighting: Sighting) -> bool:
+    """Whether the cluster has an ID that the node derives from its settings. Even a heartbeat can show that."""
     if not config.snapshot_id and sighting.history_id == config.cluster_id:
         return True
+    ids = {sighting.sender, sighting.receiver, *sighting.urls, *sighting.removed}
+    return any(member.id in ids for member in config.members)
+
+
+def _by_address(config: NodeConfig, sighting: Sighting) -> Relation:
+    """A caller without a listed address has another name for this node, or has dialled an outdated DNS record. The
+    latter is proven when the member that it has called responds from elsewhere."""
+    if not sighting.receiver or has_listed_address(config, sighting):
+        return Relation.OWN
+    return Relation.FOREIGN if sighting.sender == sighting.receiver else Relation.UNKNOWN
+
+
+def _inferred(config: NodeConfig, sighting: Sighting) -> Relation:
+    """A founder's ID derives from its URL and the token. That no ID does so proves nothing after a move or a
+    restore."""
     members = {**sighting.removed, **sighting.urls}
-    ids = {sighting.sender, sighting.receiver, *members}
-    if any(member.id in ids for member in config.members):
-        return True
-    if not has_token(config):
-        return not sighting.receiver or _has_listed_address(config, members)  # it has asked only the listed members
-    if sighting.token == token_fingerprint(token):
-        return True
-    return any(id == member_id(urls.split(","), token) for id, urls in members.items())
-
-
-def _has_listed_address(config: NodeConfig, members: Mapping[int, str]) -> bool:
-    listed = {without_scheme(url) for member in config.members for url in member.peer_urls}
-    return any(without_scheme(url) in listed for urls in members.values() for url in urls.split(","))
+    if any(id == member_id(urls.split(","), config.initial_cluster_token) for id, urls in members.items()):
+        return Relation.OWN
+    is_as_founded = sighting.is_first_membership and sighting.history_id == cluster_id(list(members))
+    return Relation.FOREIGN if is_as_founded else Relation.UNKNOWN

@@ -7,27 +7,31 @@ import math
 import random
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import provisional
+from cluster.datadir import attempts, contacts, provisional
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.epochs import new_nonce
 from cluster.datadir.files import is_vacant
+from cluster.datadir.member_file import Identity
 from cluster.datadir.own_log import OwnLog
+from cluster.datadir.peer_logs import PeerLogs
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
+from cluster.replica import cluster_tokens
 from cluster.replica.apply_feed import SLICE_BYTES
 from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.auto_join.messages import token_digest
 from cluster.replica.auto_join.sponsor import Policy
+from cluster.replica.known_clusters import KnownClusters
 from cluster.replica.listening import LISTEN_SECONDS, Listening
 from cluster.replica.lookout import Lookout
 from cluster.replica.member_changes import MemberRemoved
 from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
 from cluster.replica.peer_calls import PeerCalls
-from cluster.replica.peer_logs import PeerLogs
 from cluster.replica.raft_link import RaftLink
 from cluster.replica.raftd import MembersFound, Raftd
 from cluster.replica.second_cluster import SecondCluster
@@ -74,7 +78,7 @@ def build(
     lookout: Lookout | None = None,
 ) -> Raftd:
     """Build Raftd from the recovered log and the attached store. The peer port has been open for `listened_seconds`.
-    Raises LogLost."""
+    Raises LogLost or UnusableDataDir."""
     _, applied, _, base, data = attach
     configuration, _ = decode(data, joins=True)
     first = found.prev[0] + 1
@@ -128,6 +132,7 @@ def build(
         applicant=applicant,
         may_found=may_found,
         lookout=lookout,
+        tokens=cluster_tokens.load(node),
     )
     raftd.handle(attach)
     return raftd
@@ -141,6 +146,20 @@ def _changes(wal: WriteAheadLog, first: int, last: int) -> list[Entry]:
         found += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
         first = entries[-1].index + 1
     return found
+
+
+def _open_log(node: NodeConfig, peer_logs: PeerLogs, *, is_provisional: bool) -> tuple[WriteAheadLog, Recovered]:
+    """Open or create the WAL, and resume an earlier attempt of this member (cluster/datadir/attempts.py)."""
+    identity = Identity.of(node)
+    attempt = attempts.find(node.data_dir, identity) if is_provisional else None
+    log_id = attempt.log_id if attempt else None
+    opened = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id, log_id=log_id)
+    if attempt:
+        for peer, peer_log_id in attempt.peer_logs.items():
+            if peer_logs.record(peer, peer_log_id) is None:
+                raise UnusableDataDir(Exit.NO_SPACE, f"no space left in {node.data_dir}")
+        attempts.forget(node.data_dir, identity)
+    return opened
 
 
 def _is_new(found: Recovered) -> bool:
@@ -161,8 +180,11 @@ def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log:
 
 
 def _is_late_founder(node: NodeConfig, found: Recovered) -> bool:
-    """Whether a running member has told this empty one that it is among the founders (cluster/startup/join.py)."""
-    return node.initial_cluster_state == "existing" and _is_new(found) and not node.auto_join and not node.joined
+    """Whether a running member has told this empty one that it is among the founders (cluster/startup/join.py).
+    With a valid list, the start discards any other provisional founder that has these settings."""
+    has_list = bool(node.initial_cluster_text) and not node.initial_cluster_error
+    has_asked = node.initial_cluster_state == "existing" and has_list and not node.auto_join
+    return has_asked and _is_new(found) and not node.joined
 
 
 def _lookout(
@@ -173,7 +195,10 @@ def _lookout(
     if has_history or _is_late_founder(node, found) or node.joined:
         return None
     silence_ticks = PATIENCE_ELECTIONS * node.election_ms // node.heartbeat_ms
-    return Lookout(node, inquiries, peer_logs, logger, silence_ticks=silence_ticks, is_provisional=is_provisional)
+    known = KnownClusters(node, contacts.read(node.data_dir), partial(contacts.write, node.data_dir))
+    return Lookout(
+        node, inquiries, peer_logs, known, logger, silence_ticks=silence_ticks, is_provisional=is_provisional
+    )
 
 
 def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
@@ -198,7 +223,7 @@ def main(argv: Sequence[str]) -> int:
         is_provisional = provisional.is_provisional(node.data_dir, node.wal_dir)
         may_apply = is_provisional and node.auto_join
         peer_logs = PeerLogs(node.data_dir)
-        wal, found = WriteAheadLog.open(Path(node.wal_dir), cluster_id=node.cluster_id, member_id=node.member_id)
+        wal, found = _open_log(node, peer_logs, is_provisional=is_provisional)
         own_log = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=may_apply)
         if is_provisional and _is_late_founder(node, found):  # a contact, which a start as "new" must not forget
             peer_logs.record(node.member_id, wal.log_id)
@@ -222,8 +247,8 @@ def main(argv: Sequence[str]) -> int:
     if calls is not None:
         applicant = Applicant(node, calls, own_log, logger, new_id=wal.log_id or 1, is_barred=own_log.is_refused)
     inquiries = PeerCalls(node.peer_tls)
-    lookout = _lookout(node, found, inquiries, peer_logs, is_provisional=is_provisional)
     try:
+        lookout = _lookout(node, found, inquiries, peer_logs, is_provisional=is_provisional)
         attach = _first_attach(process, link)
         if attach is None:
             return 0
@@ -236,6 +261,8 @@ def main(argv: Sequence[str]) -> int:
         )
     except LogLost as lost:
         return process.fatal(Exit.DAMAGED, str(lost))
+    except UnusableDataDir as unusable:
+        return process.fatal(unusable.code, str(unusable))
     process.freeze_heap()
     heap = Heap()
     restore_check = RestoreCheck(node)

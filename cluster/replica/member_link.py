@@ -28,7 +28,7 @@ from cluster.ipc import sockets
 from cluster.ipc.message_types import PeerLost
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.ipc.transport import Sockets
-from cluster.replica.peer_codec import encode_control
+from cluster.replica.peer_codec import Encoded, encode_control
 from cluster.replica.peer_connections import UNCONFIRMED_SECONDS, PeerConnections, is_suspect
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
@@ -148,6 +148,13 @@ class MemberLink:
         """Respond to the member's request on the dialled connection, because only there does the response count."""
         kind, number, _ = encode_control(protocol.INTRODUCTION, log_id)
         self.connections.send(self.head(kind) + number, b"")
+
+    def announce(self, members: Encoded) -> None:
+        """Send the membership if another node may be at the member's URL. An empty one needs it before this cluster
+        stops, or it stays in doubt about it (lookout.py)."""
+        if not self.connections.probe.confirmed:
+            kind, number, body = members
+            self.connections.send(self.head(kind) + number, body)
 
     def on_introduction(self, identity: bytes, log_id: int) -> None:
         if identity:

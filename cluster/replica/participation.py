@@ -81,7 +81,7 @@ def check_log(first: int, last: int, applied: int, snapshot: int, *, alone: bool
 
 
 class PeerLogIds(Protocol):
-    """The part of cluster.replica.peer_logs.PeerLogs that is used here."""
+    """The part of cluster.datadir.peer_logs.PeerLogs that is used here."""
 
     def record(self, peer: int, log_id: int) -> int | None: ...
 
@@ -169,7 +169,7 @@ class Participation:
         lookout, applicant = self._lookout, self.applicant
         if lookout is None or not self._is_empty or (self.participates and self._bootstrap.peers):
             return
-        if not lookout.recognizes(sighting) or lookout.has_place(sighting):
+        if lookout.has_place(sighting) or not lookout.recognizes(sighting):
             return
         if applicant is None:
             raise LogLost(lookout.refusal(sighting), True, blames_settings=bool(self._bootstrap.peers))
@@ -199,9 +199,7 @@ class Participation:
         self.introduce()
         self._bootstrap.tick()
         if self._lookout is not None:
-            # An inquiry is a connection, for which a peer that has just started would listen longer.
-            asked = self._bootstrap.silent if self.waits else []
-            for sighting in self._lookout.tick(asked):
+            for sighting in self._lookout.tick(self._bootstrap.silent, has_waited=self.waits):
                 self.on_sighting(sighting)
             if self._applicant is None or self._applicant.may_be_admitted:  # otherwise the applicant knows better
                 self._lookout.report()

@@ -2,7 +2,7 @@
 
 Release 03e358d speaks version 1 and drops every other message without a response. If it can reach this member, its
 messages show the version. If only this member can connect, the only sign is a peer that accepts messages and sends
-none.
+none, but that is far more often a member with other settings.
 """
 
 from __future__ import annotations
@@ -16,6 +16,11 @@ from cluster.runtime import log
 SILENT_SECONDS = 10.0
 """Every running member sends something at least once in raft_link.PING_SECONDS."""
 REPEAT_SECONDS = 60.0
+SAME_SETTINGS = (
+    "All founders of a cluster need the same --initial-cluster and --initial-cluster-token, and restored ones the same "
+    "snapshot and flags. If the member with the mistake has never had data, correct its settings and restart it. "
+    "Otherwise also move its data directory away, and repeat its restore if it had one"
+)
 
 
 class PeerVersions:
@@ -51,8 +56,7 @@ class PeerVersions:
         if now >= self._silent_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(
                 f"member {peer:x} at {address} accepts connections but has sent no valid message. Either it cannot "
-                "reach this member or does not know it, or it runs the older version kvorum 0.1.0 of commit 03e358d, "
-                f"{UPGRADE_ALL}"
+                f"reach this member, or it belongs to another cluster. {SAME_SETTINGS}"
             )
 
     def with_sessions(self, peer: int) -> None:

@@ -40,7 +40,7 @@ from cluster.replica.member_link import MemberLink
 from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
 from cluster.replica.peer_connections import EXPRESS_TYPES
 from cluster.replica.peer_route import PeerRoute
-from cluster.replica.peer_versions import PeerVersions
+from cluster.replica.peer_versions import SAME_SETTINGS, PeerVersions
 from cluster.replica.return_path import reply_briefly
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
@@ -108,6 +108,7 @@ class RaftLink:
         ] = {}  # sockets to removed members that still send, most recently used last
         self._removed_callers: dict[int, bytes] = {}  # the connections that brought their last messages
         self._log_id: int | None = None  # of this member, once it has introduced itself
+        self._members: Encoded | None = None  # the last membership that was sent
         self._disk = own.add(wal_fd)
         self._attached = self._sender = b""
         self.is_applying = False
@@ -206,6 +207,8 @@ class RaftLink:
             self._sockets.report_refusals(self._listener, "peer port", self._refusals)
             for other in self._peers.values():
                 other.tick(time.monotonic())
+                if self._members is not None:
+                    other.announce(self._members)
             self._tls_watch.check()
             self._version_page.tick()
             self._ping()
@@ -354,8 +357,7 @@ class RaftLink:
         if history != self._history:
             if sender in self._peers:
                 self._foreign.warn(
-                    f"ignored a message of member {sender:x}: its --initial-cluster differs from this member's, or the "
-                    "two were not restored from the same snapshot with the same flags"
+                    f"ignored a message of member {sender:x}: it belongs to another cluster. {SAME_SETTINGS}"
                 )
             return None
         if sender in self._removed:
@@ -409,8 +411,9 @@ class RaftLink:
         self._send_control(to, encoded)
 
     def send_members(self, base: int, data: bytes) -> None:
+        self._members = encode_control(protocol.MEMBERS, base, data)
         for id in self._peers:
-            self._send_control(id, encode_control(protocol.MEMBERS, base, data))
+            self._send_control(id, self._members)
 
     def send_change(self, to: int, number: int, request: bytes) -> None:
         self._send_control(to, encode_control(protocol.CHANGE, number, request))

@@ -88,6 +88,7 @@ from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.auto_join.messages import unpack_application
 from cluster.replica.auto_join.sponsor import Policy, Sponsor
 from cluster.replica.cluster_log import ClusterLog
+from cluster.replica.cluster_tokens import ClusterTokens
 from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import Handover
@@ -177,6 +178,7 @@ class Raftd:
         applicant: Applicant | None = None,
         may_found: bool = True,
         lookout: Lookout | None = None,
+        tokens: ClusterTokens | None = None,
     ) -> None:
         self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
@@ -184,6 +186,7 @@ class Raftd:
         self._members_unknown = members_unknown
         self._has_damaged_store = has_damaged_store
         self._listening = listening
+        self._tokens = tokens
         self._store_indexes = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
         # Session numbers must differ from all earlier ones, also from those of earlier processes. So the first one,
@@ -396,7 +399,7 @@ class Raftd:
                 self._notify_removed(sender)
             case JoinRequest(identity):
                 if self._participation.participates:
-                    self.link.send_join_response(identity, self._peers.newest.data + self._second_cluster.times())
+                    self.link.send_join_response(identity, self._membership_to_send() + self._second_cluster.times())
             case ApplicationRequest(identity, data):
                 application = unpack_application(data)
                 if application is not None and self._participation.participates:
@@ -494,9 +497,15 @@ class Raftd:
 
     # ---- membership
 
+    def _membership_to_send(self) -> bytes:
+        data = self._peers.newest.data
+        return data if self._tokens is None else data + self._tokens.field
+
     def _on_members(self, sender: int, base: int, data: bytes) -> None:
         """Handle the newest membership that a peer has sent. Raises LogLost."""
         core, peers = self.core, self._peers
+        if self._tokens is not None:
+            data = self._tokens.learn(data)
         if base > 0:
             self._participation.on_contact()
         applicant = self._participation.applicant
@@ -596,7 +605,7 @@ class Raftd:
         if self._participation.participates and self._ticks % DURABLE_INDEX_TICKS == 0:
             self._participation.introduce()
             self._send_durable_index()
-            self.link.send_members(self._peers.newest.base, self._peers.newest.data)
+            self.link.send_members(self._peers.newest.base, self._membership_to_send())
             self._release()
             self._sponsor.promote_self()
         self._snapshots.tick()

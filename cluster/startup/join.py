@@ -22,8 +22,8 @@ from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.urls import peer_address
 from cluster.ipc import sockets
-from cluster.ipc.peer_protocol import HEAD, JOIN, JOIN_REQUEST, UPGRADE_ALL, VERSION
-from cluster.ipc.sighting import Sighting, from_roster, has_own_token, is_own_cluster
+from cluster.ipc.peer_protocol import HEAD, JOIN, JOIN_REQUEST, VERSION
+from cluster.ipc.sighting import Relation, Sighting, from_roster, is_own_cluster, relation
 from kvorum import etcd_pb2 as pb
 from native.poller import Poller
 
@@ -77,8 +77,8 @@ def join(config: NodeConfig) -> NodeConfig:
         if time.monotonic() > deadline:
             break
     raise difference or NoResponse(
-        f"no member of the cluster responds at {', '.join(others)}. If they are running, they may have the older "
-        f"version kvorum 0.1.0 of commit 03e358d, {UPGRADE_ALL}"
+        f"no member of the cluster responds at {', '.join(others)}. Start them, or correct --initial-cluster. "
+        "If the cluster has never run, start all of its members with --initial-cluster-state new"
     )
 
 
@@ -149,7 +149,7 @@ def restore_conflict(config: NodeConfig) -> str:
     the cluster that is being replaced, and is ignored.
     """
     responses = filter(None, _responses(_peer_addresses(config), config.peer_tls))
-    response = next(response for response in responses if has_own_token(config, response.sighting))
+    response = next(response for response in responses if relation(config, response.sighting) is Relation.OWN)
     members = response.sighting.urls
     if response.cluster_id == config.cluster_id and config.member_id in members:
         return ""

@@ -153,6 +153,7 @@ class WriteAheadLog:
         member_id: int,
         segment_bytes: int | None = None,
         prev: tuple[int, int] = (0, 0),
+        log_id: int | None = None,
     ) -> tuple[WriteAheadLog, Recovered]:
         """Read the log in `directory` and open it for appending, or create one if there is none.
 
@@ -164,6 +165,7 @@ class WriteAheadLog:
             overhead must fit into one. The default is `node_segment_bytes()`.
           prev: (index, term) of the entry after which a new log begins. It counts as committed, because the restored
             store contains its effects.
+          log_id: the id of a new log. The default is a random one.
         Raises:
           Damaged: what is on disk is not what was written there, or is another member's. Nothing was changed.
           NoSpace: there is no space for a first segment, or to extend a truncated last one to its full size.
@@ -178,7 +180,7 @@ class WriteAheadLog:
         lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             _acquire_lock(lock, directory)
-            wal, found = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev)
+            wal, found = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev, log_id)
             wal._scaled_down = is_default and segment_bytes < SEGMENT_BYTES
             return wal, found
         except BaseException:
@@ -194,6 +196,7 @@ class WriteAheadLog:
         member_id: int,
         segment_bytes: int,
         prev: tuple[int, int],
+        log_id: int | None,
     ) -> tuple[WriteAheadLog, Recovered]:
         names = segments.listing(directory)
         last, positions = _load(directory, (cluster_id, member_id), prev)
@@ -202,7 +205,7 @@ class WriteAheadLog:
         start.cluster_id, start.member_id, start.capacity = cluster_id, member_id, segment_bytes
         disk = disk_sizes(directory)
         start.reserve, start.postpone_until = disk.reserve_bytes, POSTPONED_SPARE_BYTES if disk.is_small else 0
-        start.log_id = int.from_bytes(os.urandom(8), "little")
+        start.log_id = int.from_bytes(os.urandom(8), "little") if log_id is None else log_id
         start.next_spare = names.spares[-1] + 1 if names.spares else 1
         hard = HardState()
         if last is None:

@@ -30,6 +30,7 @@ CLUSTERS = {
     "no token": settings(token=""),
     "another token": settings(token="second"),
     "another member": settings(name="m1"),
+    "no list": settings(members=1)._replace(initial_cluster_text=""),
     "an invalid list": settings()._replace(initial_cluster_error="the list is invalid"),
 }
 
@@ -56,6 +57,8 @@ def all_observations(stage):
         yield seen
         if identity is not None and seen.is_provisional:
             yield seen._replace(was_contacted=True)
+            if wal is Wal.RESTORED:
+                yield seen._replace(has_other_backup=True)
 
 
 def without_member(seen, cluster, config):
@@ -87,7 +90,7 @@ def continues(seen, cluster, config):
         return False
     if config is None:
         return True
-    if is_oldest_release and cluster in ("another list", "no token", "another token"):
+    if is_oldest_release and cluster in ("another list", "no list", "no token", "another token"):
         return False
     is_other_cluster = cluster == "another token" and not seen.identity.joined
     return config.force_new_cluster or not (is_other_cluster or cluster == "another member")
@@ -100,18 +103,19 @@ def discarded(seen, cluster, config):
     if cluster in ("none", "an invalid list"):
         return Discard.NOTHING
     is_restored = seen.wal is Wal.RESTORED
+    joins = config.initial_cluster_state == "existing"
+    knows_its_cluster = seen.is_refused or seen.was_contacted
+    stays = Discard.IF_ADDED_AGAIN if joins else Discard.NOTHING
     rows = [
-        (config.initial_cluster_state == "existing", Discard.IF_ADDED_AGAIN),
-        (cluster == "another token" and (seen.is_refused or seen.was_contacted), Discard.EVERYTHING),
-        (is_restored and not config.initial_backup, Discard.NOTHING),
-        (cluster == "another token", Discard.EVERYTHING),
-        (not config.auto_join or seen.identity.joined, Discard.NOTHING),
-        (seen.was_contacted and not seen.is_refused, Discard.NOTHING),
-        (cluster == "another list", Discard.IDENTITY if seen.is_refused else Discard.EVERYTHING),
-        (seen.is_refused or is_restored, Discard.NOTHING),
-        (config.initial_backup or cluster == "no token", Discard.EVERYTHING),
+        (cluster == "another token" and not joins and knows_its_cluster, Discard.EVERYTHING),
+        (is_restored and (joins or not config.initial_backup), stays),
+        (cluster == "another token" and not joins, Discard.EVERYTHING),
+        (seen.identity.joined or cluster == "no list", stays),
+        (cluster != "the same" or seen.has_other_backup, Discard.EVERYTHING),
+        (knows_its_cluster or is_restored, stays),
+        (joins or config.initial_backup, Discard.EVERYTHING),
     ]
-    return next((discard for fits, discard in rows if fits), Discard.NOTHING)
+    return next((discard for fits, discard in rows if fits), stays)
 
 
 def expected(seen, cluster, config):
@@ -139,7 +143,7 @@ def test_every_combination(stage):
         if decision.action is Action.FOUND:
             assert config is None or not (config.initial_backup or config.initial_cluster_state == "existing")
         knows_its_cluster = stage is Stage.COMPLETE and (seen.is_refused or seen.identity.joined or seen.was_contacted)
-        if knows_its_cluster and cluster != "another token":
+        if knows_its_cluster and cluster in ("the same", "no list") and not seen.has_other_backup:
             assert decision.action in (Action.JOIN, Action.CONTINUE, Action.REFUSE)
     assert len(actions) == {Stage.NONE: 5, Stage.RESTORING: 3, Stage.MIGRATING: 2, Stage.COMPLETE: 6}[stage]
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.datadir import own_log
+from cluster.datadir import records
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.own_log import OwnLog
 from cluster.runtime.exits import Exit
@@ -48,7 +48,7 @@ def test_full_disk_is_tolerated_and_a_failed_one_is_not(tmp_path: Path, monkeypa
     def fail(*_: object) -> None:
         raise OSError(errors.pop(0), "failed")
 
-    monkeypatch.setattr(own_log, "replace_file", fail)
+    monkeypatch.setattr(records, "replace_file", fail)
     OwnLog(str(tmp_path), 5, is_new=True).record_admission()
     with pytest.raises(UnusableDataDir, match=r"cannot write .*log\.json") as caught:
         OwnLog(str(tmp_path), 5, is_new=True).record_admission()

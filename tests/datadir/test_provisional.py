@@ -2,15 +2,20 @@
 
 import contextlib
 import json
+import shutil
 from pathlib import Path
 
 import pytest
 
 from cluster.config.node import resolve
-from cluster.datadir import data_dir, provisional, succession
-from cluster.datadir.data_dir import DataDir
+from cluster.datadir import contacts, data_dir, provisional, succession
+from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.datadir.own_log import OwnLog
-from cluster.replica.peer_logs import PeerLogs
+from cluster.datadir.peer_logs import PeerLogs
+from cluster.ipc.sighting import Relation
+from cluster.replica import main as raft_main
+from cluster.replica.known_clusters import KnownClusters
+from cluster.startup import join
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 
@@ -44,6 +49,12 @@ def start(config):
         return data.config
 
 
+def knows_its_cluster(config):
+    known = KnownClusters(config, contacts.read(config.data_dir), pytest.fail)
+    is_refused = Path(config.data_dir, "refused.json").exists()
+    return is_refused or config.member_id in PeerLogs(config.data_dir) or bool(known.that_are(Relation.OWN))
+
+
 def segments(config):
     return list(Path(config.wal_dir).glob("*.wal"))
 
@@ -55,10 +66,52 @@ def test_a_waiting_founder_keeps_its_log_while_the_settings_stay(tmp_path):
 
 
 @pytest.mark.parametrize("auto_join", ["true", "false"])
-def test_only_with_the_setting_does_it_follow_another_list(tmp_path, auto_join):
+@pytest.mark.parametrize("mistake", [{"members": 2}, {"initial-cluster-token": "test"}])
+def test_it_follows_corrected_settings(tmp_path, auto_join, mistake):
+    begin(settings(tmp_path, **mistake))
+    right = settings(tmp_path, **{"auto-join": auto_join})
+    assert start(right).cluster_id == right.cluster_id
+    assert not knows_its_cluster(right)
+
+
+def test_it_does_not_become_a_cluster_of_its_own_when_the_list_is_omitted(tmp_path):
     begin(first := settings(tmp_path))
-    second = settings(tmp_path, 2, **{"auto-join": auto_join})
-    assert start(second).cluster_id == (second if auto_join == "true" else first).cluster_id
+    assert start(settings(tmp_path, 0)).members == first.members
+
+
+def test_a_failed_attempt_to_join_is_no_contact(tmp_path, monkeypatch):
+    def nobody_responds(config):
+        raise join.NoResponse("nobody responds")
+
+    monkeypatch.setattr(join, "join", nobody_responds)
+    begin(first := settings(tmp_path, **{"auto-join": "false"}))
+    with pytest.raises(UnusableDataDir, match="nobody responds"):
+        start(first._replace(initial_cluster_state="existing"))
+    assert not knows_its_cluster(start(first))
+
+
+def test_it_takes_the_identity_that_its_cluster_has_for_the_same_member_id(tmp_path, monkeypatch):
+    begin(first := settings(tmp_path))
+    OwnLog(first.data_dir, 7, is_new=True).record_refusal("its cluster runs")
+    monkeypatch.setattr(join, "join", lambda config: config._replace(cluster_id=5))
+    assert start(first._replace(initial_cluster_state="existing")).cluster_id == 5
+    assert not Path(first.data_dir, "refused.json").exists()
+
+
+def test_it_resumes_its_introductions_once_when_the_settings_change_back(tmp_path):
+    def log_id(config):
+        wal, _ = raft_main._open_log(start(config), PeerLogs(config.data_dir), is_provisional=True)
+        wal.close()
+        return wal.log_id
+
+    introduced = log_id(right := settings(tmp_path))
+    PeerLogs(right.data_dir).record(2, 22)
+    assert log_id(settings(tmp_path, 2)) != introduced
+    assert PeerLogs(right.data_dir).as_dict() == {}
+    assert log_id(right) == introduced
+    assert PeerLogs(right.data_dir).as_dict() == {2: 22}
+    shutil.rmtree(right.wal_dir)
+    assert log_id(right) != introduced
 
 
 @pytest.mark.parametrize("witness", ["mark", "log.json", "vote"])
@@ -76,21 +129,18 @@ def test_each_witness_alone_protects_the_data(tmp_path, witness):
     assert not provisional.has_successor(config.data_dir)
 
 
-@pytest.mark.parametrize("change", [{"members": 2}, {"initial-backup": "file"}, {"initial-cluster-token": "other"}])
-def test_only_another_token_makes_a_refused_member_forget_its_cluster(tmp_path, change):
+@pytest.mark.parametrize("record", ["refusal", "contact"])
+@pytest.mark.parametrize("change", [{"members": 1}, {"initial-backup": "file"}, {"initial-cluster-token": "other"}])
+def test_only_another_token_makes_it_disregard_its_cluster(tmp_path, record, change):
     begin(first := settings(tmp_path))
-    OwnLog(first.data_dir, 7, is_new=True).record_refusal("its cluster runs")
+    if record == "refusal":
+        OwnLog(first.data_dir, 7, is_new=True).record_refusal("its cluster runs")
+    else:
+        PeerLogs(first.data_dir).record(first.member_id, 7)
     second = settings(tmp_path, **change)
     assert start(second).members == second.members
-    assert Path(first.data_dir, "refused.json").exists() == ("initial-cluster-token" not in change)
-
-
-@pytest.mark.parametrize("change", [{"members": 1}, {"initial-backup": "file"}])
-def test_a_member_that_its_cluster_has_contacted_stays(tmp_path, change):
-    begin(first := settings(tmp_path))
-    PeerLogs(first.data_dir).record(first.member_id, 7)
-    assert start(settings(tmp_path, **change)).cluster_id == first.cluster_id
-    assert first.member_id in PeerLogs(first.data_dir)
+    assert knows_its_cluster(second) == ("initial-cluster-token" not in change)
+    assert knows_its_cluster(start(first))
 
 
 def test_the_admission_ends_it(tmp_path):

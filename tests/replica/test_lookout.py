@@ -2,14 +2,16 @@
 
 import pytest
 
-from cluster.config.initial_cluster import Member, member_id
+from cluster.config.initial_cluster import Member, cluster_id, member_id
 from cluster.config.node import resolve
+from cluster.datadir import contacts
 from cluster.ipc.message_types import FromOutsider, Introduced, Members, Removed
-from cluster.ipc.sighting import Sighting, is_own_cluster, token_fingerprint
+from cluster.ipc.sighting import Sighting, is_own_cluster, relation, token_fingerprint
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.message import Message, MessageType
 from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.auto_join.messages import Consent, Response
+from cluster.replica.known_clusters import CONTACTS_MAX, KnownClusters
 from cluster.replica.lookout import QUIET_TICKS, Lookout
 from cluster.replica.participation import PATIENCE_ELECTIONS, LogLost
 from cluster.replica.peers import read_membership
@@ -23,6 +25,11 @@ CONFIG = resolve({"initial-cluster-token": "ours"})._replace(name="m1", member_i
 URL = "http://m7:2380"
 UNRELATED = Sighting(7, 8, 6, {6: "http://m1:2380", 7: URL}, {})
 """Member 7 of history 8, which has this node's address as member 6."""
+OURS = token_fingerprint("ours").hex()
+THEIRS = token_fingerprint("theirs").hex()
+FOREIGN = UNRELATED._replace(cluster_tokens=(THEIRS,))
+NO_TOKEN = {"initial_cluster_token": "etcd-cluster"}
+ELSEWHERE = {6: "http://elsewhere:2380", 7: URL}
 
 
 def roster(*ids):
@@ -36,10 +43,16 @@ class Node:
         self.contacts, self.lines, self.asked, self.responses = {}, [], [], []
         self.warn = self.lines.append
         self.record = self.contacts.setdefault
+        self.known = []
         self.start()
 
-    def start(self):
-        lookout = Lookout(CONFIG, self, self, self, silence_ticks=PATIENCE, is_provisional=True)
+    def remember(self, known):
+        self.known = known
+
+    def start(self, **settings):
+        config = CONFIG._replace(**settings)
+        known = KnownClusters(config, self.known, self.remember)
+        lookout = Lookout(config, self, self, known, self, silence_ticks=PATIENCE, is_provisional=True)
         self.harness = RaftdHarness(lookout=lookout)
         self.harness.attach(verdict=None)
 
@@ -60,26 +73,94 @@ class Node:
 
 
 @pytest.mark.parametrize(
-    ("settings", "details", "is_own"),
+    ("settings", "details", "expected"),
     [
-        ({}, {}, False),
-        ({}, {"token": token_fingerprint("theirs")}, False),
-        ({}, {"urls": {member_id([URL], "theirs"): URL}}, False),
-        ({"snapshot_id": 1}, {"history_id": 8}, False),
-        ({}, {"token": token_fingerprint("ours")}, True),
-        ({}, {"history_id": 9}, True),
-        ({}, {"receiver": 1}, True),
-        ({}, {"removed": {3: "http://moved:2380"}}, True),
-        ({}, {"urls": {member_id([URL], "ours"): URL}}, True),
-        ({}, {"removed": {member_id([URL], "ours"): URL}}, True),
-        ({"initial_cluster_token": "etcd-cluster"}, {"token": token_fingerprint("theirs")}, True),
-        ({"initial_cluster_token": "etcd-cluster"}, {"urls": {6: "http://elsewhere:2380", 7: URL}}, False),
-        ({"initial_cluster_token": "etcd-cluster"}, {"urls": {7: URL}, "receiver": 0}, True),
-        ({"initial_cluster_state": "existing"}, {}, True),
+        ({}, {"cluster_tokens": (THEIRS, OURS)}, "OWN"),
+        ({}, {"cluster_tokens": (THEIRS,)}, "FOREIGN"),
+        ({}, {}, "UNKNOWN"),
+        ({}, {"token": THEIRS}, "UNKNOWN"),
+        ({}, {"urls": {member_id([URL], "theirs"): URL}}, "UNKNOWN"),
+        ({}, {"is_first_membership": True}, "UNKNOWN"),
+        ({}, {"history_id": cluster_id([6, 7])}, "UNKNOWN"),
+        ({}, {"history_id": cluster_id([6, 7]), "is_first_membership": True}, "FOREIGN"),
+        ({"snapshot_id": 1}, {"history_id": 8}, "UNKNOWN"),
+        ({}, {"token": OURS}, "OWN"),
+        ({}, {"history_id": 9}, "OWN"),
+        ({}, {"receiver": 1}, "OWN"),
+        ({}, {"removed": {3: "http://moved:2380"}}, "OWN"),
+        ({}, {"urls": {member_id([URL], "ours"): URL}}, "OWN"),
+        ({}, {"removed": {member_id([URL], "ours"): URL}}, "OWN"),
+        (NO_TOKEN, {"cluster_tokens": (THEIRS,)}, "OWN"),
+        (NO_TOKEN, {"urls": ELSEWHERE, "cluster_tokens": (THEIRS,)}, "UNKNOWN"),
+        (NO_TOKEN, {"urls": ELSEWHERE, "sender": 6}, "FOREIGN"),
+        (NO_TOKEN, {"urls": {7: URL}, "receiver": 0}, "OWN"),
     ],
 )
-def test_the_token_decides_whose_cluster_it_is(settings, details, is_own):
-    assert is_own_cluster(CONFIG._replace(**settings), UNRELATED._replace(**details)) == is_own
+def test_the_token_decides_whose_cluster_it_is(settings, details, expected):
+    assert relation(CONFIG._replace(**settings), UNRELATED._replace(**details)).name == expected
+
+
+def test_a_node_that_expects_a_cluster_may_join_any():
+    assert is_own_cluster(CONFIG._replace(initial_cluster_state="existing"), FOREIGN)
+
+
+def test_a_doubt_outlasts_silence_and_a_restart_until_the_cluster_names_its_tokens():
+    node = Node()
+    node.harness.turn(UNRELATED)
+    assert not node.founds()
+    node.start()
+    assert not node.founds()
+    assert all(remedy in node.lines[-1] for remedy in ("`kvorumctl member remove 6`", "/contacts.json and restart"))
+    assert "tcp://m7:2380" in node.asked
+    node.harness.turn(FOREIGN._replace(receiver=0), UNRELATED)
+    assert node.founds()
+
+
+@pytest.mark.parametrize(("hosts", "founds"), [((1, 2), True), ((1, 2, 3), False), ((1, 2, 7), False), ((), False)])
+def test_a_doubt_ends_when_founders_run_at_all_addresses_of_the_cluster(hosts, founds):
+    node = Node()
+    node.harness.turn(UNRELATED._replace(urls={host + 5: f"http://m{host}:2380" for host in hosts}))
+    assert node.founds() == founds
+
+
+def test_a_call_by_an_outdated_name_counts_until_that_member_responds():
+    node = Node()
+    node.start(**NO_TOKEN)
+    call = UNRELATED._replace(urls=ELSEWHERE)
+    node.harness.turn(call, call._replace(receiver=0))
+    assert not node.founds()
+    node.harness.turn(call._replace(sender=6, receiver=0), call._replace(receiver=0))
+    assert node.founds()
+
+
+@pytest.mark.parametrize(
+    ("sighting", "token", "founds"),
+    [(FOREIGN, "theirs", False), (FOREIGN, "etcd-cluster", False), (FOREIGN, "new", True), (UNRELATED, "new", True)],
+)
+def test_a_contact_is_judged_again_for_another_token(tmp_path, sighting, token, founds):
+    node = Node()
+    node.harness.turn(sighting)
+    contacts.write(str(tmp_path), node.known)
+    assert contacts.read(str(tmp_path)) == node.known
+    node.start(initial_cluster_token=token)
+    assert node.founds() == founds
+
+
+def test_a_cluster_that_only_a_mistaken_list_has_led_to_is_forgotten():
+    node = Node()
+    node.start(members=(MEMBERS[0], Member(5, "m7", "tcp://m7:2380")))
+    with pytest.raises(LogLost):
+        node.harness.turn(Sighting(7, 8, 0, {7: URL}, {}, OURS))
+    node.start()
+    assert node.founds()
+
+
+def test_many_foreign_clusters_do_not_displace_a_doubt():
+    node = Node()
+    node.harness.turn(UNRELATED, *(FOREIGN._replace(history_id=100 + n) for n in range(2 * CONTACTS_MAX)))
+    assert len(node.known) == CONTACTS_MAX
+    node.start()
+    assert not node.founds()
 
 
 @pytest.mark.parametrize(
@@ -115,7 +196,7 @@ def test_another_cluster_is_asked_for_its_token_and_awaited():
     node = Node()
     node.harness.introduced(2, verdict=Verdict.EMPTY)
     for _ in range(2 * PATIENCE + QUIET_TICKS):
-        node.harness.turn(UNRELATED)
+        node.harness.turn(FOREIGN)
         node.harness.tick()
     assert not node.harness.raft.participates
     assert node.asked == ["tcp://m3:2380", "tcp://m7:2380"]
@@ -130,7 +211,7 @@ def test_another_cluster_is_asked_for_its_token_and_awaited():
 )
 def test_a_member_without_a_place_in_its_cluster_is_refused(urls, remedy):
     node = Node()
-    node.responses = [Sighting(7, 8, 0, urls, {}, token_fingerprint("ours"))]
+    node.responses = [Sighting(7, 8, 0, urls, {}, OURS)]
     with pytest.raises(LogLost, match=remedy) as refused:
         node.harness.tick()
     assert refused.value.by_peers

@@ -49,7 +49,7 @@ def test_peer_that_takes_messages_and_never_sends_one_is_logged(lines: list[str]
         versions.traffic(3, "tcp://heard:1", 0)
         counts.append(len(lines))
     assert counts == [0, 0, 1, 1, 2]
-    assert all("tcp://silent:1" in line and "03e358d" in line for line in lines)
+    assert all("tcp://silent:1" in line and "--initial-cluster-token" in line and "0.1.0" not in line for line in lines)
 
 
 def test_a_peer_that_keeps_sending_without_sessions_is_reported(lines: list[str]) -> None:

@@ -14,10 +14,12 @@ from functools import partial
 from itertools import count
 
 from cluster.config.node import NodeConfig
+from cluster.datadir.contacts import Contact
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting
 from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.auto_join.messages import Application, Response, unpack_response
+from cluster.replica.known_clusters import KnownClusters
 from cluster.replica.lookout import Lookout
 from cluster.replica.participation import PATIENCE_ELECTIONS
 from cluster.startup.join import parse_response
@@ -40,6 +42,7 @@ class Directory:
         self.is_provisional, self.is_refused = True, False
         self.inbox: list[Response] = []
         self.lines: list[str] = []
+        self._contacts: Sequence[Contact] = ()
         self.rosters: list[Sighting] = []
         node.new_applicant = self._new_applicant
         node.new_lookout = self._new_lookout
@@ -49,7 +52,12 @@ class Directory:
         if not self.is_provisional or self.node.config.joined:
             return None
         silence_ticks = PATIENCE_ELECTIONS * ELECTION_TICKS
-        return self._hosts.lookout(self.node.config, self, self, self, silence_ticks=silence_ticks, is_provisional=True)
+        config = self.node.config
+        known = KnownClusters(config, self._contacts, self._record_contacts)
+        return self._hosts.lookout(config, self, self, known, self, silence_ticks=silence_ticks, is_provisional=True)
+
+    def _record_contacts(self, contacts: Sequence[Contact]) -> None:
+        self._contacts = contacts
 
     def _new_applicant(self) -> Applicant | None:
         self.inbox.clear()

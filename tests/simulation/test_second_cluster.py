@@ -125,7 +125,8 @@ def test_the_check_finds_a_second_cluster(mutant, case):
 
 
 def replace_host_after_host(auto_join, lookout=Lookout):
-    """The old cluster's disks return in the end, for the simulator's final checks."""
+    """The old cluster's disks return in the end, for the simulator's final checks. Like those of 0.6.0, its members
+    send no identity."""
     run, hosts = started(3, lookout, auto_join=auto_join)
     members = tuple(member._replace(id=member.id + 10) for member in hosts.all[0].settings.members)
     new = {"members": members, "cluster_id": 78, "initial_cluster_token": "new"}
@@ -137,7 +138,7 @@ def replace_host_after_host(auto_join, lookout=Lookout):
             disks[host] = hosts.empty(host, host.settings._replace(member_id=member.id, **new))
             run.let(7 * SECOND)
             run.safety.check(not host.node.refusal and not host.current.is_refused, "a new member is barred")
-        assert "another cluster still runs" in "".join(hosts.all[0].current.lines)
+        assert "To replace it, stop all of its members" in "".join(hosts.all[0].current.lines)
         assert {host.node.raftd.core.leader for host in hosts.all} in ({11}, {12}, {13})
         assert run.admin.membership.index == 0
         for host, disk in disks.items():

@@ -28,7 +28,7 @@ from typing import NamedTuple
 
 from cluster.config import node
 from cluster.config.node import NodeConfig
-from cluster.datadir import access, places
+from cluster.datadir import access, attempts, files, member_file, places
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.etcd import etcd_data, etcd_files
 from cluster.datadir.restore import target_dirs
@@ -163,8 +163,12 @@ def check_members(config: NodeConfig, database: Database, options: Options) -> N
 
 
 def create_log(config: NodeConfig) -> None:
+    """Call it inside `target_dirs.restoring`."""
+    identity = member_file.read(config.data_dir, files.MEMBER_RESTORING)
+    attempt = attempts.find(config.data_dir, identity) if identity else None
+    log_id = attempt.log_id if attempt else None
     ids = {"cluster_id": config.cluster_id, "member_id": config.member_id}
-    WriteAheadLog.open(Path(config.wal_dir), **ids, prev=RESTORED)[0].close()
+    WriteAheadLog.open(Path(config.wal_dir), **ids, prev=RESTORED, log_id=log_id)[0].close()
 
 
 def _checksum(file: int, options: Options) -> bytes:

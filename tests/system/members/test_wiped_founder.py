@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.cli import local
-from cluster.replica.peer_logs import PeerLogs
+from cluster.datadir.peer_logs import PeerLogs
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

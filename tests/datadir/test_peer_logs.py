@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.datadir import peer_logs
 from cluster.datadir.data_dir import UnusableDataDir
-from cluster.replica import peer_logs
-from cluster.replica.peer_logs import PeerLogs
+from cluster.datadir.peer_logs import PeerLogs
 from cluster.runtime.exits import Exit
 
 

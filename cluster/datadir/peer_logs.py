@@ -4,7 +4,8 @@ Written once for each peer in the life of the data directory. A peer gets a resp
 been synced and renamed over the old one, and the directory synced. A crash before that leaves the old file, and the
 peer, which has no response, introduces itself again.
 
-The member's own log is listed once a member with data has contacted it before its admission (lookout.py).
+The member's own log is listed once a member with data has contacted it before its admission
+(cluster/replica/lookout.py).
 """
 
 from __future__ import annotations
@@ -42,6 +43,9 @@ class PeerLogs:
 
     def __contains__(self, member: int) -> bool:
         return member in self._ids
+
+    def as_dict(self) -> dict[int, int]:
+        return dict(self._ids)
 
     def record(self, peer: int, log_id: int) -> int | None:
         """The log id recorded for `peer`. If there is none, `log_id` is recorded durably.

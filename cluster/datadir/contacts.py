@@ -1,0 +1,49 @@
+"""DATA-DIR/contacts.json: the running clusters that an empty node has seen, until it is admitted.
+
+The file outlasts a change of the settings, because the clusters exist whatever those say. It has the evidence, so that
+cluster/replica/known_clusters.py can judge it again for another token or list. A crash before a write is durable is
+like a message that was lost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+from cluster.datadir import records
+from cluster.datadir.files import CONTACTS
+from cluster.ipc.sighting import Relation, Sighting
+
+
+class Contact(NamedTuple):
+    """The most telling sighting of a cluster while the node had the token `own_token`, and what it showed then."""
+
+    sighting: Sighting
+    own_token: str
+    relation: Relation
+
+
+def read(directory: str) -> list[Contact]:
+    """Raises UnusableDataDir."""
+    return records.read(directory, CONTACTS, lambda items: [_decode(item) for item in items]) or []
+
+
+def write(directory: str, contacts: Sequence[Contact], *, is_required: bool = False) -> None:
+    """See `records.write`."""
+    items = [{**contact._asdict(), "sighting": contact.sighting._asdict()} for contact in contacts]
+    records.write(directory, CONTACTS, items, is_required=is_required)
+
+
+def _decode(item: dict[str, Any]) -> Contact:
+    fields = item["sighting"]
+    sighting = Sighting(
+        sender=fields["sender"],
+        history_id=fields["history_id"],
+        receiver=fields["receiver"],
+        urls={int(id): urls for id, urls in fields["urls"].items()},
+        removed={int(id): urls for id, urls in fields["removed"].items()},
+        token=fields["token"],
+        cluster_tokens=tuple(fields["cluster_tokens"]),
+        is_first_membership=fields["is_first_membership"],
+    )
+    return Contact(sighting, item["own_token"], Relation(item["relation"]))

@@ -1,0 +1,87 @@
+"""The running clusters that an empty node has seen, also at earlier starts, and what they are to it now.
+
+A verdict stands while the token stays. Under another token the sighting is judged again, so correcting a mistyped token
+recognizes the cluster that seemed foreign. A doubt does not pass to a new token, which is how an operator asks for a
+new cluster. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
+
+from cluster.config.node import NodeConfig
+from cluster.datadir.contacts import Contact
+from cluster.ipc.sighting import Relation, Sighting, has_listed_address, has_token, own_token, relation
+
+CONTACTS_MAX: Final = 32
+"""Beyond this number, the oldest contact is forgotten, first among those with foreign clusters."""
+
+
+class KnownClusters:
+    """`earlier`: the recorded contacts. `record` replaces them durably."""
+
+    def __init__(
+        self, config: NodeConfig, earlier: Iterable[Contact], record: Callable[[Sequence[Contact]], None]
+    ) -> None:
+        self._config = config
+        self._record = record
+        self._token = own_token(config)
+        self._contacts = {(contact.sighting.history_id, contact.own_token): contact for contact in earlier}
+        self._present: dict[int, Contact] = {}  # by history, as judged for the present settings
+        for contact in self._contacts.values():
+            if judged := self._judge_again(contact):
+                self._improve(judged)
+
+    def add(self, sighting: Sighting) -> Relation:
+        """Returns what the cluster is to this node, by all of its sightings."""
+        history_id = sighting.history_id
+        if not sighting.receiver and history_id in self._present:  # the node also asks callers that it does not list
+            sighting = sighting._replace(receiver=self._present[history_id].sighting.receiver)
+        contact = Contact(sighting, self._token, relation(self._config, sighting))
+        if not self._improve(contact):
+            return self._present[history_id].relation
+        self._contacts[history_id, self._token] = contact
+        self._forget_surplus()
+        self._record(list(self._contacts.values()))
+        return contact.relation
+
+    def that_are(self, wanted: Relation) -> list[Sighting]:
+        return [contact.sighting for contact in self._present.values() if contact.relation is wanted]
+
+    def _judge_again(self, contact: Contact) -> Contact | None:
+        """None if the contact does not concern the present settings."""
+        config = self._config
+        sighting = contact.sighting
+        if not sighting.receiver and not has_listed_address(config, sighting):  # a mistaken list has led to it
+            return None
+        verdict = relation(config, sighting)
+        if contact.own_token == self._token:
+            verdict = max(verdict, contact.relation)
+        elif verdict is Relation.UNKNOWN and has_token(config):
+            return None
+        return Contact(sighting, self._token, verdict)
+
+    def _improve(self, contact: Contact) -> bool:
+        """Keep the contact if it tells more than the last one with its cluster. Returns whether it does."""
+        last = self._present.get(contact.sighting.history_id)
+        if last is not None and _detail(contact) <= _detail(last):
+            return False
+        self._present[contact.sighting.history_id] = contact
+        return True
+
+    def _forget_surplus(self) -> None:
+        if len(self._contacts) > CONTACTS_MAX:
+            history_id, token = min(
+                self._contacts, key=lambda key: self._contacts[key].relation is not Relation.FOREIGN
+            )
+            del self._contacts[history_id, token]
+            if token == self._token:
+                self._present.pop(history_id, None)
+
+
+def _detail(contact: Contact) -> tuple[int, ...]:
+    """A later membership names more members, because it keeps the removed ones."""
+    sighting = contact.sighting
+    members = len(sighting.urls) + len(sighting.removed)
+    return contact.relation, members, len(sighting.removed), len(sighting.cluster_tokens), bool(sighting.receiver)
