@@ -87,6 +87,7 @@ EXTRAS = {
         "etcd3gw>=2.4",
         "eventlet>=0.40",
         "grafana-foundation-sdk==1769699734!11.0.0",  # its highest version is for an older Grafana
+        "greenlet>=3",
         "grpcio>=1.60",
         "hypothesis>=6.100",
         "packaging>=24",
