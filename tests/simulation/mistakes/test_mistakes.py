@@ -1,0 +1,50 @@
+"""No mistake of an operator gives two clusters, a false acknowledgement, or a member without a remedy."""
+
+import pytest
+
+from tests.seeds import fixed_or_new
+from tests.simulation.mistakes.sequences import draw, run
+
+SCRIPTS = {
+    "a founder that has moved loses its disk": (
+        "plan 1 token; start; wait 2; update n1; wait 2; add n2; start; wait 2; add n3; start; wait 2;"
+        "wipe n1; start; wait 2; pause n2 n3; wait 5"
+    ),
+    "all machines are rolled back": "plan 3; start; wait 2; copy 2; roll-back; start n1; wait 2; start",
+    "the state is taken back": (
+        "plan 3; start n1; wait 1; mistake n1 other-state; start n1; wait 11; stop;"
+        "start n2; wait 1; mistake n2 other-state; start n2; wait 11"
+    ),
+    "the token is taken back": "plan 3; start n1 n2; wait 5; mistake n3 other-token; start; wait 2",
+    "the list is corrected": "plan 3; start n1 n2; wait 5; mistake n3 mistyped-list; start; wait 2",
+    "a token is mistyped after the introduction": (
+        "plan 3 token; start; wait 0.3; mistake n1 other-token; start n1; wait 1"
+    ),
+    "a follower gets an old WAL": "plan 3; start; wait 2; copy 0; wait 3; put-back n3 wal",
+    "the newest copy starts last": "plan 3; start; wait 2; copy 3; roll-back; start n2; wait 5; start n1; wait 9",
+    "a new token replaces the cluster host after host": "plan 3 token; start; wait 2; replace 4",
+}
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_script(name):
+    run(SCRIPTS[name])
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("seed", range(3))
+def test_a_few_seeds(seed):
+    run(draw(seed), seed)
+
+
+@pytest.mark.soak
+def test_a_seed_replays_exactly():
+    steps = "plan 3 auto-join; start; wait 2; restore; wait 2; wipe n1"
+    assert run(steps, 1).digest == run(steps, 1).digest != run(steps, 2).digest
+
+
+@fixed_or_new(range(3, 200))
+def test_many_seeds(seeds):
+    for seed in seeds():
+        run(draw(seed), seed)
