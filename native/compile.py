@@ -168,6 +168,7 @@ MODULES = {
         "cluster.replica.health",
         "cluster.replica.leader_contact",
         "cluster.replica.lost_entries",
+        "cluster.replica.overwritten_entries",
         "cluster.replica.log_retention",
         "cluster.replica.request_ids",
         "cluster.replica.snapshots",

@@ -21,6 +21,7 @@ from typing import Final
 
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
+from cluster.replica.overwritten_entries import OverwrittenEntries
 from cluster.replica.participation import REMEDY, LogLost
 
 STOP_ELECTIONS: Final = 4
@@ -30,15 +31,21 @@ STOP_ELECTIONS: Final = 4
 class LostEntries:
     def __init__(self, core: Raft) -> None:
         self._core = core
+        self._overwritten = OverwrittenEntries(core, STOP_ELECTIONS * core.config.election_ticks)
         self._term = 0  # the following attributes are about this term
         self._mismatch = (0, 0)  # the index and term of the last entry of the leader that the log did not have
         self._assumed = 0  # the lost entry that the last heartbeat assumed, or 0
         self._has_new_evidence = False
         self._suspected_ticks = 0
 
+    def attached(self, applied: int) -> None:
+        self._overwritten.applied = applied
+
     def screen(self, m: Message) -> Message:
         """What the core may get of a message. It must be valid, except that a commit index can be beyond the log."""
         core = self._core
+        if m.term >= core.term and self._overwritten.withholds(m):
+            return sign_of_life(m)
         is_append = m.type is MessageType.APPEND
         if m.term < core.term or not (is_append or m.type is MessageType.HEARTBEAT or m.type is MessageType.COMMIT):
             return m
@@ -66,6 +73,7 @@ class LostEntries:
     def tick(self) -> None:
         """Raises LogLost."""
         core = self._core
+        self._overwritten.tick()
         if not self._has_new_evidence or core.term != self._term:
             return
         self._has_new_evidence = False

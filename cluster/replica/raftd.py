@@ -463,6 +463,7 @@ class Raftd:
         self._snapshots.attached()
         self._retention.rewind(applied)
         self._changes.attached(applied)
+        self._lost_entries.attached(applied)
         self.link.reply(Attached(self._session))
         self._status = Status(self._session, 0, 0, 0)
         self._peers.applied(base, data)

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.raft.message import Message, MessageType
-from cluster.replica.lost_entries import STOP_ELECTIONS
+from cluster.replica.lost_entries import STOP_ELECTIONS, LostEntries
 from cluster.replica.participation import LogLost
 from storage.log.entry import Entry, HardState
 from tests.replica.raftd_harness import ELECTION, RaftdHarness
@@ -43,6 +43,39 @@ def test_it_is_silent_and_then_stops_with_a_remedy(follower, acknowledged):
     assert (follower.core.leader, follower.core.commit) == (2, 1)
     with pytest.raises(LogLost, match=f"lacks entry {acknowledged}, .* old copy .*member remove"):
         repeat(follower, 1, *messages)
+
+
+@pytest.mark.parametrize(
+    "contradiction",
+    [append(0, 0, Entry(3, 1, 0, b"")), append(1, 3), append(0, 0, Entry(1, 1, 0, b"other"))],
+    ids=["term", "previous term", "data"],
+)
+def test_it_stops_if_the_leader_has_overwritten_a_committed_entry(follower, contradiction):
+    follower.turn(contradiction)
+    repeat(follower, STOP_TICKS - 1, heartbeat(0), append(0, 0))
+    follower.sync()
+    assert follower.sent_to_peers(MessageType.APPEND_REPLY) == []
+    with pytest.raises(LogLost, match=r"another entry 1 .*member remove 1"):
+        repeat(follower, 1, heartbeat(0))
+
+
+def test_an_applied_entry_counts_as_committed():
+    follower = RaftdHarness(terms=(1, 2, 2), hard_state=HardState(3, 0, 1))
+    follower.attach(3)
+    with pytest.raises(LogLost, match="another entry 2"):
+        repeat(follower, STOP_TICKS, append(1, 1, Entry(3, 2, 0, b"")), heartbeat(0))
+
+
+def test_false_contradictions_delay_reads_until_the_next_heartbeat(follower):
+    follower.turn(heartbeat(0))
+    screened = LostEntries(follower.core)
+    read_index = Message(MessageType.READ_INDEX_REPLY, 1, 2, 3, index=1, context=5)
+    for _ in range(STOP_TICKS):
+        screened.screen(append(1, 3))
+        assert screened.screen(read_index) is not read_index
+        screened.screen(heartbeat(1))
+        screened.tick()
+        assert screened.screen(read_index) is read_index
 
 
 def test_a_new_term_brings_the_entries(follower):
