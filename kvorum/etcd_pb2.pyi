@@ -1382,7 +1382,7 @@ class MemberPublish(_message.Message):
     def __init__(self, member: _Optional[_Union[Member, _Mapping]] = ..., endpoint: _Optional[_Union[Endpoint, _Mapping]] = ..., leader_priority: _Optional[int] = ..., etcd_version: _Optional[str] = ..., feature_level: _Optional[int] = ...) -> None: ...
 
 class Membership(_message.Message):
-    __slots__ = ("members", "removed", "proposer", "incarnation", "number", "forced", "now_ms", "led_ms", "tokens")
+    __slots__ = ("members", "removed", "proposer", "incarnation", "number", "forced", "now_ms", "led_ms", "tokens", "is_founding")
     MEMBERS_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     PROPOSER_FIELD_NUMBER: _ClassVar[int]
@@ -1392,6 +1392,7 @@ class Membership(_message.Message):
     NOW_MS_FIELD_NUMBER: _ClassVar[int]
     LED_MS_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
+    IS_FOUNDING_FIELD_NUMBER: _ClassVar[int]
     members: _containers.RepeatedCompositeFieldContainer[Member]
     removed: _containers.RepeatedCompositeFieldContainer[Member]
     proposer: int
@@ -1401,7 +1402,8 @@ class Membership(_message.Message):
     now_ms: int
     led_ms: int
     tokens: str
-    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ..., forced: _Optional[_Iterable[_Union[ForcedRemoval, _Mapping]]] = ..., now_ms: _Optional[int] = ..., led_ms: _Optional[int] = ..., tokens: _Optional[str] = ...) -> None: ...
+    is_founding: bool
+    def __init__(self, members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., proposer: _Optional[int] = ..., incarnation: _Optional[int] = ..., number: _Optional[int] = ..., forced: _Optional[_Iterable[_Union[ForcedRemoval, _Mapping]]] = ..., now_ms: _Optional[int] = ..., led_ms: _Optional[int] = ..., tokens: _Optional[str] = ..., is_founding: bool = ...) -> None: ...
 
 class ForcedRemoval(_message.Message):
     __slots__ = ("ID", "time_ms")

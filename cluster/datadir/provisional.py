@@ -1,5 +1,5 @@
-"""A member is provisional from its first start until its peers admit it. It can be discarded, because it holds
-nothing, or only a copy of --initial-backup.
+"""A member is provisional from its first start until its peers have admitted it and its cluster has begun. It can be
+discarded, because it holds nothing, or only a copy of --initial-backup.
 
     DATA-DIR/provisional      an empty file, created before member.json and removed at the admission
     DATA-DIR/successor.json   the next member.json, or `null` for an empty directory

@@ -43,6 +43,7 @@ class Sighting(NamedTuple):
       token: that of the sender's settings; empty if the message has none.
       cluster_tokens: the cluster's identity; empty if the message has none.
       is_first_membership: no member has been added, removed or moved.
+      has_begun: False if the sender may be a founder that waits for the first election, and so has no data.
     """
 
     sender: int
@@ -53,13 +54,15 @@ class Sighting(NamedTuple):
     token: str = ""
     cluster_tokens: tuple[str, ...] = ()
     is_first_membership: bool = False
+    has_begun: bool = True
 
 
 def from_roster(sender: int, history_id: int, receiver: int, roster: pb.Membership, token: bytes = b"") -> Sighting:
     urls = {member.ID: ",".join(member.peerURLs) for member in roster.members}
     removed = {member.ID: ",".join(member.peerURLs) for member in roster.removed}
     is_first = bool(urls) and not roster.proposer and not removed
-    return Sighting(sender, history_id, receiver, urls, removed, token.hex(), tuple(roster.tokens.split()), is_first)
+    tokens = tuple(roster.tokens.split())
+    return Sighting(sender, history_id, receiver, urls, removed, token.hex(), tokens, is_first, not roster.is_founding)
 
 
 def token_fingerprint(token: str) -> bytes:

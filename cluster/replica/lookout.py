@@ -99,9 +99,11 @@ class Lookout:
             self._contacts.record(self._config.member_id, log_id)
 
     def recognizes(self, sighting: Sighting) -> bool:
-        """Whether the cluster is this node's own. Otherwise it is noted as another one."""
+        """Whether the cluster is this node's own. Otherwise it is noted as another one, and so are founders that have
+        not begun: they are no contact to remember."""
         sender = sighting.sender
-        if self._known.add(sighting) is Relation.OWN or self._config.initial_cluster_state == "existing":
+        expects_cluster = self._config.initial_cluster_state == "existing"
+        if sighting.has_begun and (self._known.add(sighting) is Relation.OWN or expects_cluster):
             self._others.pop(sender, None)
             return True
         self._others[sender] = self._ticks
@@ -167,8 +169,9 @@ class Lookout:
         running = ", ".join(sorted(self._urls.get(id, f"member {id:x}") for id in self._others))
         return (
             f"another cluster still runs ({running}). The new cluster begins when those members have stopped. To join "
-            "that cluster instead, start this member with its --initial-cluster-token, or with the settings that "
-            "`kvorumctl member add` prints"
+            "that cluster instead, start this member with its --initial-cluster-token. Or run "
+            "`kvorumctl member remove` for the member at its peer URL, if there is one, and start it with the "
+            "settings that `kvorumctl member add` prints"
         )
 
     def _how_to_join(self, sighting: Sighting) -> str:

@@ -269,7 +269,7 @@ def main(argv: Sequence[str]) -> int:
     admitted = False
     try:
         while not process.stopping:
-            if not admitted and raftd.participates:
+            if not admitted and raftd.has_begun:
                 admitted = True
                 own_log.record_admission()
                 inquiries.close()

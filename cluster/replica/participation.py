@@ -132,6 +132,11 @@ class Participation:
         """The applicant, as long as this member has no place in the cluster."""
         return None if self.participates else self._applicant
 
+    @property
+    def has_begun(self) -> bool:
+        """Whether this member participates, other than as a founder that waits for the first election."""
+        return self.participates and (self._bootstrap.cluster_exists or not self._is_empty)
+
     def members_changed(self) -> None:
         peers, bootstrap = self._peers, self._bootstrap
         bootstrap.use_members(peers.present, peers.newest.voters, changed=peers.newest.base > 0)

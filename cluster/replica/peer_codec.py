@@ -36,6 +36,7 @@ from cluster.raft.bootstrap import Verdict
 from cluster.replica.links import FromPeer
 from kvorum import etcd_pb2 as pb
 from storage.log import configuration
+from storage.log.entry import RESTORED
 
 _NUMBER: Final = struct.Struct("<Q")
 _INTRODUCED_BODY: Final = struct.Struct("<BQ")
@@ -119,14 +120,21 @@ def decode(kind: int, sender: int, to: int, head: bytes, body: bytes) -> FromPee
     return message if message.sender == sender and message.to == to else None
 
 
-def decode_sighting(kind: int, history_id: int, sender: int, to: int, body: bytes) -> Sighting | None:
+def decode_sighting(kind: int, history_id: int, sender: int, to: int, head: bytes, body: bytes) -> Sighting | None:
     """Decode a message for another history or member. Returns None unless only an admitted member sends it."""
     if kind not in _AFTER_ADMISSION:
         return None
-    roster = pb.Membership()
-    if kind == protocol.MEMBERS and _is_membership(body):
-        roster.ParseFromString(configuration.decode(body, joins=True)[1])
-    return from_roster(sender, history_id, to, roster)
+    item = decode(kind, sender, to, head, body)
+    if isinstance(item, Members):
+        roster = pb.Membership.FromString(configuration.decode(body, joins=True)[1])
+        return from_roster(sender, history_id, to, roster)
+    has_begun = True
+    if isinstance(item, DurableIndex):
+        _, durable, _ = item
+        has_begun = durable > RESTORED[0]
+    elif isinstance(item, peer.Message) and item.type is peer.MessageType.PRE_VOTE:
+        has_begun = item.index > RESTORED[0]
+    return Sighting(sender, history_id, to, {}, {}, has_begun=has_begun)
 
 
 def _decode_control(kind: int, sender: int, head: bytes, body: bytes) -> FromPeer | LinkMessage | None:

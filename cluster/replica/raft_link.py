@@ -260,7 +260,8 @@ class RaftLink:
             return None if sender in self._peers else FromOutsider(sender)
         if history == self._history and to in self._peers:  # that member's URL leads here by mistake
             return None
-        return codec.decode_sighting(kind, history, sender, to, frames[2] if len(frames) > 2 else b"")
+        body = frames[2] if len(frames) > 2 else b""
+        return codec.decode_sighting(kind, history, sender, to, frames[1][_HEAD_BYTES:], body)
 
     def _count(self, sender: int, frames: list[bytes]) -> None:
         other = self._peers[sender]

@@ -108,6 +108,7 @@ from cluster.replica.second_cluster import SecondCluster
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
+from kvorum import etcd_pb2 as pb
 from storage.failpoint import hit
 from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
@@ -398,11 +399,11 @@ class Raftd:
             case FromRemoved(sender):
                 self._notify_removed(sender)
             case JoinRequest(identity):
-                if self._participation.participates:
+                if self.has_begun:
                     self.link.send_join_response(identity, self._membership_to_send() + self._second_cluster.times())
             case ApplicationRequest(identity, data):
                 application = unpack_application(data)
-                if application is not None and self._participation.participates:
+                if application is not None and self.has_begun:
                     response = self._sponsor.on_application(application, self._ticks)
                     self.link.send_application_response(identity, response.pack())
             case ForwardRequest(session, number, body):
@@ -500,6 +501,8 @@ class Raftd:
 
     def _membership_to_send(self) -> bytes:
         data = self._peers.newest.data
+        if not self.has_begun:
+            data += pb.Membership(is_founding=True).SerializeToString()
         return data if self._tokens is None else data + self._tokens.field
 
     def _on_members(self, sender: int, base: int, data: bytes) -> None:
@@ -646,6 +649,10 @@ class Raftd:
     @property
     def participates(self) -> bool:
         return self._participation.participates
+
+    @property
+    def has_begun(self) -> bool:
+        return self._participation.has_begun
 
     @property
     def waits_for_peers(self) -> bool:

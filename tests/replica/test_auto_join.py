@@ -10,9 +10,11 @@ from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.peers import read_membership
 from cluster.replica.raftd import REACH_TICKS
 from kvorum import etcd_pb2 as pb
+from storage.log.entry import HardState
 from storage.state.membership import first
 from tests.replica.raftd_harness import RaftdHarness
 
+BEGUN = HardState(1, 0, 0)
 ON = Policy(is_enabled=True, token=5, cluster_id=9)
 OF_MEMBER_3 = Application(77, 5, ("http://m3:2380",))
 
@@ -23,7 +25,7 @@ def ask(harness, application):
 
 
 def running(policy=ON):
-    harness = RaftdHarness(auto_join=policy)
+    harness = RaftdHarness(auto_join=policy, hard_state=BEGUN)
     harness.attach()
     harness.tick(REACH_TICKS + 1)
     return harness
@@ -48,7 +50,7 @@ def test_consent(policy, application, consent):
 
 
 def test_a_member_is_silent_only_after_this_process_has_listened_for_it():
-    harness = RaftdHarness(auto_join=ON)
+    harness = RaftdHarness(auto_join=ON, hard_state=BEGUN)
     harness.attach()
     assert ask(harness, OF_MEMBER_3) is Consent.NOT_SILENT
     harness.tick(REACH_TICKS + 1)

@@ -87,7 +87,7 @@ class RaftLink:
         """What a frame for another history or member shows."""
         head, body = parted(frame)
         _, kind, history_id, sender, to = HEAD.unpack_from(head)
-        sighting = codec.decode_sighting(kind, history_id, sender, to, body)
+        sighting = codec.decode_sighting(kind, history_id, sender, to, head[HEAD.size :], body)
         return [] if sighting is None else [sighting]
 
     def _from_peer(self, frame: bytes) -> FromPeer | peer.Message:

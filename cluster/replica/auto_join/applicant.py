@@ -25,7 +25,10 @@ REPEAT_TICKS: Final = 600
 
 _OBJECTIONS: Final = {
     Consent.SETTING_IS_OFF: "does not have --auto-join",
-    Consent.OTHER_TOKEN: "has another --initial-cluster-token, so it may belong to another cluster",
+    Consent.OTHER_TOKEN: (
+        "has another --initial-cluster-token, so it may belong to another cluster. Use that token, or join by hand "
+        "with `kvorumctl member remove` for this peer URL and `kvorumctl member add`"
+    ),
     Consent.BAD_URLS: "finds this member's peer URLs too long",
     Consent.NOT_SILENT: "has recently had contact with a member at this member's peer URL",
     Consent.TOO_MANY_LEARNERS: "allows no further learner (--max-learners)",
