@@ -21,6 +21,8 @@ class Contact(NamedTuple):
     sighting: Sighting
     own_token: str
     relation: Relation
+    confirms_token: bool
+    """The cluster has `own_token`, so a change of that setting is no correction."""
 
 
 def read(directory: str) -> list[Contact]:
@@ -46,4 +48,4 @@ def _decode(item: dict[str, Any]) -> Contact:
         cluster_tokens=tuple(fields["cluster_tokens"]),
         is_first_membership=fields["is_first_membership"],
     )
-    return Contact(sighting, item["own_token"], Relation(item["relation"]))
+    return Contact(sighting, item["own_token"], Relation(item["relation"]), item["confirms_token"])

@@ -107,7 +107,8 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
     if refusal := _lost_member_file(seen):
         return refusal._replace(reason=f"{refusal.reason}. {seen.wrong_path}") if seen.wrong_path else refusal
     if seen.wrong_path:
-        return _refuse(Exit.USAGE, f"{seen.wrong_path}. Give the member's --data-dir, or an empty one for a new member")
+        remedy = "Give the member's --data-dir. A new member needs an empty one, also without data that was set aside"
+        return _refuse(Exit.USAGE, f"{seen.wrong_path}. {remedy}")
     if seen.etcd in (Etcd.WAL, Etcd.FILES):
         return Decision(Action.IMPORT, "there are files of etcd, but not its database")
     if seen.wal_content:
@@ -264,13 +265,16 @@ def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> b
     members = identity.members or ()
     if is_restored and not _wants_backup(config):  # the backup could not be restored again
         return wants_new_cluster and knows_its_cluster
+    has_other_id = not joins and identity.member_id != config.member_id  # also after an attempt to join
+    if has_other_id and seen.is_refused:
+        return True
     has_lost_its_list = len(members) > 1 and not config.peers and not config.initial_cluster_text
     if identity.joined or has_lost_its_list:  # the settings do not say who the members are
         return wants_new_cluster
     own = next(member for member in members if member.id == identity.member_id)
     has_other_address = own.addresses != ownership.own_entry(config).addresses
     has_other_list = _addresses(members) != _addresses(config.members)
-    if token != identity.token or has_other_address or has_other_list or seen.has_other_backup:
+    if token != identity.token or has_other_id or has_other_address or has_other_list or seen.has_other_backup:
         return True
     began_as_founder = not is_restored and not knows_its_cluster
     return began_as_founder and (joins or _wants_backup(config))

@@ -92,7 +92,10 @@ def differences(owner: Owner, config: NodeConfig) -> list[str]:
             f"`member update {owner.member_id:x}` gives it other peer URLs"
         )
     if is_explicit(config.initial_cluster_token) and config.initial_cluster_token != owner.token:
-        found.append(f"--initial-cluster-token {ignored}. It belongs to cluster {owner.cluster_id:x}")
+        found.append(
+            f"--initial-cluster-token {ignored}. It belongs to cluster {owner.cluster_id:x}, and empty nodes with this "
+            "token will now take that cluster for their own"
+        )
     return found
 
 

@@ -10,7 +10,7 @@ import contextlib
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import attempts, contacts, data_dir, provisional
+from cluster.datadir import attempts, contacts, data_dir, ownership, provisional
 from cluster.datadir.data_dir import DataDir
 from cluster.datadir.decision import Discard, decide
 from cluster.datadir.member_file import Identity
@@ -57,7 +57,9 @@ def _keep_contact(seen: Observation, identity: Identity) -> None:
     if identity.joined or seen.was_contacted or (seen.is_refused and not explains_refusal):
         urls = {member.id: ",".join(member.peer_urls) for member in identity.members or ()}
         sighting = Sighting(0, identity.history_id, identity.member_id, urls, {})
-        contact = contacts.Contact(sighting, token, Relation.OWN)
+        # With --initial-cluster-state existing, the member has taken its identity from a cluster with any token.
+        has_token = any(ownership.derives_id(member, identity.token or "") for member in identity.members or ())
+        contact = contacts.Contact(sighting, token, Relation.OWN if has_token else Relation.UNKNOWN, has_token)
         if contact not in known:
             contacts.write(seen.data_dir, [*known, contact], is_required=True)
 

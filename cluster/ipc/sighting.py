@@ -97,6 +97,11 @@ def relation(config: NodeConfig, sighting: Sighting) -> Relation:
     return _inferred(config, sighting)
 
 
+def confirms_token(config: NodeConfig, sighting: Sighting) -> bool:
+    """Whether the cluster has the node's token, which may be the default. An address does not show that."""
+    return _has_listed_id(config, sighting) or (has_token(config) and relation(config, sighting) is Relation.OWN)
+
+
 def has_listed_address(config: NodeConfig, sighting: Sighting) -> bool:
     """Whether a present or removed member has an address of the node's --initial-cluster."""
     listed = {without_scheme(url) for member in config.members for url in member.peer_urls}

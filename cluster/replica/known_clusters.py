@@ -1,8 +1,8 @@
 """The running clusters that an empty node has seen, also at earlier starts, and what they are to it now.
 
 A verdict stands while the token stays. Under another token the sighting is judged again, so correcting a mistyped token
-recognizes the cluster that seemed foreign. A doubt does not pass to a new token, which is how an operator asks for a
-new cluster. Pure.
+recognizes the cluster that seemed foreign. If that leaves a doubt, but the cluster had the node's earlier token, the
+operator has asked for a new cluster. Pure.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.config.node import NodeConfig
 from cluster.datadir.contacts import Contact
-from cluster.ipc.sighting import Relation, Sighting, has_listed_address, has_token, own_token, relation
+from cluster.ipc.sighting import Relation, Sighting, confirms_token, has_listed_address, has_token, own_token, relation
 
 CONTACTS_MAX: Final = 32
 """Beyond this number, the oldest contact is forgotten, first among those with foreign clusters."""
@@ -38,7 +38,8 @@ class KnownClusters:
         history_id = sighting.history_id
         if not sighting.receiver and history_id in self._present:  # the node also asks callers that it does not list
             sighting = sighting._replace(receiver=self._present[history_id].sighting.receiver)
-        contact = Contact(sighting, self._token, relation(self._config, sighting))
+        verdict = relation(self._config, sighting)
+        contact = Contact(sighting, self._token, verdict, confirms_token(self._config, sighting))
         if not self._improve(contact):
             return self._present[history_id].relation
         self._contacts[history_id, self._token] = contact
@@ -58,9 +59,9 @@ class KnownClusters:
         verdict = relation(config, sighting)
         if contact.own_token == self._token:
             verdict = max(verdict, contact.relation)
-        elif verdict is Relation.UNKNOWN and has_token(config):
+        elif verdict is Relation.UNKNOWN and has_token(config) and contact.confirms_token:
             return None
-        return Contact(sighting, self._token, verdict)
+        return contact._replace(relation=verdict)
 
     def _improve(self, contact: Contact) -> bool:
         """Keep the contact if it tells more than the last one with its cluster. Returns whether it does."""

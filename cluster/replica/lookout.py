@@ -35,7 +35,10 @@ QUIET_TICKS: Final = 15
 """A reason for waiting is logged once it has lasted this long, and then every REPEAT_TICKS. A cluster that seems to be
 another one has sent its membership and its token by then."""
 REPEAT_TICKS: Final = 600
-BEGIN_AGAIN: Final = "To replace that cluster by a new one, give all new members another --initial-cluster-token"
+BEGIN_AGAIN: Final = (
+    "To replace that cluster by a new one, give all new members another --initial-cluster-token, with which no member "
+    "of that cluster has ever been started"
+)
 _CONTACTED: Final = "a member of its cluster has contacted it, so it begins no new cluster. Start the other members"
 
 
@@ -156,15 +159,16 @@ class Lookout:
     def _reason(self) -> str:
         if self._was_contacted:
             return f"{_CONTACTED}. {BEGIN_AGAIN}"
-        forget = f"If it is gone for good, delete {self._config.data_dir}/{CONTACTS} and restart this member"
+        forget = f"delete {self._config.data_dir}/{CONTACTS} and restart this member"
         if self._known.that_are(Relation.OWN):
-            return f"{_CONTACTED}. {BEGIN_AGAIN}. {forget}"
+            return f"{_CONTACTED}. {BEGIN_AGAIN}. If it is gone for good, {forget}"
         if doubts := self._doubts():
             sighting = doubts[0]
             members = ", ".join(sorted(sighting.urls.values())) or f"member {sighting.sender:x}"
             return (
                 f"it has seen a cluster ({members}), and cannot tell whether that is its own. To join it, run "
-                f"{self._how_to_join(sighting)}. To replace it, stop all of its members. {forget}"
+                f"{self._how_to_join(sighting)}. To replace it, stop all of its members. Then {forget}, unless "
+                "the new members take all of those addresses"
             )
         running = ", ".join(sorted(self._urls.get(id, f"member {id:x}") for id in self._others))
         return (

@@ -12,7 +12,7 @@ import pytest
 from cluster.cli import main
 from cluster.config import node
 from cluster.config.node import NodeConfig
-from cluster.datadir import data_dir, files, origin
+from cluster.datadir import data_dir, files, origin, provisional
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.datadir.restore import first_start, from_snapshot
@@ -124,6 +124,7 @@ def test_members_restore_the_same_revision_of_a_growing_archive(tmp_path: Path) 
 def test_a_member_knows_whether_its_data_comes_from_its_settings(tmp_path: Path, points, expected) -> None:
     archived(tmp_path)
     restored(member(tmp_path, point="2"))
+    provisional.unmark(member(tmp_path).data_dir)  # before its admission, it would restore again
     reported = []
     for point in points:
         config = data_dir.inspect(member(tmp_path, point=point or ""))

@@ -110,6 +110,7 @@ def discarded(seen, cluster, config):
         (cluster == "another token" and not joins and knows_its_cluster, Discard.EVERYTHING),
         (is_restored and (joins or not config.initial_backup), stays),
         (cluster == "another token" and not joins, Discard.EVERYTHING),
+        (cluster in ("no token", "another member") and not joins and seen.is_refused, Discard.EVERYTHING),
         (seen.identity.joined or cluster == "no list", stays),
         (cluster != "the same" or seen.has_other_backup, Discard.EVERYTHING),
         (knows_its_cluster or is_restored, stays),

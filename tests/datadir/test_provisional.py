@@ -98,6 +98,18 @@ def test_it_takes_the_identity_that_its_cluster_has_for_the_same_member_id(tmp_p
     assert not Path(first.data_dir, "refused.json").exists()
 
 
+@pytest.mark.parametrize("joined", [False, True])
+@pytest.mark.parametrize("token", ["etcd-cluster", "corrected"])
+def test_a_cluster_that_has_refused_its_join_leaves_only_a_doubt(tmp_path, joined, token):
+    assigned = settings(tmp_path, **{"initial-cluster-token": "unknown"})
+    begin(assigned._replace(initial_cluster_token="etcd-cluster", joined=joined))
+    OwnLog(assigned.data_dir, 7, is_new=True).record_refusal("already bootstrapped")
+    right = settings(tmp_path, **{"initial-cluster-token": token})
+    assert start(right).member_id == right.member_id
+    known = KnownClusters(right, contacts.read(right.data_dir), pytest.fail)
+    assert known.that_are(Relation.UNKNOWN if token == "corrected" else Relation.OWN)
+
+
 def test_it_resumes_its_introductions_once_when_the_settings_change_back(tmp_path):
     def log_id(config):
         wal, _ = raft_main._open_log(start(config), PeerLogs(config.data_dir), is_provisional=True)

@@ -6,7 +6,7 @@ from cluster.config.initial_cluster import Member, cluster_id, member_id
 from cluster.config.node import resolve
 from cluster.datadir import contacts
 from cluster.ipc.message_types import FromOutsider, Introduced, Members, Removed
-from cluster.ipc.sighting import Sighting, is_own_cluster, relation, token_fingerprint
+from cluster.ipc.sighting import Relation, Sighting, is_own_cluster, relation, token_fingerprint
 from cluster.raft.bootstrap import Verdict
 from cluster.raft.message import Message, MessageType
 from cluster.replica.auto_join.applicant import Applicant
@@ -135,7 +135,7 @@ def test_a_call_by_an_outdated_name_counts_until_that_member_responds():
 
 @pytest.mark.parametrize(
     ("sighting", "token", "founds"),
-    [(FOREIGN, "theirs", False), (FOREIGN, "etcd-cluster", False), (FOREIGN, "new", True), (UNRELATED, "new", True)],
+    [(FOREIGN, "theirs", False), (FOREIGN, "etcd-cluster", False), (FOREIGN, "new", True), (UNRELATED, "new", False)],
 )
 def test_a_contact_is_judged_again_for_another_token(tmp_path, sighting, token, founds):
     node = Node()
@@ -144,6 +144,17 @@ def test_a_contact_is_judged_again_for_another_token(tmp_path, sighting, token, 
     assert contacts.read(str(tmp_path)) == node.known
     node.start(initial_cluster_token=token)
     assert node.founds() == founds
+
+
+@pytest.mark.parametrize(("receiver", "founds"), [(6, False), (1, True)], ids=["by its address", "by its ID"])
+def test_a_token_that_is_added_asks_for_a_new_cluster_only_if_the_old_one_has_none(receiver, founds):
+    node = Node()
+    node.start(**NO_TOKEN)
+    with pytest.raises(LogLost):
+        node.harness.turn(UNRELATED._replace(receiver=receiver))
+    config = CONFIG._replace(members=tuple(member._replace(id=member.id + 10) for member in MEMBERS))
+    known = KnownClusters(config, node.known, node.remember)
+    assert bool(known.that_are(Relation.UNKNOWN)) != founds
 
 
 def test_a_cluster_that_only_a_mistaken_list_has_led_to_is_forgotten():
