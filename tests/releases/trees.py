@@ -23,14 +23,16 @@ BEFORE_FORMAT_6 = "c5716aa75f048b0c939b3d10b935dc2af08311a5"
 """Release 0.2.0, the last one whose references to large values have no metadata."""
 BEFORE_SESSIONS = "89e00058a2d1ab50b08ad6b61ac1be733382187d"
 """The last release without client sessions, the journal and store format 5."""
-PACKAGED = {
+VERSIONS = {
     BEFORE_FORMAT_6: "0.2.0",
     BEFORE_ARCHIVE: "0.3.0",
     BEFORE_RETURN_PATHS: "0.4.0",
     BEFORE_COMPRESSION: "0.5.0",
     NEWEST: "0.6.0",
 }
-"""The releases whose Debian packages the tests upgrade, with their versions."""
+"""The releases that have packages, oldest first."""
+PACKAGED = {commit: VERSIONS[commit] for commit in (BEFORE_FORMAT_6, BEFORE_ARCHIVE, NEWEST)}
+"""Those whose Debian packages the tests upgrade. The releases after 0.3.0 have the layout of the newest."""
 
 BUILD = """
 from native import build

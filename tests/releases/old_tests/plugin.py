@@ -43,6 +43,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     regular = {_function(item) for item in items if item not in soak}
     sampled = {function for function in regular if function.startswith(tuple(PLAN["sampled"]))}
     items[:] = [item for item in items if not (item in soak and _function(item) in sampled)]
+    repeated = set(map(_function, items)).intersection(PLAN["repeated"])
+    _outcomes.update(dict.fromkeys(repeated, ("repeated", "")))
+    items[:] = [item for item in items if _function(item) not in repeated]
 
 
 def _is_search(item: pytest.Function) -> bool:
@@ -76,5 +79,7 @@ def _record(report: pytest.CollectReport | pytest.TestReport) -> None:
     _outcomes[phase + report.nodeid.removeprefix("tests/")] = report.outcome, report.longreprtext
 
 
-def pytest_sessionfinish() -> None:
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and ("repeated", "") in _outcomes.values():
+        session.exitstatus = pytest.ExitCode.OK
     (TREE / "outcomes.json").write_text(json.dumps(_outcomes))

@@ -9,6 +9,7 @@ import shutil
 import signal
 import subprocess
 import sys
+from collections.abc import Collection
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -21,8 +22,11 @@ from tests.releases.old_tests.verdict import ENDLESS, Outcome
 CLEAN_UP_SECONDS = 20
 
 
-def python(tree: Path, files: list[str], release: str, clients: Path | None = None) -> dict[str, Outcome]:
-    """Names are pytest's, without tests/. With `clients`, the Python drivers import kvorum from that tree."""
+def python(
+    tree: Path, files: list[str], release: str, clients: Path | None = None, repeated: Collection[str] = ()
+) -> dict[str, Outcome]:
+    """Names are pytest's, without tests/. With `clients`, the Python drivers import kvorum from that tree. The
+    functions in `repeated` are only collected."""
     assert files, "no file is selected"
     shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
     endless = {one.test: ENDLESS for one in FAILING if release in one.releases and one.symptom == ENDLESS}
@@ -32,6 +36,7 @@ def python(tree: Path, files: list[str], release: str, clients: Path | None = No
         "stubbed": STUBBED.get(release, {}),
         "sampled": SAMPLED,
         "clients": clients,
+        "repeated": sorted(repeated),
     }
     (tree / "plan.json").write_text(json.dumps(plan, default=str))
     options = ["-p", "release_plugin", "-m", "", "--tb=short", "--continue-on-collection-errors"]

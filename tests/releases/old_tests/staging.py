@@ -15,7 +15,7 @@ import kvorum
 from tests import skips
 from tests.bindings.programs import QUICK_JVM, ROOT, require, run
 from tests.releases import trees
-from tests.releases.old_tests.suites import RELEASES
+from tests.releases.old_tests.suites import RELEASES, WITH_CLIENTS
 
 _OF_RELEASE = ("tests", "docs", "ops", "README.md", "pyproject.toml")
 _OF_TODAY = ("kvorum", "cluster", "storage", "native", "build", "LICENSE", ".git")
@@ -50,7 +50,7 @@ def clients(release: str) -> Path:
 
 
 def all_clients() -> None:
-    for release in RELEASES:
+    for release in WITH_CLIENTS:
         clients(release)
 
 

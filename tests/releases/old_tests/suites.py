@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 
 from tests.releases import trees
 
-RELEASES = {version: commit for commit, version in trees.PACKAGED.items() if commit != trees.BEFORE_FORMAT_6}
+RELEASES = {version: commit for commit, version in trees.VERSIONS.items() if commit != trees.BEFORE_FORMAT_6}
 """The commits of 0.3.0 and the later releases."""
+SUCCESSORS = dict(pairwise(RELEASES))
+WITH_CLIENTS = ("0.3.0", *list(RELEASES)[-2:])
+"""The releases whose clients are built: the oldest, and the two newest."""
 
 
 def _files(folder: str, names: str) -> tuple[str, ...]:
@@ -27,6 +31,8 @@ SUITES = {
 }
 """A file belongs to the suite that lists its longest prefix."""
 ALONE = ("slow-links",)
+OF_CLIENTS = ("conformance", "packages")
+"""These suites need the release's built drivers and examples. They run in full, for the releases WITH_CLIENTS."""
 
 SAMPLED = (
     *_files("bindings", "faults"),

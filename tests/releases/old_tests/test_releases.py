@@ -5,22 +5,27 @@ from __future__ import annotations
 import ast
 import pkgutil
 import re
+import tempfile
 from pathlib import Path
 
 import pytest
 
-from tests.releases import compatibility
-from tests.releases.old_tests import running, staging
+from tests.releases import compatibility, trees
+from tests.releases.old_tests import repeated, running, staging
 from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS, STUBBED
-from tests.releases.old_tests.suites import ALONE, RELEASES, SAMPLED, SUITES, files_of
+from tests.releases.old_tests.suites import (
+    ALONE,
+    OF_CLIENTS,
+    RELEASES,
+    SAMPLED,
+    SUCCESSORS,
+    SUITES,
+    WITH_CLIENTS,
+    files_of,
+)
 from tests.releases.old_tests.verdict import Excepted, Outcome, problems
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
-
-
-@pytest.fixture(params=RELEASES)
-def release(request: pytest.FixtureRequest) -> str:
-    return request.param
 
 
 @pytest.fixture
@@ -50,21 +55,44 @@ def selected(suite: str, tree: Path) -> list[str]:
     return [file for file in files_of(suite, tree) if file not in OF_INTERNALS]
 
 
+def left_to_successor(release: str, tree: Path, files: list[str]) -> set[str]:
+    """A test with an exception always runs: it may pass in one release's version and fail in the next."""
+    if release not in SUCCESSORS:
+        return set()
+    with tempfile.TemporaryDirectory() as successor:
+        trees.extract(RELEASES[SUCCESSORS[release]], Path(successor), "tests")
+        unchanged = set(repeated.tests(files, tree / "tests", Path(successor, "tests")))
+    return unchanged - {exception.test.partition("[")[0] for exception in FAILING}
+
+
+@pytest.mark.parametrize("release", WITH_CLIENTS)
 def test_old_clients_with_todays_server(release: str, tree: Path, judge) -> None:
     clients, files = staging.clients(release), selected("conformance", tree)
     (tree / "bindings").symlink_to(clients / "bindings")
     judge(running.python(tree, files, release, clients), FAILING_WITH_OLD_CLIENTS, files)
 
 
-@pytest.mark.parametrize("suite", [pytest.param(one, marks=[pytest.mark.alone] * (one in ALONE)) for one in SUITES])
+@pytest.mark.parametrize(
+    ("release", "suite"),
+    [
+        pytest.param(release, suite, marks=[pytest.mark.alone] * (suite in ALONE))
+        for release in RELEASES
+        for suite in SUITES
+        if release in WITH_CLIENTS or suite not in OF_CLIENTS
+    ],
+)
 def test_suite(release: str, tree: Path, judge, suite: str) -> None:
     files = selected(suite, tree)
-    if any(file.startswith("bindings/") for file in files):
+    if suite in OF_CLIENTS:
         staging.add_todays_bindings(release, tree)
-    judge(running.python(tree, files, release), FAILING, files)
+        outcomes = running.python(tree, files, release)
+    else:
+        outcomes = running.python(tree, files, release, repeated=left_to_successor(release, tree, files))
+    judge(outcomes, FAILING, files)
 
 
 @pytest.mark.parametrize("run", [running.node, running.java], ids=["node-units", "java-units"])
+@pytest.mark.parametrize("release", WITH_CLIENTS)
 def test_binding(release: str, tree: Path, judge, run) -> None:
     staging.add_todays_bindings(release, tree)
     judge(run(tree), FAILING, [run.__name__])

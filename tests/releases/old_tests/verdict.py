@@ -11,7 +11,7 @@ ENDLESS = "not started, because it would never end"
 
 
 class Outcome(NamedTuple):
-    """`state` is "passed", "failed" or "skipped", and `text` the runner's report."""
+    """`state` is "passed", "failed", "skipped" or "repeated" (by a later release), and `text` the runner's report."""
 
     state: str
     text: str = ""

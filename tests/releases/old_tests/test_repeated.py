@@ -1,0 +1,54 @@
+"""A test of an old release is left out only if the next release has the same test."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.releases.old_tests import repeated
+
+SOURCE = """
+from kvorum.sync import Client
+from kvorum._private import helper
+LIMIT = 1
+def test_a(): assert Client(LIMIT)
+def test_b(): assert helper()
+"""
+FILES = {"test_it.py": SOURCE, "output.txt": "one\ntwo\n"}
+
+
+def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
+    for release, files in (("older", older), ("newer", newer)):
+        (folder / release).mkdir()
+        for name, text in files.items():
+            (folder / release / name).write_text(text)
+    names = repeated.tests(["test_it.py"], folder / "older", folder / "newer")
+    return "".join(name.removeprefix("test_it.py::test_") for name in names)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("LIMIT = 1", "LIMIT = 1  # a comment\nOTHER = 2", "ab"),
+        ("_private", "_moved", "ab"),
+        ("two", "two\nthree", "ab"),
+        ("Client(LIMIT)", "Client(limit=LIMIT)", "b"),
+        ("def test_b", "@fuzz\ndef test_b", "a"),
+        ("test_b", "test_c", "a"),
+        ("LIMIT = 1", "LIMIT = 2", ""),
+        ("kvorum.sync", "kvorum.aio", ""),
+        ("one\ntwo", "two\none", ""),
+        ("output.txt", "renamed.txt", ""),
+        ("test_it.py", "test_renamed.py", ""),
+    ],
+)
+def test_a_change_keeps_the_tests_that_it_can_affect(tmp_path: Path, old: str, new: str, expected: str) -> None:
+    newer = {name.replace(old, new): text.replace(old, new) for name, text in FILES.items()}
+    assert left_out(tmp_path, FILES, newer) == expected
+
+
+@pytest.mark.parametrize("line", ["from tests.support import manual", "from tests.support.manual import commands"])
+def test_the_same_test_of_another_manual_is_kept(tmp_path: Path, line: str) -> None:
+    files = {"test_it.py": line + SOURCE}
+    assert left_out(tmp_path, files, files) == ""
