@@ -30,6 +30,10 @@ jobs:
       - run: make test
         env:
           KVORUM_PYTHON: ${{ steps.python.outputs.python-path }}
+      - if: failure() || cancelled()
+        uses: ./.github/actions/keep-logs
+        with:
+          name: test-${{ matrix.python }}
 
   # The tests mount file systems, create network namespaces, and build earlier releases from the history.
   integration:
@@ -45,3 +49,7 @@ jobs:
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: make integration
+      - if: failure() || cancelled()
+        uses: ./.github/actions/keep-logs
+        with:
+          name: integration
