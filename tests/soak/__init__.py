@@ -1,1 +1,1 @@
-"""`make soak`: the tests with the mark `soak`, in named parts whose results are kept for each commit."""
+"""`make soak`: the tests with the mark `soak`, in named parts whose results last until their inputs change."""

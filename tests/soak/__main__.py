@@ -1,4 +1,4 @@
-"""`python -m tests.soak [PART...]` runs the parts of `make soak` that have not passed on this commit."""
+"""`python -m tests.soak [PART...]` runs the parts of `make soak` that have not passed with their present inputs."""
 
 from __future__ import annotations
 
@@ -19,6 +19,7 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(by_name)} (default: all)")
     parser.add_argument("--again", type=str.lower, choices=("yes", "no"), help="also run the parts that have passed")
+    parser.add_argument("--overlap", type=str.lower, choices=("yes", "no"), help="no: run and time each part alone")
     parser.add_argument("--check", action="store_true", help="only check the names")
     options = parser.parse_args(arguments)
     names = dict.fromkeys(" ".join(options.parts).replace(",", " ").lower().split() or by_name)
@@ -30,13 +31,14 @@ def main(arguments: list[str]) -> int:
         if number == signal.SIGINT or signal.getsignal(number) is not signal.SIG_IGN:  # nohup ignores SIGHUP
             signal.signal(number, signal.default_int_handler)
     runner = Runner(ROOT, PARTS)
-    with (runner.folder.parent / "lock").open("w") as lock:
+    with (runner.folder / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             parser.error("another `make soak` is running in this clone")
         try:
-            return 0 if runner.run([by_name[name] for name in names], again=options.again == "yes") else 1
+            chosen = [by_name[name] for name in names]
+            return 0 if runner.run(chosen, again=options.again == "yes", overlap=options.overlap != "no") else 1
         except KeyboardInterrupt:
             print("Interrupted. The same command continues with the parts that have not passed.", file=sys.stderr)
             return 130

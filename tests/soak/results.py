@@ -1,4 +1,4 @@
-"""The results of the parts, in build/soak/VERSION/, and their table."""
+"""The results of the parts, in build/soak/, and their table."""
 
 from __future__ import annotations
 
@@ -7,10 +7,12 @@ import json
 import os
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from xml.etree import ElementTree
+
+from tests.soak.parts import Part
 
 FAILURES_SHOWN = 20
 
@@ -21,7 +23,7 @@ def _git(root: Path, *arguments: str) -> bytes:
 
 def _files(root: Path, *kinds: str) -> list[Path]:
     names = _git(root, "ls-files", *kinds, "--exclude-standard", "-z").split(b"\0")[:-1]
-    return [path for name in names if (path := root / os.fsdecode(name)).is_file()]
+    return [path for name in names if (path := root / os.fsdecode(name)).is_file() or path.is_symlink()]
 
 
 def _commit(root: Path) -> str:
@@ -38,19 +40,29 @@ def version(root: Path) -> str:
     if not (commit := _commit(root)):
         return f"unversioned-{time.time_ns()}"
     changes = _git(root, "diff-index", "--patch", "--binary", "HEAD")
-    changes += b"".join(bytes(path.relative_to(root)) + path.read_bytes() for path in _files(root, "--others"))
+    for path in filter(Path.is_file, _files(root, "--others")):
+        changes += bytes(path.relative_to(root)) + path.read_bytes()
     return f"{commit}-{hashlib.sha256(changes).hexdigest()[:8]}" if changes else commit
+
+
+def sources(root: Path) -> list[Path]:
+    """The files and links that git does not ignore. Empty without git."""
+    return _files(root, "--cached", "--others") if _commit(root) else []
 
 
 def modification_times(root: Path) -> dict[Path, int]:
     """Of the sources. Unlike the version, they also show an edit that was undone."""
-    return {path: path.stat().st_mtime_ns for path in _files(root, "--cached", "--others")} if _commit(root) else {}
+    return {path: path.lstat().st_mtime_ns for path in sources(root)}
 
 
 @dataclass
 class Result:
-    """`errors` concern the part as a whole, such as a failed build. `failed` and `skipped` name tests."""
+    """`errors` concern the part as a whole, such as a failed build. `failed` and `skipped` name tests. `inputs`
+    is the checksum for which the result is valid, and `version` the commit on which the part ran."""
 
+    inputs: str = ""
+    version: str = ""
+    overlapped: bool = False
     passed: int = 0
     failed: list[str] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
@@ -90,30 +102,48 @@ def load(path: Path) -> Result | None:
         return None
 
 
-def table(results: Mapping[str, Result | None]) -> str:
-    """What went wrong in each part, and then one row for each."""
-
-    def row(name: str, verdict: str, *numbers: object) -> str:
-        return f"{name:14}{verdict:12}{''.join(f'{number:>9}' for number in numbers)}".rstrip()
-
-    def totals(*some: Result) -> list[object]:
-        counts = zip(*((one.passed, len(one.failed), len(one.skipped)) for one in some), strict=True)
-        times = zip(*((one.build_seconds, one.test_seconds) for one in some), strict=True)
-        return [*map(sum, counts), *(clock(sum(seconds)) for seconds in times)]
-
-    finished = {name: result for name, result in results.items() if result}
-    lines = []
-    for name, result in finished.items():
-        notes = [*result.errors, *(f"failed {test}" for test in result.failed)]
-        notes += [f"skipped {test}" for test in result.skipped]
-        lines += [f"{name}: {note}" for note in notes[:FAILURES_SHOWN]]
-        if len(notes) > FAILURES_SHOWN:
-            lines.append(f"{name}: and {len(notes) - FAILURES_SHOWN} more")
-    lines += ["", row("part", "result", "passed", "failed", "skipped", "builds", "tests")]
-    lines += [row(name, one.verdict, *totals(one)) if one else row(name, "no result") for name, one in results.items()]
-    passed = sum(result.verdict == "passed" for result in finished.values())
-    lines.append(row("all", f"{passed} of {len(results)}", *totals(*finished.values())))
+def table(results: Mapping[Part, Result | None], inputs: Mapping[Part, str]) -> str:
+    """What went wrong in each part, and then one row for each. The last row adds up the results for these `inputs`."""
+    valid = {part: result for part, result in results.items() if result and result.inputs == inputs[part]}
+    lines = [f"{part.name}: {problem}" for part, result in valid.items() for problem in _problems(result)]
+    lines += ["", _row("part", "result", ["passed", "failed", "skipped", "builds", "tests", "budget"], "commit")]
+    for part, result in results.items():
+        if result is None:
+            lines.append(_row(part.name, "no result", [""] * 5 + [clock(60 * part.budget_minutes)]))
+        else:
+            verdict = result.verdict if part in valid else "outdated"
+            notes = [result.version, "overlapped" if result.overlapped else ""]
+            lines.append(_totals(part.name, verdict, [result], part.budget_minutes, *notes))
+    passed = sum(result.verdict == "passed" for result in valid.values())
+    budget_minutes = sum(part.budget_minutes for part in results)
+    lines.append(_totals("all", f"{passed} of {len(results)}", list(valid.values()), budget_minutes))
     return "\n".join(lines)
+
+
+def _problems(result: Result) -> list[str]:
+    problems = [*result.errors, *(f"failed {test}" for test in result.failed)]
+    problems += [f"skipped {test}" for test in result.skipped]
+    if len(problems) > FAILURES_SHOWN:
+        problems[FAILURES_SHOWN:] = [f"and {len(problems) - FAILURES_SHOWN} more"]
+    return problems
+
+
+def _totals(name: str, verdict: str, results: list[Result], budget_minutes: float, *notes: str) -> str:
+    test_seconds = sum(result.test_seconds for result in results)
+    numbers = [
+        sum(result.passed for result in results),
+        sum(len(result.failed) for result in results),
+        sum(len(result.skipped) for result in results),
+        clock(sum(result.build_seconds for result in results)),
+        clock(test_seconds),
+        clock(60 * budget_minutes),
+    ]
+    return _row(name, verdict, numbers, *notes, "OVER BUDGET" if test_seconds > 60 * budget_minutes else "")
+
+
+def _row(name: str, verdict: str, numbers: Sequence[object], *notes: str) -> str:
+    columns = "".join(f"{number:>8}" for number in numbers)
+    return "  ".join([f"{name:14}{verdict:10}{columns}", *filter(None, notes)])
 
 
 def clock(seconds: float) -> str:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import subprocess
+import sys
+import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from tests.soak import results, runner
-from tests.soak.__main__ import ROOT, main
-from tests.soak.parts import PARTS, Part, files_of
+from tests.soak import inputs, results, runner
+from tests.soak.__main__ import main
+from tests.soak.parts import Part
 from tests.soak.runner import Runner
 
 HEAD = """
@@ -20,7 +23,8 @@ def ran(name):
         print(name, file=file)
 """
 FILE_A = Path("tests", "test_a.py")
-FIRST, SECOND = BOTH = Part("first", ("",)), Part("second", ("b/",))
+FIRST, SECOND = BOTH = Part("first", ("",), 1), Part("second", ("b/",), 2, reads_manual=False)
+LANES = FIRST._replace(lane="waits"), SECOND._replace(lane="computes")
 
 
 class Project:
@@ -28,7 +32,7 @@ class Project:
         self.root = root
         (root / "tests/b").mkdir(parents=True)
         (root / ".gitignore").write_text("build/\n__pycache__/\n.pytest_cache/\n")
-        (root / "pytest.ini").write_text("[pytest]\nmarkers =\n soak\n alone\n")
+        (root / "pytest.ini").write_text("[pytest]\nmarkers =\n soak\n alone\n machine\n")
         self.write("b/test_b", "def test_b(): ran('b')")
         self.git("init")
         self.commit()
@@ -44,28 +48,24 @@ class Project:
     def write(self, name: str, tests: str) -> None:
         (self.root / f"tests/{name}.py").write_text(HEAD + tests + "\n")
 
-    def run(self, *chosen: Part, again: bool = False) -> tuple[bool, list[str]]:
+    def has_passed(self, part: Part, seconds: float = 0.0) -> None:
+        result = results.Result(inputs.checksums(BOTH, self.root)[part], "abc", passed=1, test_seconds=seconds)
+        result.save(Runner(self.root, BOTH).folder / f"{part.name}.json")
+
+    def run(self, *chosen: Part, **options: bool) -> tuple[bool, list[str]]:
         """Whether they have passed, and the tests that ran."""
         parts = {part.name: part for part in (*BOTH, *chosen)}
         soak, ran = Runner(self.root, list(parts.values())), self.root / "build/ran"
         ran.write_text("")
-        return soak.run(chosen, again=again), ran.read_text().split()
+        return soak.run(chosen, **options), ran.read_text().split()
 
 
 @pytest.fixture
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setattr(runner, "PYTEST", [*runner.PYTEST, "-p", "pytest_timeout"])
-    monkeypatch.setattr(runner, "STAGES", {name: options[:2] for name, options in runner.STAGES.items()})
+    monkeypatch.setattr(runner, "_parallel_options", lambda part: [])
     return Project(tmp_path)
-
-
-def test_each_file_is_in_one_part_and_each_prefix_is_used() -> None:
-    files = {part: files_of(part, PARTS, ROOT) for part in PARTS}
-    everything = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("tests/**/test_*.py"))
-    assert sorted(file for its in files.values() for file in its) == everything
-    for part in PARTS:
-        assert all(any(file.startswith(f"tests/{prefix}") for file in files[part]) for prefix in part.prefixes), part
 
 
 def test_every_test_has_a_timeout(pytestconfig: pytest.Config) -> None:
@@ -80,6 +80,7 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
         "@pytest.mark.timeout(0.2, func_only=True)\n"
         "def test_hangs(): pathlib.Path('build/fixed').exists() or time.sleep(60)\n"
         "def test_after(): ran('after')\n"
+        "@pytest.mark.machine\n"
         "@pytest.mark.alone\n"
         "def test_alone(): ran('alone')",
     )
@@ -93,6 +94,130 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     assert project.run(*BOTH) == (True, ["after", "alone"])
     assert project.run(*BOTH) == (True, [])
     assert project.run(SECOND, again=True) == (True, ["b"])
+
+
+def test_a_result_outlasts_commits_until_an_input_changes(project: Project, capsys) -> None:
+    commit = results.version(project.root)
+    assert project.run(SECOND) == (True, ["b"])
+    project.write("test_a", "# of another part")
+    project.commit()
+    assert project.run(SECOND) == (True, [])
+    assert capsys.readouterr().out.splitlines()[-2].endswith(commit)
+
+    project.write("helper", "# shared")
+    project.run()
+    second, total = capsys.readouterr().out.splitlines()[-2:]
+    assert second.split()[:2] == ["second", "outdated"]
+    assert "0 of 2" in total
+    assert project.run(SECOND) == (True, ["b"])
+
+
+@pytest.mark.parametrize(
+    ("folder", "name", "affected"),
+    [
+        ("", "unknown", "first second"),
+        ("product", "test_mode.py", "first second"),
+        ("product", "help.md", "first second"),
+        ("docs", "program.py", "first second"),
+        ("tests", "b/helper.py", "first second"),
+        ("tests", "b/test_data.json", "first second"),
+        ("tests", "b/test_borrowed.py", "first second"),
+        ("tests", "b/test_new.py", "second"),
+        ("tests", "test_new.py", "first"),
+        ("docs", "page.md", "first"),
+        ("", "README.md", "first"),
+        ("build", "output", ""),
+    ],
+)
+def test_each_change_of_a_file_affects_these_parts(project: Project, folder: str, name: str, affected: str) -> None:
+    parts = (FIRST._replace(also_runs=("b/test_borrowed",)), SECOND)
+    path = project.root / folder / name
+    path.parent.mkdir(exist_ok=True)
+    before = inputs.checksums(parts, project.root)
+    for change in (path.touch, lambda: path.write_text("edited"), lambda: path.chmod(0o755), path.unlink):
+        change()
+        after = inputs.checksums(parts, project.root)
+        assert [part.name for part in parts if before[part] != after[part]] == affected.split()
+        before = after
+
+
+def test_no_result_is_valid_for_another_interpreter_or_without_git(project: Project, monkeypatch) -> None:
+    before = inputs.checksums(BOTH, project.root)
+    monkeypatch.setattr(sys, "version", "another")
+    assert inputs.checksums(BOTH, project.root)[SECOND] != before[SECOND]
+    (project.root / ".git").rename(project.root / "history")
+    assert inputs.checksums(BOTH, project.root)[SECOND] != inputs.checksums(BOTH, project.root)[SECOND]
+
+
+def test_an_overrun_is_marked_and_fails_nothing(project: Project, capsys) -> None:
+    project.has_passed(FIRST, seconds=61)
+    project.has_passed(SECOND, seconds=120)
+    assert project.run(*BOTH) == (True, [])
+    assert [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()[-3:]] == [
+        "first passed 1 0 0 0:00 1:01 1:00 abc OVER BUDGET",
+        "second passed 1 0 0 0:00 2:00 2:00 abc",
+        "all 2 of 2 2 0 0 0:00 3:01 3:00 OVER BUDGET",
+    ]
+
+
+@pytest.mark.parametrize("overlap", [True, False])
+def test_only_untimed_stages_of_different_lanes_overlap(project: Project, monkeypatch, overlap: bool) -> None:
+    stages = {marks: stage for stage, marks in runner.STAGES.items()}
+    running = set()
+    moments = []
+
+    def execute(_: Runner, command: list[str], log: Path):
+        step = (log.stem, next((stages[word] for word in command if word in stages), "build"))
+        running.add(step)
+        moments.append(dict(running))
+        yield
+        running.remove(step)
+        return 0
+
+    monkeypatch.setattr(Runner, "_execute", execute)
+    monkeypatch.setattr(runner, "POLL_SECONDS", 0)
+    for name in ("test_a", "test_c", "test_d"):
+        project.write(name, "")
+    parts = [*LANES, Part("third", ("test_c",), 1), Part("fourth", ("test_d",), 1, lane="waits")]
+    project.run(*(part._replace(builds=("os:getpid",)) for part in parts), overlap=overlap)
+    assert len(moments) == len({step for moment in moments for step in moment.items()}) == 4 * len(parts)
+    shared = [moment for moment in moments if len(moment) > 1]
+    assert bool(shared) == overlap
+    for moment in shared:
+        assert moment.keys() in ({"first", "second"}, {"fourth", "second"})
+        assert set(moment.values()) <= {"parallel", "machine"}
+
+
+def test_a_machine_runs_beside_a_computation(project: Project, capsys) -> None:
+    meet = """
+@pytest.mark.timeout(120)
+def test_it():
+    ran('here')
+    while pathlib.Path('build/ran').read_text().count('here') < 2: time.sleep(0.01)"""
+    project.write("test_a", f"@pytest.mark.machine{meet}")
+    project.write("b/test_b", meet)
+    assert project.run(*LANES) == (True, ["here", "here"])
+    assert capsys.readouterr().out.count("  overlapped") == 2
+
+
+def test_an_interrupt_stops_both_lanes(project: Project, monkeypatch) -> None:
+    script = """case "$*" in *"not fuzz"*) exit; esac
+    echo $$ >> build/ran
+    exec sleep 600"""
+    pids = project.root / "build/ran"
+
+    def sleep(seconds: float) -> None:
+        if len(pids.read_text().split()) == 2:
+            raise KeyboardInterrupt
+        time.sleep(seconds)
+
+    monkeypatch.setattr(runner, "PYTEST", ["sh", "-c", script])
+    monkeypatch.setattr(runner, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
+    project.write("test_a", "")
+    with pytest.raises(KeyboardInterrupt) as _interrupt:  # its traceback keeps the lanes from being collected
+        project.run(*LANES)
+    assert not any(Path("/proc", pid).exists() for pid in pids.read_text().split())
+    assert not list(project.root.glob("build/soak/*.json"))
 
 
 def test_variables_that_change_what_is_tested_are_removed(project: Project, monkeypatch) -> None:
@@ -148,12 +273,12 @@ def test_an_interrupted_repetition_leaves_no_result(project: Project, monkeypatc
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
-    results.Result(passed=1).save(Runner(project.root, BOTH).folder / "second.json")
+    project.has_passed(SECOND)
     assert project.run(SECOND) == (True, [])
     monkeypatch.setattr(Runner, "_execute", interrupt)
     with pytest.raises(KeyboardInterrupt):
         project.run(SECOND, again=True)
-    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "no", "result"]
+    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "no", "result", "2:00"]
 
 
 @pytest.mark.parametrize("content", ["", "null", "{}", '{"passed": 1, "other": 2}'])
@@ -167,4 +292,4 @@ def test_an_unknown_part_is_refused_with_the_names(capsys) -> None:
     assert main(["--check", "Faults, members", ""]) == 0
     with pytest.raises(SystemExit):
         main(["fault"])
-    assert "there is no part 'fault'; the parts are units, simulation" in capsys.readouterr().err
+    assert "there is no part 'fault'; the parts are units, models" in capsys.readouterr().err

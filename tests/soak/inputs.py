@@ -1,0 +1,43 @@
+"""What the result of a part depends on.
+
+The inputs are the interpreter and every file that git does not ignore, with two exceptions: the test files of other
+parts, which no file may import (tests/test_layout.py), and the manual if the part declares that it reads none of it.
+So a new kind of file is an input of every part.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from tests.soak import results
+from tests.soak.parts import Part, files_of
+
+
+def checksums(parts: Sequence[Part], root: Path) -> dict[Part, str]:
+    """Of each part's inputs. Without git, each call gives new checksums, so no earlier result is trusted."""
+    files = {path.relative_to(root).as_posix(): _fingerprint(path) for path in results.sources(root)}
+    if not files:
+        return dict.fromkeys(parts, results.version(root))
+    owners = {file: part for part in parts for file in files_of(part, parts, root)}
+    interpreter = (sys.version, str(Path(sys.executable).resolve()))
+
+    def checksum(part: Part) -> str:
+        inputs = [(name, files[name]) for name in sorted(files) if _is_input(name, owners.get(name), part)]
+        return hashlib.sha256(repr((interpreter, inputs)).encode()).hexdigest()
+
+    return {part: checksum(part) for part in parts}
+
+
+def _is_input(name: str, owner: Part | None, part: Part) -> bool:
+    if owner is not None:
+        return owner == part or name.removeprefix("tests/").startswith(part.also_runs)
+    is_page = name.endswith(".md") and (name.startswith("docs/") or "/" not in name)
+    return part.reads_manual or not is_page
+
+
+def _fingerprint(path: Path) -> tuple[int, str]:
+    content = bytes(path.readlink()) if path.is_symlink() else path.read_bytes()
+    return path.lstat().st_mode, hashlib.sha256(content).hexdigest()
