@@ -33,10 +33,6 @@ os.environ["TEST_KVORUM_QUICK_BUILD"] = "1"  # see native/compile.py
 # With the real size, each new node writes 128 MiB of WAL files. `make soak` sets the variable to "".
 os.environ.setdefault("TEST_KVORUM_SEGMENT_BYTES", str(4 << 20))
 
-# These are for the contributor's own cluster: the tutorial exports one.
-for _name in [name for name in os.environ if name.startswith(("KVORUMCTL_", "ETCDCTL_"))]:
-    del os.environ[_name]
-
 # The usual soft limit of 1024 descriptors is too low for the floods of connections.
 _soft, _hard = resource.getrlimit(resource.RLIMIT_NOFILE)
 resource.setrlimit(resource.RLIMIT_NOFILE, (max(_soft, min(_hard, 16_384)), _hard))
@@ -158,7 +154,7 @@ def slowness() -> float:
 
 
 def environment(**more: str) -> dict[str, str]:
-    """The environment for a process under test: ours without KVORUM_* settings, which are for other nodes."""
+    """The environment for a process under test: ours without the tests' KVORUM_* switches, which are no settings."""
     return {name: text for name, text in os.environ.items() if not name.startswith("KVORUM_")} | more
 
 

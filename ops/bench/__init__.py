@@ -22,3 +22,7 @@ root.
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`
 and `security` are parts of `maintenance`, `nativenoise` of `noisy`, and `cores` and `broadcasts` of `everyday`.
 """
+
+from tests import shell_settings
+
+shell_settings.remove()

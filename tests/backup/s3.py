@@ -16,6 +16,7 @@ import pytest
 
 from tests.backup.fake_s3 import ACCESS_KEY, BUCKET, SECRET_KEY, FakeS3
 from tests.backup.seaweed import FaultyProxy, Seaweed
+from tests.shell_settings import NO_AWS_ACCOUNT
 
 
 def point_at(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
@@ -27,8 +28,7 @@ def point_at(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         "AWS_ENDPOINT_URL": endpoint,
         "AWS_ACCESS_KEY_ID": ACCESS_KEY,
         "AWS_SECRET_ACCESS_KEY": SECRET_KEY,
-        "AWS_EC2_METADATA_DISABLED": "true",
-        **dict.fromkeys(("AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE", "BOTO_CONFIG"), os.devnull),
+        **NO_AWS_ACCOUNT,
     }
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
