@@ -144,15 +144,6 @@ MARK = "TESTS_OF_KVORUM"
 os.environ[MARK] = str(os.getpid())  # all processes that are started from here inherit it
 
 
-SLOWNESS_MAX = 4
-
-
-def slowness() -> float:
-    """How many threads want each core now, from 1 to SLOWNESS_MAX. Tests multiply their timeouts by it. For a time that
-    kvorum promises, see tests/system/harness/promises.py."""
-    return min(max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0))), SLOWNESS_MAX)
-
-
 def environment(**more: str) -> dict[str, str]:
     """The environment for a process under test: ours without the tests' KVORUM_* switches, which are no settings."""
     return {name: text for name, text in os.environ.items() if not name.startswith("KVORUM_")} | more
@@ -205,6 +196,8 @@ def no_process_left_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     if not request.node.path.is_relative_to(Path(__file__).with_name("system")):
         yield
         return
+    from tests.timing import slowness  # pytest must be the first to import a plugin
+
     before = _pids()
     yield
     deadline = time.monotonic() + ENDING_SECONDS * slowness()

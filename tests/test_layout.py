@@ -433,7 +433,7 @@ def test_the_rule_for_sockets_finds(source: str, found: list[str]) -> None:
         ("from tests.raft import harness, test_log as log", ["tests.raft.test_log"]),
         ("def late():\n    import tests.raft.test_log", ["tests.raft.test_log"]),
         ("from .test_log import entries\nfrom . import test_core", ["test_log.entries", ".test_core"]),
-        ("import pytest\nfrom tests.conftest import slowness", []),
+        ("import pytest\nfrom tests.conftest import environment", []),
     ],
 )
 def test_the_rule_for_test_files_finds(source: str, found: list[str]) -> None:

@@ -15,8 +15,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tests.bindings.programs import DRIVERS, ROOT, require
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS, slowness
 
 Json = dict[str, Any]
 
@@ -65,7 +66,7 @@ class Pending(Future[Json]):
 
     def answer(self) -> Json:
         """Wait for the result. Raises Failed."""
-        return self.result((CALL_SECONDS + 10) * slowness())
+        return self.result(CALL_SECONDS + HANG_SECONDS)
 
     def failure(self) -> Failed:
         """Wait for the error that the command must end with."""

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import environment as clean_environment
-from tests.conftest import slowness
+from tests.timing import slowness
 
 ROOT = Path(__file__).parents[2]
 NODE, JAVA = ROOT / "bindings" / "node", ROOT / "bindings" / "java"

@@ -11,8 +11,9 @@ import pytest
 from kvorum import errors
 from tests.bindings.driver import Client, Connect, Failed, Handle, Json
 from tests.bindings.routes import Route
-from tests.conftest import PortBlock, slowness
+from tests.conftest import PortBlock
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import slowness
 
 
 def pair(key: bytes, value: bytes, create: int, mod: int, version: int, lease: int = 0) -> Json:

@@ -21,10 +21,9 @@ from tests.bindings.driver import Handle
 from tests.bindings.faults import await_other_leader, member
 from tests.bindings.locks import await_queue, is_held
 from tests.bindings.python_driver import grpc_only
-from tests.conftest import slowness
 from tests.support.relay import PIECE_BYTES, Relay
 from tests.system.harness.cluster import eventually
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, slowness
 
 pytestmark = pytest.mark.routes("grpc", "etcd")
 

@@ -18,9 +18,9 @@ import kvorum
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.faults import isolated, member
 from tests.bindings.locks import await_queue, is_held
-from tests.conftest import slowness
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import slowness
 
 TTL, LONG_TTL = 3, 600
 OPS = ("lock", "campaign")

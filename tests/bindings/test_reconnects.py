@@ -10,7 +10,6 @@ from tests.bindings.driver import Handle
 from tests.bindings.faults import member, network_of
 from tests.bindings.locks import await_queue, is_held
 from tests.bindings.programs import LANGUAGES
-from tests.conftest import slowness
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 from tests.timing import upper_bound
@@ -67,7 +66,7 @@ def test_c21_calls_watches_holders_and_waiters_leave_a_silent_member(route, clus
                 assert put.failure().kind == "ambiguous"
                 client("put", key=prefix + b"put", value=b"")
             watch.events(1), waiter.created.answer()
-            assert time.monotonic() - began < upper_bound((silence + 1) * slowness()), client.language
+            assert time.monotonic() - began < upper_bound(silence + 1, busy=True), client.language
     cluster.await_ready()
     in_doubt = 0 if route.is_native else len(puts)
     assert len(clients) <= other("get", key=prefix + b"put")["pairs"][0]["version"] <= len(clients) + in_doubt
@@ -143,4 +142,4 @@ def test_c22_a_client_behind_a_balancer_reconnects_to_it_first(connect, tmp_path
             time.sleep(0.5)
         began = time.monotonic()
         all_work()
-        assert time.monotonic() - began < upper_bound(2 * slowness())
+        assert time.monotonic() - began < upper_bound(2, busy=True)

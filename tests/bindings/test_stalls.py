@@ -9,7 +9,6 @@ from cluster.cli import local
 from tests.bindings.driver import Handle
 from tests.bindings.locks import is_held
 from tests.bindings.programs import LANGUAGES
-from tests.conftest import slowness
 from tests.support.stalling_relay import DIRECTIONS, StallingRelay
 from tests.system.harness.cluster import Cluster
 from tests.timing import upper_bound
@@ -36,7 +35,7 @@ def relays(tmp_path):
 def assert_within(seconds, began, what):
     elapsed = time.monotonic() - began
     print(f"{what}: {elapsed:.1f} s")
-    assert elapsed < upper_bound(seconds * slowness()), what
+    assert elapsed < upper_bound(seconds, busy=True), what
 
 
 def versions(watch, count):

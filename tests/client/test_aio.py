@@ -15,15 +15,9 @@ import kvorum.aio
 from kvorum import errors
 from kvorum.txn import get, put, value
 from tests.client.fake import FakeNode, Store
-from tests.timing import HANG_SECONDS, upper_bound
+from tests.timing import HANG_SECONDS, eventually_async, upper_bound
 
 Start = Callable[..., FakeNode]
-
-
-async def until(holds: Callable[[], object]) -> None:
-    async with asyncio.timeout(HANG_SECONDS):
-        while not holds():
-            await asyncio.sleep(0.005)
 
 
 def test_the_methods_are_those_of_the_synchronous_client(node: FakeNode) -> None:
@@ -98,7 +92,7 @@ def test_a_client_switches_to_another_node(start: Start) -> None:
         async with kvorum.aio.client([first.address, second.address], spread=False) as client:
             write = asyncio.create_task(client.put("k", "v"))
             read = asyncio.create_task(client.get("k"))
-            await until(lambda: sum(map(len, first.batches)) >= 2)
+            await eventually_async(lambda: sum(map(len, first.batches)) >= 2)
             first.close()
             with pytest.raises(errors.ConnectionLost):
                 await write
@@ -114,7 +108,7 @@ def test_a_cancelled_task_leaves_the_client_usable(start: Start) -> None:
     async def main() -> None:
         async with kvorum.aio.client(node.address) as client:
             write = asyncio.create_task(client.put("k", "v"))
-            await until(lambda: ignored)
+            await eventually_async(lambda: ignored)
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(write, 0.01)
             node.handle = node.store
@@ -133,7 +127,7 @@ def test_an_idle_client_notices_a_lost_connection(start: Start) -> None:
             await client.put("k", "1")
             connection = client._channel.current
             first.close()
-            await until(lambda: client._channel.current is not connection)
+            await eventually_async(lambda: client._channel.current is not connection)
             await client.put("k", "2")
         assert len(second.batches) == 1
 

@@ -414,7 +414,7 @@ def test_more_watches_than_the_limit_on_streams(peer, client):
     with pytest.raises(errors.Refused, match="denied"):
         client.watch("denied")
     watches.pop(b"b")[1]()
-    eventually(lambda: len(server.keys) == 2, HANG_SECONDS, "the cancellation")
+    eventually(lambda: len(server.keys) == 2, what="the cancellation")
     changes = {id: {"kv": {"key": key, "mod_revision": 2}} for id, key in server.keys.items()}
     server.send(*(pb.WatchResponse(watch_id=id, events=[event]) for id, event in changes.items()))
     assert [next(events).key for events, _ in watches.values()] == [b"a", b"c"]
@@ -425,7 +425,7 @@ def test_a_watch_that_is_too_large_ends_no_other(peer, client):
     events, _ = client.watch("a")
     with pytest.raises(errors.RequestTooLarge):
         client.watch("huge")
-    eventually(lambda: 1 in server.keys, HANG_SECONDS, "the resumed watch")
+    eventually(lambda: 1 in server.keys, what="the resumed watch")
     server.send(pb.WatchResponse(watch_id=1, events=[{"kv": {"key": b"a", "mod_revision": 2}}]))
     assert next(events).key == b"a"
 
@@ -452,7 +452,7 @@ def test_a_new_watch_gets_no_progress_that_was_requested_before_it(peer):
         exchange(socket, *create(1))
         exchange(socket, progress(1), *create(2))
         socket.send(wire.encode(*progress(2)))
-        eventually(lambda: server.progress_requests == 2, HANG_SECONDS, "both requests")
+        eventually(lambda: server.progress_requests == 2, what="both requests")
         server.send(*(pb.WatchResponse(watch_id=-1, header={"revision": revision}) for revision in (1, 2)))
         records = exchange(socket), exchange(socket)
     revisions = {record.id: pb.WatchResponse.FromString(record.payload).header.revision for record in records}

@@ -72,11 +72,11 @@ def test_progress_that_overtakes_events_on_an_old_etcd_makes_no_watch_skip_them(
     peer.on_hello = lambda request: request.headers(GRPC | {"grpc-status": "12"}, last=True)
     client.add_watch_callback("a", responses.append, start_revision=2)
     client.request_progress()
-    assert eventually(lambda: responses, HANG_SECONDS, "the progress")[0].revision == 6
+    assert eventually(lambda: responses, what="the progress")[0].revision == 6
     link = next(request.link for request in peer.requests if request.method == "Watch")
     with link.acting():
         link.hang_up()
-    eventually(lambda: len(starts) == 2, HANG_SECONDS, "the resumed watch")
+    eventually(lambda: len(starts) == 2, what="the resumed watch")
     assert starts == [2, 2]
 
 
@@ -97,13 +97,13 @@ def test_dropped_requests_do_not_delay_the_progress_of_a_later_watch(peer, clien
     peer.script = serve
     behind = client.add_watch_callback("behind", lambda _: None)
     client.request_progress()
-    eventually(lambda: requests, HANG_SECONDS, "the dropped request")
+    eventually(lambda: requests, what="the dropped request")
     client.add_watch_callback("later", responses.append, start_revision=start_revision)
     client.cancel_watch(behind)
-    eventually(lambda: cancelled, HANG_SECONDS, "the cancellation")
+    eventually(lambda: cancelled, what="the cancellation")
     count = len(requests)
     client.request_progress()
-    eventually(lambda: len(requests) > count + 1, HANG_SECONDS, "the program's request and a routine one")
+    eventually(lambda: len(requests) > count + 1, what="the program's request and a routine one")
     with requests[-1].link.acting():
         requests[-1].send(pb.WatchResponse(watch_id=-1, header={"revision": revision}))
-    assert eventually(lambda: responses, HANG_SECONDS, "the progress")[0].revision == revision
+    assert eventually(lambda: responses, what="the progress")[0].revision == revision

@@ -16,9 +16,8 @@ from kvorum._lookup import NotFound, look_up
 from kvorum.core.channel import Channel
 from tests.client.client_port import EtcdPort, Handler, client_port
 from tests.client.fake import FakeNode
-from tests.conftest import slowness
 from tests.system.harness.cluster import eventually
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, slowness
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import os
 import random
 import shutil
 import time
-from collections.abc import Callable
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -20,7 +19,7 @@ from cluster.ipc.client_keys import ClientKeys, SubscriberKeys
 from cluster.ipc.subscriber_limit import SubscriberLimit
 from cluster.runtime.metrics import WatchMetrics
 from tests.conftest import PortBlock
-from tests.timing import HANG_SECONDS
+from tests.timing import eventually
 
 
 class Directory:
@@ -183,14 +182,11 @@ def test_who_may_not_subscribe_is_logged_and_counted(
     limit = SubscriberLimit(socket, 100, metrics.refused_connections)
     told = ""
 
-    def until(done: Callable[[], object]) -> None:
+    def tick() -> None:
         nonlocal told
-        deadline = time.monotonic() + HANG_SECONDS
-        while not done():
-            assert time.monotonic() < deadline, told
-            guard.tick(limit.tick())
-            told += capfd.readouterr().err
-            time.sleep(0.01)
+        guard.tick(limit.tick())
+        told += capfd.readouterr().err
+        time.sleep(0.01)
 
     def subscriber(name: str = "") -> zmq.Socket[bytes]:
         made = context.socket(zmq.SUB)
@@ -203,12 +199,12 @@ def test_who_may_not_subscribe_is_logged_and_counted(
         return made
 
     ada = subscriber("ada")
-    until(lambda: socket.poll(0))
+    eventually(lambda: socket.poll(0), step=tick)
     assert socket.recv() == b"\1topic"
     directory.make("eve")
     for refused, reason in ("eve", "127.0.0.1: its key is not allowed"), ("", "a client does not use CURVE"):
         stranger = subscriber(refused)
-        until(lambda reason=reason: f"port for broadcasts: {reason}" in told)
+        eventually(lambda reason=reason: f"port for broadcasts: {reason}" in told, what=reason, step=tick)
         stranger.close()
     assert metrics.value(str(directory.root / "board"), "kvorum_watch_refused_connections_total") >= 2
     ada.close()

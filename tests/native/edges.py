@@ -23,6 +23,7 @@ import h2.settings
 
 from native import edge
 from native.edge import Batch, Edge, Event, Limits, Method, record
+from tests.timing import eventually
 
 ECHO, TELL, CHAT, POUR, HELD, SILENT, TOPIC, ASK = 1, 2, 3, 4, 5, 6, 7, 8
 METHODS = [
@@ -37,7 +38,7 @@ METHODS = [
 ]
 DEFAULT = Limits()
 WAIT = 60.0
-"""Seconds until a test gives up; far more than anything takes."""
+"""Seconds until a test gives up. With HANG_SECONDS, the default `assembly_ms` could end a wait and hide a fault."""
 CALM, PROTOCOL_ERROR = 11, 1
 """ENHANCE_YOUR_CALM and PROTOCOL_ERROR of RFC 9113, 7."""
 
@@ -204,10 +205,7 @@ class Service:
 
     def until(self, holds: Callable[[Answering], Any]) -> None:
         """Wait until it is so."""
-        end = time.monotonic() + WAIT
-        while not self.call(lambda _: holds(self.answering)):
-            assert time.monotonic() < end, "it never came to be so"
-            time.sleep(0.005)
+        eventually(lambda: self.call(lambda _: holds(self.answering)), timeout=WAIT)
 
     def fan_out(self, payload: bytes, suffixes: list[bytes]) -> int:
         def send(to: Edge) -> int:
@@ -291,11 +289,11 @@ class Peer:
         self.send(self.h2.data_to_send())
 
     def until(self, holds: Callable[[], Any]) -> None:
-        end = time.monotonic() + WAIT
-        while not holds():
-            assert time.monotonic() < end, self.seen
+        def step() -> None:
             self.flush()
             self.turn()
+
+        eventually(holds, what=("an event after", self.seen), timeout=WAIT, step=step, tolerated=())
 
     def of(self, kind: type[Any], stream: int | None = None) -> list[Any]:
         """The events of a kind, of one stream."""

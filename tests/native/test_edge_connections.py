@@ -24,6 +24,7 @@ from native import edge
 from native.edge import Edge, Limits
 from tests.support.children import Child
 from tests.support.talks import is_closed
+from tests.timing import eventually
 
 from .edges import CALM, SILENT, WAIT, Answering, Peer, closed_for, frame, framed, listen, others_are_served, stepped
 
@@ -61,14 +62,14 @@ def test_over_the_limit_an_idle_connection_makes_room() -> None:
         busy.message(call, b"0", end=False)
         busy.until(lambda: busy.of(h2.events.DataReceived, call))
         clients = [socket.create_connection(("127.0.0.1", port)) for _ in range(4)]
-        wait_until(to, answering, lambda: to.stats()["connections"] == 5)
+        poll_until(to, answering, lambda: to.stats()["connections"] == 5)
 
         early = socket.create_connection(("127.0.0.1", port))
-        wait_until(to, answering, lambda: to.stats()["refused"] == 1)
+        poll_until(to, answering, lambda: to.stats()["refused"] == 1)
         assert ended(early), "nobody has been silent for a second yet"
         time.sleep(IDLE_SECONDS)
         late = [socket.create_connection(("127.0.0.1", port)) for _ in range(3)]
-        wait_until(to, answering, lambda: sum(map(ended, clients)) == 3)
+        poll_until(to, answering, lambda: sum(map(ended, clients)) == 3)
         assert to.stats()["connections"] == 5
         assert not any(map(ended, late))
         busy.message(call, b"1", end=False)
@@ -125,18 +126,18 @@ def test_an_http1_connection_makes_room_only_when_it_waits_for_a_request() -> No
         def heard() -> dict[str, int]:
             return {text.decode(): event[0] for event, text, _ in answering.events if event[5] == edge.BYTES}
 
-        wait_until(to, answering, lambda: len(heard()) == 4)
+        poll_until(to, answering, lambda: len(heard()) == 4)
         ids = heard()
         to.deliver(edge.record(edge.IDLE, ids["asks again"], status=1) + edge.record(edge.IDLE, ids["waits"], status=1))
         clients["asks again"].sendall(b"more")
-        wait_until(to, answering, lambda: "more" in heard())
+        poll_until(to, answering, lambda: "more" in heard())
         to.deliver(edge.record(edge.IDLE, ids["asks again"], status=1))  # about the first
         time.sleep(IDLE_SECONDS)
         with (
             socket.create_connection(("127.0.0.1", port)) as late,
             socket.create_connection(("127.0.0.1", port)) as last,
         ):
-            wait_until(to, answering, lambda: to.stats()["refused"] == 1)
+            poll_until(to, answering, lambda: to.stats()["refused"] == 1)
             assert [name for name in names if is_closed(clients[name])] == ["waits"]
             assert not ended(late)
             assert ended(last)
@@ -153,7 +154,7 @@ def test_who_has_most_connections_makes_room_for_others() -> None:
             made = socket.create_connection(("127.0.0.1", port), source_address=(address, 0))
             made.sendall(b"GET")
             before = to.stats()
-            wait_until(
+            poll_until(
                 to, answering, lambda: sum(to.stats()[name] - before[name] for name in ("accepted", "refused")) > 0
             )
             return made
@@ -188,7 +189,7 @@ def test_an_answer_that_is_still_being_sent_is_not_cut_off(size: int) -> None:
                 answering(to.poll(0.01))  # nobody reads
             time.sleep(IDLE_SECONDS)
             with socket.create_connection(("127.0.0.1", port)) as other:
-                wait_until(to, answering, lambda: to.stats()["refused"] == 1)
+                poll_until(to, answering, lambda: to.stats()["refused"] == 1)
                 assert ended(other)
             received = 0
             slow.settimeout(0.01)
@@ -200,11 +201,8 @@ def test_an_answer_that_is_still_being_sent_is_not_cut_off(size: int) -> None:
                     received += len(chunk)
 
 
-def wait_until(to: Edge, answering: Answering, holds: Callable[[], bool]) -> None:
-    end = time.monotonic() + WAIT
-    while not holds():
-        assert time.monotonic() < end
-        answering(to.poll(0.01))
+def poll_until(to: Edge, answering: Answering, holds: Callable[[], bool]) -> None:
+    eventually(holds, timeout=WAIT, step=lambda: answering(to.poll(0.01)), tolerated=())
 
 
 def ended(client: socket.socket) -> bool:

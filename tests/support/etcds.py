@@ -23,8 +23,6 @@ from typing import NamedTuple
 from tests.conftest import OUTLIVING, PortBlock, environment
 from tests.system.harness.cluster import eventually
 
-READY_SECONDS = 60.0
-
 
 class Etcd(NamedTuple):
     """A running cluster."""
@@ -92,7 +90,7 @@ def etcd(
             OUTLIVING.add(running[-1].pid)
         try:
             for page in ready:
-                eventually(lambda page=page: _healthy(page), READY_SECONDS, f"etcd's {page} healthy")
+                eventually(lambda page=page: _healthy(page), what=f"etcd's {page} healthy")
         except BaseException:
             for name in names:
                 print(f"--- the log of etcd's {name}\n{(home / f'{name}.log').read_text(errors='replace')[-4000:]}")

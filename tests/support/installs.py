@@ -9,10 +9,10 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from tests.conftest import slowness
 from tests.system.harness.cluster import ROOT
+from tests.timing import HANG_SECONDS
 
-SECONDS = 240.0
+SECONDS = 8 * HANG_SECONDS
 
 
 @contextlib.contextmanager
@@ -43,6 +43,6 @@ def python_with(name: str, needs: list[str]) -> str:
         subprocess.run([sys.executable, "-m", "venv", "--clear", "--without-pip", home / "venv"], check=True)
         ours = [sys.executable, "-m", "pip", "--python", home / "venv" / "bin" / "python"]
         pip = [*ours, "install", "--quiet", "--disable-pip-version-check", "--no-compile"]
-        subprocess.run([*pip, *needs], check=True, timeout=SECONDS * slowness())
+        subprocess.run([*pip, *needs], check=True, timeout=SECONDS)
 
     return str(kept(name, repr(needs), install) / "venv" / "bin" / "python")

@@ -18,7 +18,6 @@ from tests import skips
 from tests.conftest import PortBlock
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import ROOT, eventually
-from tests.timing import HANG_SECONDS
 
 
 class Proxy:
@@ -45,7 +44,7 @@ class Proxy:
             self._process.send_signal(self._reload_signal)
             return False
 
-        eventually(has_reloaded, HANG_SECONDS, "the proxy's reload")
+        eventually(has_reloaded, what="the proxy's reload")
 
 
 @contextmanager
@@ -99,7 +98,7 @@ def _running(command: list[str], directory: Path, ports: PortBlock, reload_signa
     with (directory / "proxy.log").open("w") as log, subprocess.Popen(command, stderr=log) as process:
         try:
             proxy = Proxy(process, ports.base, reload_signal)
-            eventually(lambda: proxy.workers() and _listens(ports.base), HANG_SECONDS, "the proxy's start")
+            eventually(lambda: proxy.workers() and _listens(ports.base), what="the proxy's start")
             yield proxy
         finally:
             process.terminate()

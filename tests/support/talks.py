@@ -4,7 +4,6 @@ hand."""
 from __future__ import annotations
 
 import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -13,7 +12,7 @@ import zmq
 
 from native.poller import Dealer, Poller, Router
 from tests.support.zmtp import GREETING, ready
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, eventually
 
 Context = zmq.Context[zmq.Socket[bytes]]
 
@@ -102,11 +101,7 @@ class Lone:
 
 def until(done: Callable[[], object], *ends: Lone) -> None:
     """Let them go on until it is so."""
-    deadline = time.monotonic() + LONG / 1000
-    while not done():
-        assert time.monotonic() < deadline, "nothing more happens"
-        for end in ends:
-            end.turn(1)
+    eventually(done, step=lambda: [end.turn(1) for end in ends], tolerated=())
 
 
 class Place(NamedTuple):

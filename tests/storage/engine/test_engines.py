@@ -18,6 +18,7 @@ from storage.engine.rocks import NotOurStore, RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
 from storage.sizes.memory import SIZES
 from tests.support.memory_engine import LossyEngine
+from tests.timing import eventually
 
 
 def written(engine: Engine, *pairs: tuple[bytes, bytes | None]) -> None:
@@ -126,12 +127,9 @@ def test_a_defragmentation_gives_space_back_and_changes_nothing(engine: Engine) 
     assert before > 4_000_000 or not isinstance(engine, RocksEngine)
 
 
-def until(engine: Engine, mark: int) -> None:
-    deadline = time.monotonic() + 30
-    while engine.flushed() < mark:
-        assert time.monotonic() < deadline
-        if isinstance(engine, LossyEngine):
-            engine.finish_flush()
+def await_flush(engine: Engine, mark: int) -> None:
+    step = engine.finish_flush if isinstance(engine, LossyEngine) else None
+    eventually(lambda: engine.flushed() >= mark, step=step, tolerated=())
 
 
 def test_marks_of_flushes_arrive_in_order(engine: Engine) -> None:
@@ -141,7 +139,7 @@ def test_marks_of_flushes_arrive_in_order(engine: Engine) -> None:
         written(engine, (b"k", b"%d" % mark))
         engine.begin_flush(mark)
         assert engine.flushed() <= mark
-    until(engine, 19)
+    await_flush(engine, 19)
     assert engine.flushed() == 19
 
 
@@ -152,7 +150,7 @@ def test_what_was_flushed_is_there_after_reopening(tmp_path: Path) -> None:
     engine = RocksEngine(tmp_path / "s")
     written(engine, (b"a", b"1"))
     engine.begin_flush(1)
-    until(engine, 1)
+    await_flush(engine, 1)
     engine.close()
     engine = RocksEngine(tmp_path / "s")
     assert all_of(engine) == [(b"a", b"1")]
@@ -277,7 +275,7 @@ def test_a_failed_flush_is_final(tmp_path: Path) -> None:
     engine._flusher._db = Broken()  # type: ignore[assignment]
     engine.begin_flush(1)
     with pytest.raises(OSError, match="no space"):
-        until(engine, 1)
+        await_flush(engine, 1)
     engine._flusher._db = engine._db
     engine.begin_flush(2)
     with pytest.raises(OSError, match="no space"):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import os
 import random
-import time
 from collections.abc import Callable
 from contextlib import closing, suppress
 from pathlib import Path
@@ -20,6 +19,7 @@ from storage.snapshot import damage, replacement
 from storage.snapshot.damage import Note
 from tests.storage.harms import HARMS, flip
 from tests.system.harness.disk import fill, small_disk
+from tests.timing import eventually
 
 KEYS = [b"k%03d" % number for number in range(200)]
 
@@ -61,22 +61,15 @@ def flip_a_row(store: Path) -> Path:
     return path
 
 
-def wait_for(done: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not done():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)
-
-
 def defragment(engine: RocksEngine) -> None:
     engine.begin_defragment()
-    wait_for(engine.defragmented)
+    eventually(engine.defragmented, tolerated=())
 
 
 def compact_automatically(engine: RocksEngine) -> None:
     for applied in range(3, 9):  # the eighth table starts a compaction
         write(engine, applied, [KEYS[0], KEYS[-1]])
-    wait_for(engine.check)
+    eventually(engine.check, tolerated=())
 
 
 READS: dict[str, Callable[[RocksEngine], object]] = {
@@ -215,7 +208,7 @@ def test_automatic_compactions_wait_for_space(tmp_path: Path) -> None:
             write(engine, applied, [KEYS[0], KEYS[-1]])
         assert len(engine.tables()) == 40
         engine.fit_compactions(100 << 20)
-        wait_for(lambda: len(engine.tables()) < 8)
+        eventually(lambda: len(engine.tables()) < 8, tolerated=())
 
 
 @pytest.mark.integration

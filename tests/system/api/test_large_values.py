@@ -8,8 +8,8 @@ import grpc
 import pytest
 
 from kvorum import etcd_pb2 as pb
-from tests.conftest import slowness
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 OPTIONS = [("grpc.max_send_message_length", -1), ("grpc.max_receive_message_length", -1)]
 
@@ -17,7 +17,7 @@ OPTIONS = [("grpc.max_send_message_length", -1), ("grpc.max_receive_message_leng
 @pytest.mark.soak
 def test_a_value_of_forty_mebibytes_reaches_all_members(tmp_path: Path) -> None:
     """As in etcd, a request may take 5 s and two election timeouts."""
-    timeout = 30 * slowness()
+    timeout = HANG_SECONDS
     settings = {"max-request-bytes": str(46 << 20), "election-timeout": "5000"}
     with Cluster(tmp_path, settings=settings) as cluster:
         for node in range(3):

@@ -15,8 +15,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.harness.cluster import ELECTION_MS, Cluster, eventually
 from tests.system.harness.lease_holders import FaultClock, LeaseHolder
-from tests.system.harness.promises import LEASE_LATE_SECONDS, allowed
+from tests.system.harness.promises import LEASE_LATE_SECONDS
 from tests.system.harness.verdict import retry
+from tests.timing import upper_bound
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +67,7 @@ def test_keys_are_deleted_soon_after_their_lease_has_ended_and_not_before(client
     lease = client.lease_grant(2)
     answered = time.monotonic()
     client.put("dies", "v", lease=lease.ID)
-    eventually(lambda: gone(client, "dies"), 60.0, "the end of the lease")
+    eventually(lambda: gone(client, "dies"), what="the end of the lease")
     ended = time.monotonic()
     assert ended - asked >= lease.TTL
     assert ended - answered < lease.TTL + 30, "late, even for a machine that stands still now and then"
@@ -116,8 +117,8 @@ def test_no_lease_is_lost_or_stays_after_the_leader_has_died(trio: Cluster, proc
             trio.kill(leader, process)
         retry(lambda: client.put("serves", "v"), 60.0)
         led = time.monotonic()
-        eventually(lambda: gone(client, "left"), 60.0, "the end of the lease")
-        assert time.monotonic() - led < left.TTL + allowed(LEASE_LATE_SECONDS)
+        eventually(lambda: gone(client, "left"), what="the end of the lease")
+        assert time.monotonic() - led < left.TTL + upper_bound(LEASE_LATE_SECONDS, busy=True)
         assert not gone(client, "kept"), "its owner has renewed it all the time"
         assert not kept.lost
         kept.revoke()
@@ -186,7 +187,7 @@ def test_leases_keep_their_time_while_leaders_are_killed_and_paused(trio: Cluste
         assert len(terms) > 3, "hardly a leader was lost"
         assert sum(holder.ended for holder in holders) > 20
         assert sum(holder.renewed for holder in holders) > 100
-        eventually(lambda: not [id for id in client.leases() if id not in before], 60.0, "the end of all leases")
+        eventually(lambda: not [id for id in client.leases() if id not in before], what="the end of all leases")
 
 
 def renew(client: kvorum.Client, id: int) -> None:
@@ -274,5 +275,5 @@ def test_many_leases_that_end_together_do_not_delay_other_requests(trio: Cluster
     for call in puts:
         client.wait(call)
         assert call.error is None
-    eventually(lambda: client.get_prefix_response("many/", count_only=True).count == 0, 60.0, "the end of them all")
+    eventually(lambda: client.get_prefix_response("many/", count_only=True).count == 0, what="the end of them all")
     assert not [id for id in client.leases() if 10_000 <= id < 11_000]

@@ -424,7 +424,7 @@ def test_one_holder_at_a_time_although_some_clients_give_up(three: list[Client])
     entered = 0
     left = {number: call for number, call in enumerate(calls) if number % 3 != 1}
     while left:
-        done = eventually(lambda: [number for number, call in left.items() if call.done()], SECONDS, "a turn")
+        done = eventually(lambda: [number for number, call in left.items() if call.done()], what="a turn")
         (number,) = done
         key = left.pop(number).result().key
         entered += 1

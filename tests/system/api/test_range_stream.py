@@ -239,13 +239,13 @@ def test_the_node_drops_the_stream_of_a_reader_that_stops(cluster: Cluster) -> N
         time.sleep(1)
         client.get("big/00000")  # takes the parts that have arrived
         assert client.inflight == 0
-        eventually(lambda: cluster.metric(0, STREAMS) == 3, 20.0)
+        eventually(lambda: cluster.metric(0, STREAMS) == 3)
         one.close()  # type: ignore[attr-defined]
         del other, each
         gc.collect()
-        eventually(lambda: cluster.metric(0, STREAMS) == 1, 20.0)
+        eventually(lambda: cluster.metric(0, STREAMS) == 1, promised=20.0)
         assert len(list(slow)) == KEYS - 1
-        eventually(lambda: cluster.metric(0, STREAMS) == 0, 20.0)
+        eventually(lambda: cluster.metric(0, STREAMS) == 0, promised=20.0)
 
 
 def test_the_asyncio_client_reads_it_too(cluster: Cluster) -> None:
@@ -283,7 +283,9 @@ def test_the_stream_of_a_disconnected_client_ends(cluster: Cluster, channel: grp
     call = channel.unary_stream(PATH)(ALL.SerializeToString())
     next(call)
     call.cancel()
-    eventually(lambda: cluster.metric(0, 'kvorum_gateway_streams{process="gateway"}') == 0, 20.0, "forgotten")
+    eventually(
+        lambda: cluster.metric(0, 'kvorum_gateway_streams{process="gateway"}') == 0, promised=20.0, what="forgotten"
+    )
 
 
 def test_when_apply_dies_its_streams_end_and_new_ones_are_served(cluster: Cluster, channel: grpc.Channel) -> None:
@@ -298,5 +300,5 @@ def test_when_apply_dies_its_streams_end_and_new_ones_are_served(cluster: Cluste
     with pytest.raises(errors.Unavailable, match="the stream of the range ended early"), client:
         list(pairs)
     assert lost.value.code() is grpc.StatusCode.UNAVAILABLE
-    eventually(lambda: cluster.healthy(0), 40.0)
+    eventually(lambda: cluster.healthy(0))
     assert len(whole(list(stream(channel, ALL))).kvs) == KEYS

@@ -275,7 +275,7 @@ def test_the_nospace_alarm_refuses_writes_until_it_is_disarmed(
             cluster.start(node, wait=False)
         at.close()
         at = Gate(cluster, 0)
-        eventually(lambda: at.told(Range(key=b"fill0")) == DONE, 60.0, "ready again")
+        eventually(lambda: at.told(Range(key=b"fill0")) == DONE, what="ready again")
         assert listed(at) == stands
         assert at.told(Put(key=b"a")) == NO_ROOM, "also when there is room"
         for of, kind in stands:
@@ -346,7 +346,7 @@ def test_the_corrupt_alarm_refuses_writes_until_it_is_disarmed(
         assert at.revision() == before, "nor has the lease ended"
         assert at.told(Alarm(action=Alarm.DEACTIVATE, memberID=7, alarm=pb.CORRUPT)) == DONE
         assert at.told(Put(key=b"a")) == DONE
-        eventually(lambda: not at.answer(Range(key=b"leased")).kvs, 40.0, "the end of the lease")
+        eventually(lambda: not at.answer(Range(key=b"leased")).kvs, what="the end of the lease")
         at.close()
 
 
@@ -392,5 +392,5 @@ def test_without_a_quorum_every_write_gets_an_error(pair: Cluster) -> None:
     status, payload = at.ask(Method.RANGE, Range(key=b"a", serializable=True).SerializeToString())
     assert (status, pb.RangeResponse.FromString(payload).kvs[0].value) == (0, b"before")
     pair.resume()
-    eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, 20.0, "service")
+    eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, promised=20.0, what="service")
     at.close()

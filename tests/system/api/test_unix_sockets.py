@@ -70,8 +70,8 @@ def test_the_socket_is_served_again_after_its_process_was_killed(place: Place) -
     """The old socket file was left behind."""
     before = place.cluster.pid(0, "gateway")
     place.cluster.kill(0, "gateway")
-    eventually(lambda: place.cluster.pid(0, "gateway") not in (0, before), 20.0)
-    eventually(lambda: place.plain.is_socket(), 20.0)
+    eventually(lambda: place.cluster.pid(0, "gateway") not in (0, before))
+    eventually(lambda: place.plain.is_socket())
     put = ["put", "k", "again", "--dial-timeout=20s", "--command-timeout=20s"]
     assert etcdctl(f"unix://{place.plain}", *put, check=True).out == "OK\n"
 

@@ -220,7 +220,7 @@ def test_candidates_of_both_clients(cluster: Cluster, sync: kvorum.Client) -> No
 
         async def was_seen(value: bytes) -> None:
             """The observer may miss a value that was replaced before it looked."""
-            await asyncio.to_thread(eventually, lambda: value in seen, WAIT)
+            await asyncio.to_thread(eventually, lambda: value in seen)
 
         observer = asyncio.create_task(watch())
         first = recipes.Election(sync, "elections/mixed", ttl=10)
@@ -435,7 +435,7 @@ def test_an_instance_is_listed_while_it_lives(cluster: Cluster, sync: kvorum.Cli
                     _, meta = await clients[0].get(instance.key)
                     gone = await clients[0].revoke_lease(meta.lease_id)  # as after a long interruption of the network
                     assert await view.wait(gone.header.revision, WAIT)
-                await asyncio.to_thread(eventually, lambda: sync_mail.instances() == both, WAIT, "registered again")
+                await asyncio.to_thread(eventually, lambda: sync_mail.instances() == both, what="registered again")
         assert not await mail.instances()
         assert not await clients[0].leases()
 

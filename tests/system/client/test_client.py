@@ -83,7 +83,7 @@ class Writer:
     def more(self, count: int = 20) -> None:
         """Wait until `count` more writes are acknowledged."""
         enough = len(self.acknowledged) + count
-        eventually(lambda: len(self.acknowledged) >= enough, 20, "the next acknowledged put")
+        eventually(lambda: len(self.acknowledged) >= enough, promised=20, what="the next acknowledged put")
 
     def judge(self, client: kvorum.Client, seen: list[Event]) -> None:
         """Compare the results with the store and with a watch from the beginning."""
@@ -91,7 +91,7 @@ class Writer:
         assert self.acknowledged <= stored
         assert stored.isdisjoint(self.refuted)
         assert stored <= self.acknowledged | self.ambiguous
-        eventually(lambda: {int(event.value) for event in seen} >= stored, 10, "the watch at the head")
+        eventually(lambda: {int(event.value) for event in seen} >= stored, promised=10, what="the watch at the head")
         numbers = [int(event.value) for event in seen]
         assert sorted(numbers) == sorted(stored), "an event came twice, or one that never was"
         revisions = [event.mod_revision for event in seen]
@@ -228,7 +228,7 @@ def test_results_are_right_when_a_process_of_the_node_is_killed(
             for node in range(3):
                 cluster.kill(node, process)
                 writer.more()
-                eventually(lambda node=node: cluster.healthy(node), 20, f"node {node} healthy")
+                eventually(lambda node=node: cluster.healthy(node), what=f"node {node} healthy")
         writer.judge(client, seen)
 
 
@@ -337,7 +337,7 @@ def test_a_user_goes_on_when_its_tokens_have_ended(cluster: Cluster, root: kvoru
         ada.put("ada/k", "1", lease=lease)
         root.change_password("ada", "pw")
         renewed = lease.deadline
-        eventually(lambda: lease.deadline > renewed, 30, "the lease renewed")
+        eventually(lambda: lease.deadline > renewed, what="the lease renewed")
         ada.put("ada/k", "2", lease=lease)
         assert [next(events).value for _ in range(2)] == [b"1", b"2"]
         cancel()

@@ -18,7 +18,6 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.conftest import slowness
 from tests.support import etcds
 from tests.support.children import Child
 from tests.support.ctl import argument
@@ -33,6 +32,7 @@ from tests.system.harness.commands import (
     kvorumctl_process,
     normalized,
 )
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture(scope="module")
@@ -81,7 +81,7 @@ def watch(command: list[str], change: Callable[[], None], expected_lines: int) -
     """The first `expected_lines` lines that a watching process prints. It must print something at once. This
     shows that its watch has begun, and then the changes are made."""
     with Child(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=ROOT) as process:
-        guard = threading.Timer(20 * slowness(), process.kill)
+        guard = threading.Timer(HANG_SECONDS, process.kill)
         guard.start()
         assert process.stdout is not None
         out = process.stdout.readline()

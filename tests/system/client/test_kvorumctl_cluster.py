@@ -84,7 +84,7 @@ def test_the_cluster_lists_its_members_and_how_they_are(cluster: Cluster) -> Non
         lines = kvorumctl(cluster.endpoint(0), "member", "list").out.splitlines()
         return lines if all(re.fullmatch(member, line) for line in lines) else []
 
-    members = eventually(listed, 10, "every member made itself known")
+    members = eventually(listed, what="every member made itself known")
     assert len(members) == 3
     status = kvorumctl(cluster.endpoint(0), "endpoint", "status", "--cluster").out.splitlines()
     rows = [line.split(", ") for line in status]
@@ -95,7 +95,7 @@ def test_the_cluster_lists_its_members_and_how_they_are(cluster: Cluster) -> Non
     assert health.code == 0
     assert len(re.findall(r"(?m) is healthy: successfully committed proposal: took = [\d.]+(ms|s)$", health.out)) == 3
     well = f"All is well: all 3 members answer, and node{cluster.leader() + 1} leads.\n"
-    eventually(lambda: kvorumctl(cluster.endpoint(1), "check", "health") == (0, well, ""), 20, "all is well")
+    eventually(lambda: kvorumctl(cluster.endpoint(1), "check", "health") == (0, well, ""), what="all is well")
     status, page = cluster.http(2, "/")
     assert status == 200
     assert all(f"<td>node{node}<td>" in page for node in (1, 2, 3)), "a browser sees the same"
@@ -155,11 +155,11 @@ def test_a_mirror_copies_the_keys_and_then_every_change(cluster: Cluster) -> Non
         assert kvorumctl(first, "put", f"from/{key}", "1").code == 0
     with spawned(cluster, "make-mirror", cluster.endpoint(1), "--prefix=from/", "--dest-prefix=to/") as process:
         try:
-            eventually(lambda: copied() == ["to/a", "1", "to/b", "1", "to/c", "1"], 20, "all keys")
+            eventually(lambda: copied() == ["to/a", "1", "to/b", "1", "to/c", "1"], what="all keys")
             kvorumctl(first, "del", "from/a", "from/c")
             kvorumctl(first, "put", "from/c", "2")
             kvorumctl(first, "put", "from/c", "3")
-            eventually(lambda: copied() == ["to/c", "3"], 20, "all changes")
+            eventually(lambda: copied() == ["to/c", "3"], what="all changes")
             process.send_signal(signal.SIGINT)
             assert process.wait(60) == 130
         finally:
@@ -175,4 +175,4 @@ def test_the_leadership_moves_to_the_member_that_is_named(cluster: Cluster) -> N
     old, new = members[f"node{now + 1}"], members[f"node{(now + 1) % 3 + 1}"]
     moved = kvorumctl(cluster.endpoint((now + 2) % 3), "move-leader", new)
     assert moved == (0, f"Leadership transferred from {old} to {new}\n", "")
-    eventually(lambda: cluster.leader() == (now + 1) % 3, 10, "the new leader")
+    eventually(lambda: cluster.leader() == (now + 1) % 3, promised=10, what="the new leader")

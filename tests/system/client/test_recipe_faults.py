@@ -18,7 +18,7 @@ import kvorum.aio
 from kvorum import errors, txn
 from kvorum.recipes import Barrier, DoubleBarrier, Election, Lock, Service, View
 from kvorum.recipes import aio as aio_recipes
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
 from tests.timing import upper_bound
@@ -223,7 +223,7 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
             for waiting in [threads.submit(wait) for wait in waits]:
                 assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
             assert isinstance(attempt.exception(), errors.KvorumError)
-            assert time.monotonic() - began < upper_bound(3 * slowness())
+            assert time.monotonic() - began < upper_bound(3, busy=True)
         with client.lock("late").take(WAIT):
             eventually(lambda: len(client.get_prefix("late/")) == 1)
 

@@ -158,7 +158,7 @@ def test_there_is_one_leader_at_a_time_and_all_observers_see_it(clients: list[kv
             first.proclaim("still me")
         done, _ = clients[1].transaction([second.mandate], [txn.put("decree", "by bob")])
         assert done
-        eventually(lambda: b"bob" in seen, WAIT, "bob was seen to lead")
+        eventually(lambda: b"bob" in seen, what="bob was seen to lead")
         second.proclaim("last")
         observer.join(WAIT)
     assert seen[0] == b"ada"

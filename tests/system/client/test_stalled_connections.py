@@ -11,7 +11,7 @@ import time
 import pytest
 
 import kvorum
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import etcds
 from tests.support.backup_agents import await_backup
 from tests.support.children import Child
@@ -92,7 +92,7 @@ def stage(tmp_path):
 def assert_within(seconds, began):
     elapsed = time.monotonic() - began
     print(f"took {elapsed:.1f} s")
-    assert elapsed < upper_bound(seconds * slowness())
+    assert elapsed < upper_bound(seconds, busy=True)
 
 
 @directions
@@ -187,7 +187,7 @@ def test_a_migration_continues(stage, flag, direction):
     stage.await_output(migration, "All keys are copied")
     began = stage.stall(direction)
     kvorumctl(source, "put", "k", "2")
-    eventually(lambda: kvorumctl(target, "get", "k").out == "k\n2\n", 90)
+    eventually(lambda: kvorumctl(target, "get", "k").out == "k\n2\n", timeout=3 * HANG_SECONDS)
     assert '"Version" : 2\n' in kvorumctl(target, "get", "k", "-w", "fields").out
     assert_within(20, began)
 
@@ -216,7 +216,7 @@ def test_slow_links_and_idle_connections_are_kept(stage):
     migration = stage.start(direct, *patient, "migrate", "--prefix=in/", "--from", forward)
     stage.await_output(migration, "All keys are copied")
     stage.at_etcd("put", "in/large", value[:500_000])
-    eventually(lambda: all(value in stage.output(watch) for watch in watches), 60)
-    eventually(lambda: stage.client.get("copy")[0] and stage.client.get("in/large")[0], 60)
-    eventually(lambda: stage.at_etcd("get", "out/large", "--keys-only"), 90)
+    eventually(lambda: all(value in stage.output(watch) for watch in watches), timeout=2 * HANG_SECONDS)
+    eventually(lambda: stage.client.get("copy")[0] and stage.client.get("in/large")[0], timeout=2 * HANG_SECONDS)
+    eventually(lambda: stage.at_etcd("get", "out/large", "--keys-only"), timeout=3 * HANG_SECONDS)
     assert all(relay.accepted == accepted for relay, accepted in idle)

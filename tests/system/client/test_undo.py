@@ -25,6 +25,7 @@ from tests.support import manual
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import Printed, kvorumctl, kvorumctl_command
+from tests.timing import HANG_SECONDS
 from tests.undo.world import is_write
 
 OPERATIONS, REQUEST_BYTES = 8, 4000
@@ -382,7 +383,7 @@ def test_a_mass_deletion_is_undone_across_kills_and_a_lost_leader(tmp_path: Path
         for count in (10_000, 30_000, 50_000):
             with Child(node.command(line), cwd=ROOT, stdout=subprocess.DEVNULL) as process:
                 try:
-                    eventually(lambda count=count: node.count("mass/") > count, 120)
+                    eventually(lambda count=count: node.count("mass/") > count, timeout=4 * HANG_SECONDS)
                     if count == 30_000:
                         cluster.destroy(cluster.leader())
                 finally:

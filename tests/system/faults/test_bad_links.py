@@ -17,7 +17,7 @@ from tests import skips
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.lease_holders import NO_ANSWER
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
-from tests.system.harness.promises import allowed
+from tests.timing import upper_bound
 
 pytestmark = pytest.mark.soak
 
@@ -42,7 +42,7 @@ def _hold(endpoint: str, lease: int, over: threading.Event) -> None:
             with suppress(*NO_ANSWER):
                 assert client.refresh_lease(lease).TTL == TTL
                 renewed = time.monotonic()
-            assert time.monotonic() - renewed < allowed(TTL)
+            assert time.monotonic() - renewed < upper_bound(TTL, busy=True)
             over.wait(max(0.1, renewed + TTL / 3 - time.monotonic()))
 
 

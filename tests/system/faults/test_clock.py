@@ -15,8 +15,9 @@ from kvorum.wire import Method
 from tests.system.harness.clocks import Clocks
 from tests.system.harness.cluster import eventually
 from tests.system.harness.commands import kvorumctl
-from tests.system.harness.promises import LEASE_LATE_SECONDS, allowed
+from tests.system.harness.promises import LEASE_LATE_SECONDS
 from tests.system.harness.stalls import no_election
+from tests.timing import upper_bound
 
 HOUR, YEAR = 3600, 365 * 86400
 STEPS = ((HOUR, 0, -HOUR), (-YEAR, HOUR, YEAR), (0, 0, 0))
@@ -37,7 +38,9 @@ def expect_leases_to_keep_their_time(cluster: Clocks, client: kvorum.Client) -> 
                 cluster.step(node, ahead)
                 eventually(lambda node=node, ahead=ahead: abs(cluster.ahead(node) - ahead) < 60, what="the step")
             while client.get("left")[0] is not None:
-                assert time.monotonic() - began < TTL + allowed(LEASE_LATE_SECONDS), "the lease does not end"
+                assert time.monotonic() - began < TTL + upper_bound(LEASE_LATE_SECONDS, busy=True), (
+                    "the lease does not end"
+                )
                 time.sleep(0.1)
             assert time.monotonic() - began >= TTL
             assert not held.lost

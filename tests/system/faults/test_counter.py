@@ -16,6 +16,7 @@ from kvorum.recipes import Counter
 from tests import skips
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
+from tests.timing import HANG_SECONDS
 
 ROUNDS, TIMEOUT = 3, 60.0
 
@@ -40,7 +41,11 @@ class Adders:
 
     def await_more(self, running: list[Future[None]]) -> None:
         enough = len(self.values) + 30
-        eventually(lambda: len(self.values) >= enough or any(f.done() for f in running), TIMEOUT, "more additions")
+        eventually(
+            lambda: len(self.values) >= enough or any(f.done() for f in running),
+            timeout=2 * HANG_SECONDS,
+            what="more additions",
+        )
 
 
 @pytest.mark.soak

@@ -19,12 +19,12 @@ from cluster.runtime.exits import Exit
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.system.harness.cluster import eventually
 from tests.system.harness.disk import Disks, fill, small_disk
 from tests.system.harness.load import Load
 from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import Judge
+from tests.timing import HANG_SECONDS, slowness
 
 WAL, STORE = "/wal/", "/store/"
 ELECTION_SECONDS = 0.5  # of Cluster
@@ -79,7 +79,7 @@ def test_a_single_node_acknowledges_and_shows_nothing_before_it_is_on_disk(lone:
             assert not responses._queue.items, "and no watcher is told"  # type: ignore[attr-defined]
         finally:
             lone.heal(0)
-        eventually(lambda: call.done, 10.0, "the answer")
+        eventually(lambda: call.done, promised=10.0, what="the answer")
         assert [event.value for event in next(responses).events] == [b"after"]
         cancel()
 
@@ -99,18 +99,18 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
             assert not call.done
             assert client.get("a", serializable=True)[0] == b"before"
             trio.heal(followers[0])
-            eventually(lambda: call.done, 5.0, "the answer of two of three")
+            eventually(lambda: call.done, promised=5.0, what="the answer of two of three")
         finally:
             for node in followers:
                 trio.heal(node)
         trio.block(leader, WAL)
         try:
             call = Call(trio.endpoint(followers[0]), "a", "again")
-            eventually(lambda: call.done, 5.0, "the answer")
+            eventually(lambda: call.done, promised=5.0, what="the answer")
             assert client.get("a", serializable=True)[0] == b"after", "on the leader itself it is not durable yet"
         finally:
             trio.heal(leader)
-        eventually(lambda: client.get("a", serializable=True)[0] == b"again", 5.0, "shown there, too")
+        eventually(lambda: client.get("a", serializable=True)[0] == b"again", promised=5.0, what="shown there, too")
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
@@ -124,7 +124,7 @@ def test_a_member_whose_disk_hangs_renews_the_leases_of_its_clients(trio: Disks,
     ):
         lease = other.lease(600)
         keep_alive = channel.stream_stream("/etcdserverpb.Lease/LeaseKeepAlive")
-        stream = keep_alive(iter(requests.get, None), wait_for_ready=True, timeout=60 * slowness())
+        stream = keep_alive(iter(requests.get, None), wait_for_ready=True, timeout=HANG_SECONDS)
 
         def refuses_after_a_renewal() -> float:
             refuses = trio.metric(node, 'kvorum_gateway_refusing{process="gateway"}')
@@ -236,7 +236,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_again(tmp_path: Path) -
         assert not tries.refused()
         process = cluster.pid(0, "apply")
         ballast = fill(disk)
-        eventually(tries.refused, 30.0, "a refusal")
+        eventually(tries.refused, what="a refusal")
         until = time.monotonic() + 7.0
         while time.monotonic() < until:
             assert tries.refused()
@@ -248,7 +248,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_again(tmp_path: Path) -
         assert [alarm.alarm_type for alarm in client.list_alarms()] == ["NOSPACE"]
         assert "accepts writes only while the others can serve" in cluster.log(0)
         ballast.unlink()
-        eventually(lambda: not tries.refused(), 30.0, "room")
+        eventually(lambda: not tries.refused(), what="room")
         assert cluster.http(0, "/health")[0] == 200
         assert client.get("a")[0] == tries.taken
         assert cluster.pid(0, "apply") == process
@@ -297,7 +297,7 @@ def test_a_disk_that_is_filled_by_writes_refuses_them_in_time(tmp_path: Path, ze
         assert len(sizes) > 5
         cluster.destroy(0)
         cluster.start(0, wait=False)  # the alarm for a full disk stays
-        client.timeout = 30.0 * slowness()  # it applies its log again, megabytes from a busy disk
+        client.timeout = HANG_SECONDS  # it applies its log again, megabytes from a busy disk
         for key, number in sizes.items():
             assert int((client.get(key)[0] or b"-1").split(b".")[0]) == number
         assert "Traceback" not in cluster.log(0)
@@ -315,7 +315,7 @@ def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(
         if leader != 0:
             target = cluster.request(0, Method.STATUS, pb.StatusRequest()).header.member_id  # type: ignore[attr-defined]
             cluster.request(leader, Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
-            eventually(lambda: cluster.leader() == 0, 10.0, "the leader to be the one with the full disk")
+            eventually(lambda: cluster.leader() == 0, what="the leader to be the one with the full disk")
         for node in range(2):
             wal = cluster.data_dir(node) / "wal"
             eventually(lambda wal=wal: list(wal.glob("*.spare")), what="the segment that every log has in reserve")
@@ -328,7 +328,7 @@ def test_a_cluster_takes_writes_while_one_disk_is_full_and_one_log_has_no_space(
         assert cluster.leader() != 0
         ballast.unlink()
         with kvorum.client([cluster.endpoint(0)], discover=False, timeout=30.0) as client:
-            eventually(lambda: cluster.healthy(0), 60.0, "a member that works again")
+            eventually(lambda: cluster.healthy(0), what="a member that works again")
             assert client.get("a")[0] == b"last"
 
 

@@ -113,7 +113,7 @@ def test_a_crash_exactly_here_loses_nothing(shared: SharedCluster, point: str, r
                 cluster.disarm(node)
                 cluster.start(node, wait=False)
             else:
-                eventually(lambda pid=pid: not alive(pid), 15.0, f"{point} at node {node}, the {role}")
+                eventually(lambda pid=pid: not alive(pid), what=f"{point} at node {node}, the {role}")
                 cluster.disarm(node)
             shared.expect_service(load)
 
@@ -128,7 +128,7 @@ def test_a_sleep_exactly_here_breaks_no_promise(shared: SharedCluster, point: st
         pid = cluster.pid(node, POINTS[point])
         cluster.arm(node, f"{point}:{1 if point in PROVOKED else 3}*sleep({SLEEP_MS})")
         shared.provoke(node, point)
-        eventually(lambda: sleeps(pid), 5.0, f"{point} at node {node}")
+        eventually(lambda: sleeps(pid), what=f"{point} at node {node}")
         time.sleep(SLEEP_MS / 1000)
         cluster.disarm(node)
         assert cluster.pid(node, POINTS[point]) == pid, "it woke up and went on"
@@ -158,11 +158,11 @@ def test_a_crash_while_the_log_lets_go_of_segments_loses_nothing(tmp_path: Path)
             with ThreadPoolExecutor(1) as pool:
                 rest = pool.submit(fill, cluster, round, range(50, 70))
                 for node, pid in pids.items():
-                    eventually(lambda pid=pid: not alive(pid), 30.0, f"{armed[node]} at node {node}")
+                    eventually(lambda pid=pid: not alive(pid), what=f"{armed[node]} at node {node}")
                     cluster.disarm(node)
                 rest.result()
             expect(cluster, round)
-        eventually(lambda: oldest_segment(cluster) > 1, 30.0, "a segment let go on every node")
+        eventually(lambda: oldest_segment(cluster) > 1, what="a segment let go on every node")
         kill_cluster(cluster)
         for node in range(3):
             cluster.start(node, wait=False)

@@ -11,9 +11,9 @@ import zmq
 from kvorum import Client, errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.support.stores import delete_op, put_op, range_op
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
 MEMORY_BYTES = 500 << 20
 VALUE = os.urandom(1400_000)
@@ -57,7 +57,7 @@ def calls(socket, method, *requests):
     socket.send(b"".join(wire.encode(method, wire.Kind.CALL, 0, 0, one.SerializeToString()) for one in requests))
     responses = []
     while len(responses) < len(requests):
-        assert socket.poll(int(60_000 * slowness()))
+        assert socket.poll(int(HANG_SECONDS * 1000))
         for record in wire.decode(socket.recv(), bytes_max=1 << 30):
             assert record.status == 0, record.payload
             responses.append(wire.METHODS[method].response.FromString(record.payload))
@@ -99,6 +99,6 @@ def test_large_values_under_a_memory_cap(tmp_path, context, nodes, counts):
         cluster.kill(nodes - 1, "apply")  # the replay is bounded, too
         everything = pb.RangeRequest(key=b"\0", range_end=b"\0")
         for node in range(nodes):
-            eventually(lambda node=node: cluster.healthy(node), 60, f"node {node} healthy")
+            eventually(lambda node=node: cluster.healthy(node), timeout=2 * HANG_SECONDS, what=f"node {node} healthy")
             assert [kv.key for kv in cluster.request(node, Method.RANGE, everything, 30).kvs] == [b"!"]
             assert "MemoryError" not in cluster.log(node)

@@ -27,6 +27,7 @@ from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.disk import fill, small_disk
 from tests.system.harness.verdict import retry
+from tests.timing import HANG_SECONDS
 
 soak = pytest.mark.soak
 
@@ -66,7 +67,11 @@ def test_the_only_member_serves_what_it_can_and_stops_with_65_if_its_store_does_
 
 
 def expect_repair(cluster: Cluster, node: int, file: Path) -> None:
-    eventually(lambda: read_all(cluster, node) == KEYS and reports(cluster, node, file), 60.0, "the repair")
+    eventually(
+        lambda: read_all(cluster, node) == KEYS and reports(cluster, node, file),
+        timeout=2 * HANG_SECONDS,
+        what="the repair",
+    )
     with tied(cluster, node) as client:
         assert retry(lambda: client.get("key/30"))[0].startswith(b"<30>")
         retry(lambda: client.snapshot(io.BytesIO()))  # flushes the store
@@ -117,11 +122,15 @@ def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path
             (store / "DAMAGED").unlink()
             store.rename(damage.aside(store))
         cluster.start(0, wait=False)
-        eventually(lambda: read_one(cluster, 0, "key/0"), 30.0, "a read of an intact key")
+        eventually(lambda: read_one(cluster, 0, "key/0"), what="a read of an intact key")
         with tied(cluster, 0) as client:
             assert any("store is damaged" in text for text in client.status().errors)
         cluster.start(1, wait=False)
-        eventually(lambda: not damage.reported(store) and read_all(cluster, 0) == KEYS, 60.0, "the repair")
+        eventually(
+            lambda: not damage.reported(store) and read_all(cluster, 0) == KEYS,
+            timeout=2 * HANG_SECONDS,
+            what="the repair",
+        )
 
 
 @soak
@@ -135,7 +144,11 @@ def test_two_members_recover_although_the_longer_log_has_a_store_that_does_not_o
         cluster.kill(0, "supervisor"), cluster.kill(2, "supervisor")
         os.truncate(min(data_files(cluster.data_dir(0) / "store")), 100)
         cluster.start(0, wait=False), cluster.start(1, wait=False)
-        eventually(lambda: read_all(cluster, 0) == KEYS and read_one(cluster, 1, "last"), 60.0, "the recovery")
+        eventually(
+            lambda: read_all(cluster, 0) == KEYS and read_one(cluster, 1, "last"),
+            timeout=2 * HANG_SECONDS,
+            what="the recovery",
+        )
 
 
 @soak
@@ -160,7 +173,7 @@ def test_members_that_are_all_damaged_keep_their_stores_and_accept_writes(tmp_pa
                 client.defragment() if suffix == ".sst" else client.snapshot(io.BytesIO())
             eventually(lambda store=store: damage.reported(store), what="the report")
         for node in range(3):
-            eventually(lambda node=node: "cannot fetch a snapshot" in cluster.log(node), 30.0, "a failed repair")
+            eventually(lambda node=node: "cannot fetch a snapshot" in cluster.log(node), what="a failed repair")
             with tied(cluster, node) as client:
                 retry(lambda client=client: client.put("new", "value"))
                 assert retry(lambda client=client: client.get("cold/0"))[0].startswith(b"<0>")
@@ -195,7 +208,7 @@ def expect_recovery(cluster: Cluster, client: kvorum.Client, prefix: str, *, def
     client.compact(client.delete_prefix(prefix).header.revision, physical=True)
     if defragment:
         client.defragment()
-    eventually(lambda: retry(lambda: [accepts(client, "after", 1)])[0], 60.0, "room")
+    eventually(lambda: retry(lambda: [accepts(client, "after", 1)])[0], timeout=2 * HANG_SECONDS, what="room")
     assert "Traceback" not in cluster.log(0)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from tests import conftest
+from tests import timing
 from tests.system.harness import promises, stalls
 from tests.system.harness.cluster import ROOT
 from tests.system.harness.stalls import Election, Stalls
@@ -26,9 +26,10 @@ def test_only_a_stall_just_before_an_election_explains_it():
 
 def test_load_scales_times_by_a_bounded_factor(monkeypatch):
     monkeypatch.setattr(os, "getloadavg", lambda: (10_000.0, 0.0, 0.0))
-    monkeypatch.setattr(promises, "upper_bound", float)
-    assert conftest.slowness() == conftest.SLOWNESS_MAX
-    assert promises.allowed(1.0) == promises.BUSY_FACTOR_MAX
+    monkeypatch.setattr(timing, "_running", None)
+    assert timing.slowness() == timing.SLOWNESS_MAX
+    assert timing.upper_bound(1.0) == 1.0
+    assert timing.upper_bound(1.0, busy=True) == timing.BUSY_FACTOR_MAX
 
 
 def test_the_manual_names_the_limits_that_the_tests_check():
@@ -37,8 +38,8 @@ def test_the_manual_names_the_limits_that_the_tests_check():
     for passage in (
         f"within {promises.FAILOVER_ELECTIONS} election timeouts, and {promises.SPLIT_VOTE_ELECTIONS} more for each",
         f"at most {promises.LEASE_LATE_SECONDS} s later",
-        f"a promised time by at most {promises.BUSY_FACTOR_MAX}",
-        f"a timeout by at most {conftest.SLOWNESS_MAX}",
+        f"a promised time by at most {timing.BUSY_FACTOR_MAX}",
+        f"of a scenario by at most {timing.SLOWNESS_MAX}",
         f"within the {stalls.CAUSE_ELECTIONS} election timeouts before it",
     ):
         assert passage in manual

@@ -16,9 +16,9 @@ from tests.releases import trees
 from tests.system.harness.catch_up import expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.lease_holders import NO_ANSWER
-from tests.system.harness.promises import STUCK_SECONDS, allowed
+from tests.system.harness.promises import STUCK_SECONDS
 from tests.system.harness.relayed_cluster import RelayedCluster
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, upper_bound
 
 pytestmark = pytest.mark.soak
 
@@ -60,7 +60,7 @@ def _expect_service(cluster: Cluster, value: bytes = b"value") -> None:
     with ThreadPoolExecutor(3) as pool:
         waits = list(pool.map(lambda endpoint: _longest_call(endpoint, value, end), cluster.endpoints))
     print("the longest calls:", waits)
-    assert max(waits) < allowed(STUCK_SECONDS)
+    assert max(waits) < upper_bound(STUCK_SECONDS, busy=True)
     eventually(lambda: all(_active_peers(cluster, node) == 2 for node in NODES), what="active peers")
     expect_same_contents(cluster)
 
@@ -141,7 +141,7 @@ def test_a_leader_whose_entry_passes_no_connection_is_replaced(cluster: RelayedC
         with suppress(*NO_ANSWER):
             at_leader.put("lost", value)
         at_follower.put("key", "value")
-        assert time.monotonic() - began < allowed(STUCK_SECONDS)
+        assert time.monotonic() - began < upper_bound(STUCK_SECONDS, busy=True)
     for relay in cluster.relays.values():
         relay.freezes_at = lambda data: False
     _expect_service(cluster)
@@ -169,9 +169,9 @@ def test_a_stuck_snapshot_transfer_is_repeated(cluster: RelayedCluster) -> None:
         relay.freezes_at = lambda data: len(data) > 10_000 and bool(stalls) and stalls.pop()
     began = time.monotonic()
     cluster.start(away, wait=False)
-    eventually(lambda: cluster.healthy(away) and received(cluster, away), 90, "a snapshot")
+    eventually(lambda: cluster.healthy(away) and received(cluster, away), timeout=3 * HANG_SECONDS, what="a snapshot")
     assert not stalls
-    assert time.monotonic() - began < 5 * allowed(STUCK_SECONDS)
+    assert time.monotonic() - began < 5 * upper_bound(STUCK_SECONDS, busy=True)
     assert "the connection is stuck" in cluster.log(away)
     assert "too many snapshots" not in cluster.log(away)
     _expect_service(cluster)

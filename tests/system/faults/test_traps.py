@@ -36,9 +36,10 @@ from tests.support.memory_engine import MemoryEngine
 from tests.system.harness.cluster import PROCESSES, REAL_SEGMENTS, ROOT, Cluster, alive, clean_environment, eventually
 from tests.system.harness.failpoints import FailpointCluster
 from tests.system.harness.kills import kill_cluster
-from tests.system.harness.promises import FAILOVER_ELECTIONS, allowed
+from tests.system.harness.promises import FAILOVER_ELECTIONS
 from tests.system.harness.stalls import no_election
 from tests.system.harness.verdict import retry
+from tests.timing import upper_bound
 
 ELECTION_SECONDS = 0.5  # of Cluster
 APPLY = "import sys; from cluster.apply.main import main; sys.exit(main(sys.argv[1:]))"
@@ -221,11 +222,13 @@ def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluste
             try:
                 slowest = 0.0
                 while trio.metric(leader, "etcd_server_is_leader") == 1:
-                    assert time.monotonic() - since < allowed(FAILOVER_ELECTIONS * ELECTION_SECONDS), "it leads on"
+                    assert time.monotonic() - since < upper_bound(FAILOVER_ELECTIONS * ELECTION_SECONDS, busy=True), (
+                        "it leads on"
+                    )
                     began = time.monotonic()
                     client.put("handed", "over")
                     slowest = max(slowest, time.monotonic() - began)
-                assert slowest < allowed(ELECTION_SECONDS)
+                assert slowest < upper_bound(ELECTION_SECONDS, busy=True)
                 assert trio.leader() != leader
                 client.put("handed", "over")
             finally:
@@ -257,7 +260,7 @@ def test_a_paused_apply_process_is_fenced_after_its_successor_has_started(tmp_pa
             with kvorum.client(f"127.0.0.1:{port}", discover=False) as client:
                 revision = retry(lambda: client.put("a", "after", timeout=2.0)).header.revision
                 cluster.resume()
-                eventually(lambda: not alive(old), 5.0, "the end of the old one")
+                eventually(lambda: not alive(old), promised=5.0, what="the end of the old one")
                 assert f"was replaced by {1000}" in cluster.log(0)
                 time.sleep(3 * ELECTION_SECONDS)  # time to propose the write again, if that were possible
                 assert client.get("b")[0] is None
@@ -364,7 +367,7 @@ def test_ranges_of_ten_megabytes_cause_no_election(trio: FailpointCluster, secon
         for thread in threads:
             thread.join()
         assert min(read) >= 2
-        assert slowest < allowed(2 * ELECTION_SECONDS)
+        assert slowest < upper_bound(2 * ELECTION_SECONDS, busy=True)
         client.delete_prefix("big/")
 
 
@@ -425,7 +428,11 @@ def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at
             cluster.pause(0, stopped)
             os.kill(pids["supervisor"], signal.SIGKILL)
             assert cluster.wait(0) == -signal.SIGKILL
-            eventually(lambda pids=pids: not any(alive(pid) for pid in pids.values()), 3.0, "the end of the children")
+            eventually(
+                lambda pids=pids: not any(alive(pid) for pid in pids.values()),
+                promised=3.0,
+                what="the end of the children",
+            )
             cluster.start(0)
             with tied(cluster, 0) as client:
                 assert client.get("a")[0] == stopped.encode()

@@ -49,12 +49,16 @@ class SharedCluster:
         """Let clients write during the block. Then check their history, and compare the watchers with it."""
         with Load(self.cluster.endpoints, seed=len(name), name=name, pause=pause) as load:
             yield load
-            eventually(lambda: len(load.history) > OPERATIONS_MIN, 30.0, "enough writes for a real check")
+            eventually(lambda: len(load.history) > OPERATIONS_MIN, what="enough writes for a real check")
         self.judge(load.history, search=False)
         for watcher in watchers:
             expected = watcher.expected(self.judge.truth, {})
             last = expected[-1].kv.mod_revision if expected else 0
-            eventually(lambda watcher=watcher, last=last: watcher.revision >= last, COMPLETE_SECONDS, "the last event")
+            eventually(
+                lambda watcher=watcher, last=last: watcher.revision >= last,
+                promised=COMPLETE_SECONDS,
+                what="the last event",
+            )
             watcher.stop()
             assert watcher.wrong == []
             assert watcher.received() == expected
@@ -112,7 +116,11 @@ def test_a_watcher_of_one_node_comes_back_to_it(shared: SharedCluster) -> None:
             time.sleep(0.3)
             since, seen = time.monotonic(), head(cluster)
             cluster.kill(node, process)
-            eventually(lambda seen=seen: watcher.revision > seen + 5, 20.0, f"events after the death of {process}")
+            eventually(
+                lambda seen=seen: watcher.revision > seen + 5,
+                promised=20.0,
+                what=f"events after the death of {process}",
+            )
             silences.append(time.monotonic() - since)
     assert max(silences) < 15.0, silences
 
@@ -150,7 +158,7 @@ def test_a_watch_from_a_future_revision_waits_for_it(shared: SharedCluster) -> N
         cluster.kill(node, "watch")
         time.sleep(0.3)
         cluster.kill(node, "apply")
-        eventually(lambda: head(cluster) > start + 150, 60.0, "enough writes after the start")
+        eventually(lambda: head(cluster) > start + 150, what="enough writes after the start")
     assert watcher.events[0].mod_revision == start
 
 

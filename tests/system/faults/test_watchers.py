@@ -113,7 +113,11 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_and_comes_back(network: N
             responses, cancel = minority.watch_response("k", start_revision=1)
             assert next(responses).events[0].value == b"before"
             network.isolate(leader)
-            eventually(lambda: cluster.metric(leader, "etcd_server_is_leader") == 0, 20.0, "the end of its leadership")
+            eventually(
+                lambda: cluster.metric(leader, "etcd_server_is_leader") == 0,
+                promised=20.0,
+                what="the end of its leadership",
+            )
             with pytest.raises((errors.Unavailable, errors.Ambiguous)):
                 minority.put("other", "unknown")  # may still be applied after the cut, at any time
             assert minority.get("other", serializable=True)[0] is None

@@ -21,13 +21,10 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
 from types import TracebackType
-from typing import TypeVar
 
 import zmq
 from google.protobuf.message import Message
@@ -36,10 +33,10 @@ from cluster.cli import local
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from kvorum import wire
 from kvorum.errors import from_wire
-from tests.conftest import OUTLIVING, SLOWNESS_MAX, PortBlock, slowness
+from tests.conftest import OUTLIVING, PortBlock
 from tests.conftest import environment as clean_environment
 from tests.system.harness.batches import next_batch
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, eventually, slowness
 
 ROOT = Path(__file__).parents[3]
 PROCESSES = ("supervisor", "forkserver", "raft", "apply", "watch", "gateway")
@@ -49,25 +46,6 @@ dozen nodes are idle at any moment."""
 REAL_SEGMENTS = {"TEST_KVORUM_SEGMENT_BYTES": ""}
 """The environment of a node whose disk fills up, or whose entries can exceed the tests' WAL segments of 4 MiB."""
 _RAFT_METRICS = RaftMetrics()
-
-T = TypeVar("T")
-
-
-def eventually(attempt: Callable[[], T], seconds: float = 40.0, what: str = "it") -> T:
-    """Call `attempt` until its result is true, and return that. OSError and TimeoutError count as false. `seconds` are
-    for a fast, idle machine, so the limit is a multiple of them."""
-    began, last = time.monotonic(), "false"
-    while True:
-        try:
-            found = attempt()
-        except OSError as error:  # a TimeoutError is one
-            last = repr(error)
-        else:
-            if found:
-                return found
-        waited = time.monotonic() - began
-        assert waited < seconds * SLOWNESS_MAX, f"{what} never happened in {waited:.0f} s; last: {last}"
-        time.sleep(min(0.02 + waited / 10, 0.1))
 
 
 def alive(pid: int) -> bool:
@@ -134,11 +112,11 @@ class Cluster:
         for node in range(len(self.places)):
             print(f"--- the log of node {node}\n{self.log(node)[-4000:]}")
 
-    def await_ready(self, seconds: float = 30.0) -> None:
+    def await_ready(self) -> None:
         """Wait until every running node is healthy, which includes a linearizable read."""
         for node, process in enumerate(self._processes):
             if process is not None:
-                eventually(lambda node=node: self.healthy(node), seconds, f"node {node} ready")
+                eventually(lambda node=node: self.healthy(node), what=f"node {node} ready")
 
     def close(self) -> None:
         """Kill all processes and remove the runtime directory."""
@@ -189,7 +167,7 @@ class Cluster:
         if self.shared:
             OUTLIVING.add(process.pid)
         if wait:
-            eventually(lambda: process.poll() is not None or self.healthy(node), 30.0, f"node {node} ready")
+            eventually(lambda: process.poll() is not None or self.healthy(node), what=f"node {node} ready")
             assert process.poll() is None, f"node {node} has ended: {self.log(node)[-1000:]}"
 
     def host(self, node: int) -> str:
@@ -208,9 +186,9 @@ class Cluster:
         self._processes[node] = None
         return code
 
-    def wait(self, node: int, seconds: float = 30.0) -> int:
+    def wait(self, node: int) -> int:
         """Wait until the node ends by itself. Returns the exit code."""
-        code = self._process(node).wait(seconds * SLOWNESS_MAX)
+        code = self._process(node).wait(HANG_SECONDS)
         self._processes[node] = None
         return code
 
@@ -227,7 +205,7 @@ class Cluster:
         process.wait()
         self._processes[node] = None
         self._paused -= set(pids.values())
-        eventually(lambda: not any(alive(pid) for pid in pids.values() if pid), 10.0, f"the end of node {node}")
+        eventually(lambda: not any(alive(pid) for pid in pids.values() if pid), what=f"the end of node {node}")
 
     def _process(self, node: int) -> subprocess.Popen[bytes]:
         process = self._processes[node]
@@ -250,7 +228,7 @@ class Cluster:
 
     def pid(self, node: int, process: str) -> int:
         """The id of a process. Waits until it runs."""
-        return eventually(lambda: self.pids(node)[process], 15.0, f"{process} of node {node} running")
+        return eventually(lambda: self.pids(node)[process], promised=15.0, what=f"{process} of node {node} running")
 
     def kill(self, node: int, process: str) -> int:
         """Kill a process by SIGKILL. Returns its id. Without its supervisor a node ends, and without the fork server
@@ -264,7 +242,7 @@ class Cluster:
         if process == "supervisor":
             self.destroy(node)
         else:
-            eventually(lambda: not any(map(alive, ending)), 5.0, f"the end of {process}")
+            eventually(lambda: not any(map(alive, ending)), what=f"the end of {process}")
         return pid
 
     def pause(self, node: int, process: str) -> None:
@@ -331,7 +309,7 @@ class Cluster:
                     return node + 1
             return None
 
-        return (eventually(ask, 15.0, "a leader") or 0) - 1
+        return (eventually(ask, promised=15.0, what="a leader") or 0) - 1
 
     def request(self, node: int, method: wire.Method, message: Message, timeout: float = 10.0) -> Message:
         """Make one call on a new connection. Raises the node's error, or TimeoutError without an answer."""

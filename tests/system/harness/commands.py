@@ -9,10 +9,11 @@ import sys
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import etcds
 from tests.support.ctl import ctl
 from tests.system.harness.cluster import ROOT
+from tests.timing import HANG_SECONDS
 
 
 class Printed(NamedTuple):
@@ -42,7 +43,7 @@ def kvorumctl_command(endpoint: str | None, *words: str | Path) -> list[str]:
 
 def _run(command: list[str], stdin: bytes = b"", *, check: bool = False) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(
-        command, input=stdin, capture_output=True, check=check, cwd=ROOT, env=environment(), timeout=120 * slowness()
+        command, input=stdin, capture_output=True, check=check, cwd=ROOT, env=environment(), timeout=4 * HANG_SECONDS
     )
 
 

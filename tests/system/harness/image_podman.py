@@ -9,6 +9,7 @@ from tests import skips
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network, NoNamespaces
 from tests.system.harness.packages import built
+from tests.timing import HANG_SECONDS
 
 IMAGE = "localhost/kvorum"
 LIMITS = ["--ulimit=nofile=4096", "--ulimit=nproc=4096"]
@@ -37,7 +38,11 @@ class Podman:
 
     def wait_for(self, name, *check):
         try:
-            eventually(lambda: self.attempt("exec", name, *check).returncode == 0, 60, what=f"{name} is healthy")
+            eventually(
+                lambda: self.attempt("exec", name, *check).returncode == 0,
+                timeout=2 * HANG_SECONDS,
+                what=f"{name} is healthy",
+            )
         finally:
             print(self.attempt("logs", name).stderr[-3000:])
 

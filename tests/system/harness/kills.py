@@ -13,7 +13,7 @@ def kill(pids: list[int]) -> None:
     """SIGKILL all these processes as fast as possible, and wait for their end."""
     for pid in pids:
         os.kill(pid, signal.SIGKILL)
-    eventually(lambda: not any(alive(pid) for pid in pids), 10.0, "their end")
+    eventually(lambda: not any(alive(pid) for pid in pids), what="their end")
 
 
 def kill_cluster(cluster: Cluster) -> None:

@@ -19,10 +19,10 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from tests import skips
-from tests.conftest import slowness
 from tests.support.installs import kept
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network
+from tests.timing import HANG_SECONDS
 
 PACKAGES = "systemd,systemd-sysv,iproute2,openssh-server,python3,sudo"
 DEBIAN_11, DEBIAN_12, DEBIAN_13 = SUITES = "bullseye", "bookworm", "trixie"
@@ -103,7 +103,7 @@ class Machine:
     def reboot(self) -> None:
         """Stop the services in order, and boot again."""
         os.kill(int(self._init()), signal.SIGRTMIN + 4)  # what `systemctl poweroff` does
-        self._process.wait(120 * slowness())
+        self._process.wait(4 * HANG_SECONDS)
         self.power_off()
         self.power_on()
 
@@ -127,7 +127,7 @@ class Machine:
             input=stdin or b"",
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
-            timeout=120 * slowness(),
+            timeout=4 * HANG_SECONDS,
             check=False,
         )
         return subprocess.CompletedProcess(done.args, done.returncode, done.stdout.decode())

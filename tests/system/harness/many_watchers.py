@@ -314,7 +314,11 @@ def _check_watchers(watchers: ManyWatchers, truth: History, before: dict[bytes, 
     for log in watchers.logs:
         expected = log.expected(truth, before, log.start or log.created + 1)
         last = expected[-1].kv.mod_revision if expected else 0
-        eventually(lambda log=log, last=last: log.error or log.revision >= last, COMPLETE_SECONDS, f"{last} for {log}")
+        eventually(
+            lambda log=log, last=last: log.error or log.revision >= last,
+            promised=COMPLETE_SECONDS,
+            what=f"{last} for {log}",
+        )
     for log in watchers.logs:
         log.stop()
     wrong = [output for log in watchers.logs if (output := log.verdict(truth, before))]
@@ -328,7 +332,7 @@ def _check_laggards(
     """W9: they get an error for the compacted revisions, and before that they miss no event."""
     for log in watchers.laggards:
         log.resume_reading()
-        eventually(lambda log=log: log.error is not None, COMPLETE_SECONDS, f"the end of {log}")
+        eventually(lambda log=log: log.error is not None, promised=COMPLETE_SECONDS, what=f"the end of {log}")
         assert isinstance(log.error, errors.Compacted), log.error
         compacted = log.error.compact_revision
         assert compacted in compactions, f"{log} was told of a compaction at {compacted}, not of one of {compactions}"

@@ -18,10 +18,9 @@ from collections.abc import Iterator
 
 import kvorum
 from kvorum import errors
-from tests.conftest import slowness
 from tests.system.harness.cluster import PROCESSES, Cluster, eventually
-from tests.system.harness.promises import allowed
 from tests.system.harness.stalls import Stalls
+from tests.timing import slowness, upper_bound
 
 SERVED_SECONDS_MAX = 2.0
 RSS_BYTES_MAX = 384 << 20
@@ -66,7 +65,7 @@ def undisturbed(
     for thread in threads:
         thread.start()
     try:
-        eventually(lambda: meter.errors or meter.calls > 2 * len(nodes), 10.0, "normal clients")
+        eventually(lambda: meter.errors or meter.calls > 2 * len(nodes), promised=10.0, what="normal clients")
         yield meter
         time.sleep(0.2)
     finally:
@@ -74,7 +73,7 @@ def undisturbed(
         for thread in threads:
             thread.join()
     assert not meter.errors, meter.errors[:5]
-    assert meter.slowest <= allowed(seconds_max), f"a normal client waited {meter.slowest:.2f} s"
+    assert meter.slowest <= upper_bound(seconds_max, busy=True), f"a normal client waited {meter.slowest:.2f} s"
     after = {(node, name): cluster.pids(node)[name] for node in nodes for name in PROCESSES}
     assert after == before, "a process was restarted"
     assert meter.biggest <= rss_bytes_max, {name: f"{size >> 20} MiB" for name, size in meter.rss.items()}

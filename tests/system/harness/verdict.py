@@ -31,8 +31,8 @@ from tests.checkers.history import Operation, revision_of, serializable
 from tests.checkers.linearizability import check_linearizable
 from tests.checkers.model import Pair, canonical, execute, pair
 from tests.checkers.replay import check_replay
-from tests.conftest import slowness
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import slowness
 
 T = TypeVar("T")
 History = dict[int, list[pb.Event]]
@@ -143,7 +143,7 @@ class Judge:
         for node in range(1, len(endpoints)):
             assert histories[node] == histories[0], f"nodes 0 and {node} report different histories"
             assert contents[node] == contents[0], f"nodes 0 and {node} differ at revision {last}"
-        eventually(self._settled, 20.0, "agreement on leader, term and applied index")
+        eventually(self._settled, promised=20.0, what="agreement on leader, term and applied index")
         kept = {revision: events for revision, events in archive.truth.items() if revision >= self.first}
         return kept | histories[0]
 

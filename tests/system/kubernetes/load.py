@@ -85,14 +85,14 @@ class Load:
             assert self._process.poll() is None, "a client has crashed"
             return len({write.writer for write in self.acknowledged(now)}) == clients.WRITERS
 
-        eventually(served, 30, "a write of every writer")
+        eventually(served, what="a write of every writer")
 
     def check(self, acknowledged: list[Write], stored: list[tuple[int, str]]) -> None:
         """`stored` has the revision and the key of all the load's keys, as read after these writes. Each write must be
         there with its revision, and the watcher must see exactly these keys, once and in the order of the revisions."""
         lost = {(write.revision, write.key) for write in acknowledged} - set(stored)
         assert not lost, f"{len(lost)} acknowledged writes are lost, the first of them {min(lost)}"
-        eventually(lambda: self.events and self.events[-1] >= max(stored), 30, "the watcher at the newest write")
+        eventually(lambda: self.events and self.events[-1] >= max(stored), what="the watcher at the newest write")
         events = list(self.events)
         assert [key for key, count in Counter(key for _, key in events).items() if count > 1] == []
         assert events[: len(stored)] == sorted(stored)

@@ -25,6 +25,7 @@ from tests import skips
 from tests.system.harness.cluster import eventually
 from tests.system.kubernetes import programs, settings
 from tests.system.kubernetes.settings import ADDRESS, BRIDGE
+from tests.timing import HANG_SECONDS
 
 NAMESPACES = ("--net", "--pid", "--mount", "--uts", "--ipc")
 CNI_PLUGINS = (Path("/usr/lib/cni"), Path("/usr/libexec/cni"), Path("/opt/cni/bin"))
@@ -126,7 +127,7 @@ def _cgroups(name: str) -> Iterator[list[Path]]:
                     (group / file).write_text((group.parent / file).read_text())
         yield [top / "system" for top in tops]
     finally:
-        eventually(lambda: _remove_cgroups(tops), 30, "the removal of the cgroups")
+        eventually(lambda: _remove_cgroups(tops), what="the removal of the cgroups")
 
 
 def _remove_cgroups(tops: list[Path]) -> bool:
@@ -202,7 +203,7 @@ class _Init:
             assert not failed, self._logs(failed[0])
             return self._node.attempt(*command).returncode == 0
 
-        eventually(succeeds, 60, f"`{shlex.join(command)}` in {self._node.directory}")
+        eventually(succeeds, timeout=2 * HANG_SECONDS, what=f"`{shlex.join(command)}` in {self._node.directory}")
 
     def _logs(self, program: str = "init") -> str:
         return f"{program} has failed:\n" + (self._node.directory / f"logs/{program}.log").read_text()[-3000:]

@@ -24,6 +24,7 @@ from tests.system.kubernetes import clients
 from tests.system.kubernetes.load import Load, Write
 from tests.system.kubernetes.node import Node
 from tests.system.kubernetes.settings import Json
+from tests.timing import HANG_SECONDS
 
 PODMAN = """
 podman() {
@@ -50,7 +51,7 @@ def poll(condition: Callable[[], bool], what: str) -> None:
         time.sleep(0.5)
         return condition()
 
-    eventually(after_a_pause, 45, what)
+    eventually(after_a_pause, timeout=2 * HANG_SECONDS, what=what)
 
 
 @dataclass

@@ -13,9 +13,10 @@ import grpc
 import kvorum
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support.children import Child
 from tests.system.harness.cluster import eventually
+from tests.timing import HANG_SECONDS, slowness
 
 DEADLINE = 5.0
 CALLS = 30
@@ -50,7 +51,11 @@ class Clients:
 
     def await_calls(self):
         before = self.calls.copy()
-        eventually(lambda: all(self.calls[name] >= before[name] + CALLS for name in ("etcd", 0, 1, 2)), 60.0, "calls")
+        eventually(
+            lambda: all(self.calls[name] >= before[name] + CALLS for name in ("etcd", 0, 1, 2)),
+            timeout=2 * HANG_SECONDS,
+            what="calls",
+        )
 
     def _call_go(self, endpoints):
         command = [self._program, f"-endpoints={endpoints}", "-prefix=go", "-callers=3", f"-deadline={self._timeout}s"]

@@ -12,11 +12,11 @@ import grpc
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from tests import etcd_build
-from tests.conftest import slowness
 from tests.system.harness.cluster import Cluster, alive, eventually
 from tests.system.harness.disk import fill
 from tests.system.harness.network import PartitionedCluster
 from tests.system.member_states import routes, states
+from tests.timing import slowness
 
 ONLY_KVORUM = ("node", "--listen-native-url", "--listen-watch-url", "--listen-broadcast-url", "--insecure")
 

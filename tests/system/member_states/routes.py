@@ -37,7 +37,7 @@ def haproxy(cluster: Cluster, count: int) -> Iterator[list[str]]:
     command = [program, "-W", "-n", "2000", "-f", settings, "-p", pid]
     with log.open("w") as output, subprocess.Popen(command, stderr=output) as process:
         try:
-            eventually(pid.read_text, 10.0, "HAProxy's start")  # a trial connection would take member 0's turn
+            eventually(pid.read_text, what="HAProxy's start")  # a trial connection would take member 0's turn
             yield endpoints
         finally:
             process.terminate()

@@ -12,12 +12,12 @@ import kvorum
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.system.faults.damage import flip_a_value, put_keys, read_all, shorten_all
 from tests.system.harness import catch_up
 from tests.system.harness.cluster import eventually
 from tests.system.harness.disk import fill, small_disk
 from tests.system.member_states.callers import DEADLINE
+from tests.timing import HANG_SECONDS, slowness
 
 
 @contextlib.contextmanager
@@ -92,7 +92,7 @@ def catching_up_by_snapshot(cluster, node, hold):
     catch_up.fill(cluster, "missed", 50, 100_000)
     catch_up.shorten_logs(cluster, *{0, 1, 2} - {node})
     start_slowly(cluster, node, hold)
-    eventually(lambda: catch_up.received(cluster, node), 60.0, "a snapshot")
+    eventually(lambda: catch_up.received(cluster, node), timeout=2 * HANG_SECONDS, what="a snapshot")
 
 
 def joining(cluster, node, hold):
@@ -115,7 +115,9 @@ def repairing(cluster, node, hold):
     put_keys(cluster)
     shorten_all(cluster)
     flip_a_value(cluster.data_dir(node) / "store")
-    eventually(lambda: read_all(cluster, node) and cluster.metric(node, "kvorum_store_damages_total"), 60.0)
+    eventually(
+        lambda: read_all(cluster, node) and cluster.metric(node, "kvorum_store_damages_total"), timeout=2 * HANG_SECONDS
+    )
     hold()
 
 
@@ -163,7 +165,7 @@ def stalled_by_full_disk(cluster, node, hold):
         return applied() <= before
 
     with repeating(grow):
-        eventually(is_stalled, 60.0, "a member that applies nothing")
+        eventually(is_stalled, timeout=2 * HANG_SECONDS, what="a member that applies nothing")
         committed = cluster.raft_metric((node + 1) % 3, "etcd_server_proposals_committed_total")
         hold()
         assert applied() < committed, "the member has caught up on a full disk"

@@ -14,6 +14,7 @@ from tests.system.harness.disk import Disks
 from tests.system.member_states import states
 from tests.system.member_states.callers import REQUIRES_LEADER, Clients
 from tests.system.realclients import go_programs
+from tests.timing import HANG_SECONDS
 
 STATES = [
     states.restarting,
@@ -48,7 +49,7 @@ def check(program, tmp_path, state, role):
         clients = Clients(cluster, program)
         with clients.running():
             state(cluster, 0, clients.await_calls)
-            eventually(lambda: states.is_ready(cluster, 0), 60.0, "the member's return")
+            eventually(lambda: states.is_ready(cluster, 0), timeout=2 * HANG_SECONDS, what="the member's return")
         expected = (REQUIRES_LEADER, errors.NoLeader.text) if role == "leader" else None
         failures = {key: count for key, count in clients.failures.items() if (key[0], key[2]) != expected}
         assert not failures, f"of {clients.calls.total()} calls"

@@ -21,6 +21,7 @@ from kvorum.wire import Method
 from tests.system.harness.cluster import eventually
 from tests.system.member_states import clients, grades, routes, states
 from tests.system.member_states.table import BEFORE, DURING, Row, Table
+from tests.timing import HANG_SECONDS
 
 STEP_SECONDS = 1.0
 REJOIN_SECONDS = 5.0
@@ -48,7 +49,7 @@ class Trial:
                 self._open(routes.HAPROXY, BEFORE)
                 time.sleep(REJOIN_SECONDS)
                 self._await_streams()
-                eventually(lambda: not self._stuck(0.0), 20.0, "calls of all clients on a healthy cluster")
+                eventually(lambda: not self._stuck(0.0), what="calls of all clients on a healthy cluster")
                 began = time.monotonic()
                 state(self._cluster, 0, self._hold)
                 self._await_recovery(began)
@@ -73,7 +74,7 @@ class Trial:
         self._released = time.monotonic()
 
     def _await_recovery(self, began: float) -> None:
-        eventually(lambda: states.is_ready(self._cluster, 0), 60.0, "the member's return")
+        eventually(lambda: states.is_ready(self._cluster, 0), timeout=2 * HANG_SECONDS, what="the member's return")
         returned = time.monotonic()
         while self._stuck(returned) and time.monotonic() < returned + max(RECOVERY_SECONDS, returned - began):
             time.sleep(0.2)
@@ -93,7 +94,7 @@ class Trial:
 
     def _await_streams(self) -> None:
         for row, record in self._records.items():
-            eventually(record.has_streams, 20.0, f"the watch and the lease of {row}")
+            eventually(record.has_streams, promised=20.0, what=f"the watch and the lease of {row}")
 
     @contextlib.contextmanager
     def _drivers_running(self):

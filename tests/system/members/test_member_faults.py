@@ -24,12 +24,12 @@ from cluster.runtime.exits import Exit
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.support.children import Child
 from tests.system.harness.changing_cluster import ChangingCluster, Writer
 from tests.system.harness.cluster import HEARTBEAT_MS, ROOT, eventually
 from tests.system.harness.commands import kvorumctl_command
 from tests.system.harness.member_changes import MANY, change_at_random, expect_members, ids
+from tests.timing import HANG_SECONDS, slowness
 
 NOWHERE = "http://127.0.0.1:1001"
 
@@ -263,13 +263,13 @@ def test_an_interrupted_replacement_continues(trio: ChangingCluster) -> None:
             lines = iter(process.stdout.readline, 'KVORUM_INITIAL_CLUSTER_STATE="existing"\n')
             settings.append([line for line in lines if line.startswith("KVORUM_")])
             process.send_signal(number)
-            assert process.wait(30 * slowness()) == code
+            assert process.wait(HANG_SECONDS) == code
     assert settings[0] == settings[1]
     assert [member.isLearner for member in trio.listed(0)].count(True) == 1
     trio.members.append(3)
     trio.begin(3)
     for _ in range(2):
-        done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=60 * slowness())
+        done = subprocess.run(command, capture_output=True, text=True, cwd=ROOT, timeout=HANG_SECONDS)
         assert (done.returncode, done.stderr) == (0, ""), done
         assert f"Member {old:16x} removed" in done.stdout
     assert trio.wait(2) == Exit.REMOVED

@@ -21,6 +21,7 @@ from kvorum.core.call import Call
 from kvorum.wire import Method
 from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
 KEYS, VALUE_BYTES = 1_000_000, 256
 IN_FLIGHT = 256
@@ -69,7 +70,7 @@ def test_a_dead_member_is_replaced_while_clients_write(memory: Path, capsys: pyt
         with Puts(cluster.endpoint(0)) as busy:
             began = time.monotonic()
             cluster.begin(NEW, wait=False)
-            eventually(lambda: cluster.healthy(NEW), 600.0, "a new member that has everything")
+            eventually(lambda: cluster.healthy(NEW), timeout=20 * HANG_SECONDS, what="a new member that has everything")
             seconds = time.monotonic() - began
         assert len(cluster.hashes()) == 1
     with capsys.disabled():

@@ -17,6 +17,7 @@ from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import eventually
 from tests.system.members.keys import get, put
+from tests.timing import HANG_SECONDS
 
 
 class GrownCluster(ChangingCluster):
@@ -141,7 +142,7 @@ def test_founder_without_its_store_gets_a_snapshot(tmp_path: Path) -> None:
             put(cluster, 0, "filler", "x" * 1_400_000)
             return not any((cluster.data_dir(0) / "wal").glob("*0001.wal"))
 
-        eventually(log_begins_later, 120)
+        eventually(log_begins_later, timeout=4 * HANG_SECONDS)
         cluster.wipe(0, "store")
         cluster.begin(0, state="new", members=[0])
         assert get(cluster, 0, "key") == "acknowledged"

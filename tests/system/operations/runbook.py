@@ -12,9 +12,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cluster.runtime.exits import Exit
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import manual
 from tests.support.etcds import binary
+from tests.timing import HANG_SECONDS
 
 NET = f"127.{os.getpid() % 200 + 10}.{os.getpid() // 200 % 250}."
 """The first bytes of the machines' addresses. No other test listens there, so the ports can be those of the runbook."""
@@ -54,7 +55,7 @@ class Machine:
             env=environment(PATH=PROGRAMS),
             capture_output=True,
             text=True,
-            timeout=60 * slowness(),
+            timeout=HANG_SECONDS,
         )
         assert done.returncode == 0, (words, done.stdout, done.stderr)
         return done.stdout
@@ -70,7 +71,7 @@ class Machine:
             yield
         finally:
             process.terminate()
-            assert process.wait(30 * slowness()) in (0, Exit.REMOVED), (self.root / "log").read_text()
+            assert process.wait(HANG_SECONDS) in (0, Exit.REMOVED), (self.root / "log").read_text()
 
     def healthy(self) -> bool:
         with urllib.request.urlopen(f"http://{self.address}:2384/health", timeout=5) as answer:

@@ -17,8 +17,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import kvorumctl
-from tests.system.harness.promises import allowed
 from tests.system.harness.stalls import Stalls
+from tests.timing import upper_bound
 
 QUOTA = 4 << 20
 REFUSED_SECONDS_MAX = 2.0
@@ -40,7 +40,7 @@ def overwrite(put: Callable[[bytes], object], total: int, size: int) -> None:
                 began = time.monotonic()
                 while not is_accepted(put, value):
                     refused = time.monotonic() - began - stalls.seconds(began)
-                    assert refused <= allowed(REFUSED_SECONDS_MAX)
+                    assert refused <= upper_bound(REFUSED_SECONDS_MAX, busy=True)
                     time.sleep(0.01)
         finally:
             over.set()

@@ -25,6 +25,7 @@ from tests.conftest import PortBlock, environment
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl_command
+from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.soak
 
@@ -65,14 +66,16 @@ def test_the_archive_has_every_change_after_faults_and_kills(
             time.sleep(0.05)
 
     def await_metric(name: str, least: float) -> None:
-        eventually(lambda: metric(name) >= least, WAIT, f"{name} at {least}")
+        eventually(lambda: metric(name) >= least, timeout=6 * HANG_SECONDS, what=f"{name} at {least}")
 
     with Cluster(tmp_path / "cluster", 1) as cluster, kvorum.client(cluster.endpoint(0), timeout=WAIT) as client:
         for number in range(12):
             first = client.put(f"large/{number}", dice.randbytes(1 << 20)).header.revision
         seaweed.hang_on = "partNumber=2"
         with agent():
-            eventually(lambda: seaweed.injected["hang"] > 0, WAIT, "the second part of the snapshot")
+            eventually(
+                lambda: seaweed.injected["hang"] > 0, timeout=6 * HANG_SECONDS, what="the second part of the snapshot"
+            )
         seaweed.hang_on, seaweed.fault_rate = None, 0.1
         seaweed.faults.remove("hang")
         with agent():

@@ -24,6 +24,7 @@ from tests.conftest import environment
 from tests.support.backup_agents import agent, await_backup, command
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl
+from tests.timing import HANG_SECONDS
 
 WAIT = 60.0
 
@@ -78,7 +79,11 @@ def test_the_agent_starts_although_each_login_takes_seconds(tmp_path: Path) -> N
         Cluster(tmp_path / "cluster", 1, {"root-password-file": str(password), "bcrypt-cost": "15"}) as cluster,
         agent(cluster.endpoint(0), tmp_path / "archive", "--user=root", f"--password-file={password}"),
     ):
-        eventually(lambda: any((tmp_path / "archive").glob("snapshots/**/*.json")) or None, 180.0, "a snapshot")
+        eventually(
+            lambda: any((tmp_path / "archive").glob("snapshots/**/*.json")) or None,
+            timeout=6 * HANG_SECONDS,
+            what="a snapshot",
+        )
 
 
 def test_an_encrypted_archive_has_every_change_across_a_kill(tmp_path: Path) -> None:

@@ -15,6 +15,7 @@ from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, interrupt, offer_prometheus, restarted, writing
 from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
 from tests.system.harness.packages import built, released_package, released_playbook
+from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -116,7 +117,7 @@ def check_scraped(operator):
         time.sleep(1)
         return {one["metric"]["instance"] for one in json.loads(operator.monitoring[0].run(query))} == expected
 
-    eventually(scraped, 90, what="Prometheus scrapes the members and their backup agents")
+    eventually(scraped, timeout=3 * HANG_SECONDS, what="Prometheus scrapes the members and their backup agents")
 
 
 def renews(operator):

@@ -32,10 +32,11 @@ from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from tests.backup.archived import state_of
 from tests.backup.s3 import fake_s3, seaweed  # noqa: F401
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import manual
 from tests.system.harness.cluster import eventually
 from tests.system.operations.runbook import PROGRAMS, Machine
+from tests.timing import slowness, upper_bound
 
 LOSS_SECONDS = 5
 BUCKET = "s3://backups/kvorum"
@@ -230,7 +231,7 @@ def test_a_mistake_is_undone_and_a_lost_cluster_restored(
                 (verify,) = manual.commands("Verify an archive")
                 report = json.loads(site.run(f"{verify} -w json"))
                 assert (report["faults"], report["hashes_compared"]) == ([], 1)
-                allowed = LOSS_SECONDS * min(slowness(), 2)
+                allowed = upper_bound(LOSS_SECONDS, busy=True)
                 eventually(lambda: writing.done() or server.writes[-1].acknowledged > undone + allowed)
             finally:
                 server.stopping.set()

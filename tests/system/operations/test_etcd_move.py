@@ -15,6 +15,7 @@ from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, interrupt, undo_options
 from tests.system.harness.machines import booted
 from tests.system.harness.packages import built
+from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.timeout(1800)]
 
@@ -36,7 +37,9 @@ def start_etcd(machines):
         unit = f"[Service]\nType=notify\nRestart=always\nExecStart={command}\n[Install]\nWantedBy=multi-user.target\n"
         one.write("/etc/systemd/system/etcd.service", unit)
         one.run("systemctl enable --now --no-block etcd")
-    eventually(lambda: all(one.state("etcd") == "active" for one in machines), 60, what="etcd serves")
+    eventually(
+        lambda: all(one.state("etcd") == "active" for one in machines), timeout=2 * HANG_SECONDS, what="etcd serves"
+    )
     return {"FROM_ETCD": ",".join(f"http://{one.address}:2379" for one in machines), "FROM_UNIT": "etcd"}
 
 
@@ -69,7 +72,7 @@ def writing_to_etcd(machines):
 
 def check_etcd_serves(machines, acknowledged):
     before = len(acknowledged)
-    eventually(lambda: len(acknowledged) > before, 60, what="etcd takes writes")
+    eventually(lambda: len(acknowledged) > before, timeout=2 * HANG_SECONDS, what="etcd takes writes")
     for one in machines:
         one.run("systemctl is-active etcd; systemctl is-enabled etcd; ! systemctl is-enabled kvorum")
 
@@ -95,7 +98,11 @@ def test_a_move_under_writes_with_a_failure_interruptions_and_an_undo(tmp_path):
         interrupt(operator, ": switch host", **move)
         output = operator.deploy(**move)
         machines[0].reboot()
-        eventually(lambda: machines[0].state("kvorum") == "active", 60, what="kvorum serves after a reboot")
+        eventually(
+            lambda: machines[0].state("kvorum") == "active",
+            timeout=2 * HANG_SECONDS,
+            what="kvorum serves after a reboot",
+        )
         assert machines[0].state("etcd") == "inactive"
         operator.check_healthy()
         with operator.client() as client:

@@ -25,13 +25,14 @@ from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.migration.etcd import Etcd
 from kvorum.wire import Method
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support.children import Child
 from tests.support.etcds import binary, etcd
 from tests.support.manual import commands
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_json, kvorumctl_process
+from tests.timing import HANG_SECONDS
 
 COPIED = "All keys are copied"
 
@@ -67,7 +68,7 @@ class Site:
             if ", 0 leases" not in report:
                 await_line(process, "Move the clients now")
                 process.send_signal(signal.SIGINT)
-            assert process.wait(20 * slowness()) == 0
+            assert process.wait(HANG_SECONDS) == 0
             return report
 
 
@@ -201,7 +202,7 @@ def test_an_etcd_with_tls_and_users(tmp_path: Path) -> None:
         subprocess.run(words, cwd=tmp_path, env=environment(), check=True, capture_output=True)
         for command in others[0], *others:  # the import may be repeated
             with site.run(command.replace("etcd.db", str(tmp_path / "etcd.db"))) as process:
-                assert process.wait(60 * slowness()) == 0, process.stdout.read()
+                assert process.wait(HANG_SECONDS) == 0, process.stdout.read()
         with kvorum.client(site.native, timeout=30, user="ada", password="lovelace") as client:
             assert client.get("users/1")[0] == b"one"
             with pytest.raises(errors.PermissionDenied):

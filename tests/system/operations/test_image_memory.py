@@ -14,6 +14,7 @@ import kvorum
 from kvorum import etcd_pb2 as pb
 from tests.system.harness.cluster import eventually
 from tests.system.harness.image_podman import IMAGE, loaded
+from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -49,7 +50,9 @@ class Member(ExitStack):
         native = f"--listen-native-url=tcp://{self.host}:2381"
         network = f"--network=ns:{podman.namespace(0)}", "--http-proxy=false"
         podman("run", "--detach", "--name=m", *network, *limit, *options, IMAGE, "etcd", *urls, native)
-        eventually(lambda: "ready to serve client requests" in self.log(), 60, what="the member is ready")
+        eventually(
+            lambda: "ready to serve client requests" in self.log(), timeout=2 * HANG_SECONDS, what="the member is ready"
+        )
 
     def log(self):
         return self.podman.attempt("logs", "m").stderr

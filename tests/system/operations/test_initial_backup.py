@@ -134,7 +134,7 @@ def test_a_client_and_the_agent_outlive_two_restores_from_their_archive(tmp_path
             settings = {"initial-backup": str(archive), "initial-cluster-token": token}
             for node in range(3):
                 cluster.start(node, wait=False, settings=settings)
-            cluster.await_ready(60)
+            cluster.await_ready()
             found, metadata = client.get("a")
             assert (found, metadata.mod_revision) == (token.encode(), seen)
             assert metadata.lease_id not in (0, lease.id)

@@ -18,6 +18,7 @@ from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.restoring import pairs, restored
 from tests.system.harness.verdict import retry
+from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.soak
 
@@ -56,7 +57,7 @@ def test_a_member_catches_up_and_a_backup_is_taken_while_blob_files_are_replaced
         store = cluster.data_dir(source) / "store"
         with churn(cluster.endpoint(source)), churn(cluster.endpoint(other)):
             cluster.start(away)
-            eventually(lambda: received(cluster, away), 120.0, "a snapshot")
+            eventually(lambda: received(cluster, away), timeout=4 * HANG_SECONDS, what="a snapshot")
             with kvorum.client([cluster.endpoint(source)], discover=False, timeout=60.0) as client:
                 before = list(store.glob("*.blob"))
                 with open(tmp_path / "backup", "wb") as backup:

@@ -92,7 +92,7 @@ def following(cluster: Cluster, *words: str) -> Iterator[subprocess.Popen[bytes]
 
 
 def await_value(client: kvorum.Client, key: str, value: bytes) -> None:
-    eventually(lambda: client.get(key)[0] == value, HANG_SECONDS, f"{key} copied")
+    eventually(lambda: client.get(key)[0] == value, what=f"{key} copied")
 
 
 def enable_auth(address: str, *flags: str) -> None:
@@ -178,7 +178,7 @@ def test_the_copy_continues_at_another_member(
                 etcdctl(running.endpoints[2], "put", "k", value, check=True)
                 await_value(client, "k", value.encode())
             os.kill(running.pids[0], stop)
-            eventually(lambda: etcdctl(running.endpoints[2], "put", "k", "3").code == 0, HANG_SECONDS, "a leader")
+            eventually(lambda: etcdctl(running.endpoints[2], "put", "k", "3").code == 0, what="a leader")
             await_value(client, "k", b"3")
         assert "1 keys" in finish(cluster, "--from", urls)
         client.put("k", "4")

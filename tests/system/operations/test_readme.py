@@ -7,9 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import manual
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 
 def test_the_example_works(tmp_path: Path) -> None:
@@ -18,7 +19,7 @@ def test_the_example_works(tmp_path: Path) -> None:
 
         def run(*words: str) -> str:
             variables = environment(KVORUMCTL_ENDPOINTS=endpoint)
-            done = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=60 * slowness())
+            done = subprocess.run(words, env=variables, capture_output=True, text=True, timeout=HANG_SECONDS)
             assert done.returncode == 0, (words, done.stderr)
             return done.stdout
 

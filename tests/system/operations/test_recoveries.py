@@ -18,6 +18,7 @@ from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.deploying import Operator, interrupt, printed_options, restarted, undo_options, writing
 from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
 from tests.system.harness.packages import built, released_package
+from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.timeout(1800)]
 
@@ -252,7 +253,10 @@ def test_the_loss_of_the_majority(tmp_path):
             term = operator.shell("kvorumctl endpoint status -w json").stdout
             for machine in lost:
                 machine.power_on()
-            eventually(lambda: all("continues without it" in one.run("journalctl -u kvorum") for one in lost), 60)
+            eventually(
+                lambda: all("continues without it" in one.run("journalctl -u kvorum") for one in lost),
+                timeout=2 * HANG_SECONDS,
+            )
             assert not any(one.run("ss -Hltn sport = :2379") for one in lost), "they do not serve"
             assert terms(operator.shell("kvorumctl endpoint status -w json").stdout) == terms(term)
             operator.members += lost[:2]

@@ -19,13 +19,14 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import manual
 from tests.support.children import Child
 from tests.support.etcds import etcd
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import eventually
 from tests.system.operations.runbook import PROGRAMS, Machine
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture
@@ -134,7 +135,7 @@ class Members:
             assert process.stdout is not None
             printed = "".join(iter(process.stdout.readline, 'KVORUM_INITIAL_CLUSTER_STATE="existing"\n'))
             self.begin(f'{printed}KVORUM_INITIAL_CLUSTER_STATE="existing"\n')
-            process.communicate(timeout=60 * slowness())
+            process.communicate(timeout=HANG_SECONDS)
             assert process.returncode == 0
 
     def lose(self) -> None:

@@ -342,7 +342,7 @@ def test_a_failed_client_ends_its_snapshot(slow: Cluster) -> None:
     with kvorum.client(slow.endpoints, timeout=30) as client:
         with pytest.raises(OSError, match="full"):
             client.snapshot(Full())
-        eventually(lambda: not exports(slow), 5.0, "the end of the export")
+        eventually(lambda: not exports(slow), promised=5.0, what="the end of the export")
 
 
 def test_the_export_ends_when_its_client_disconnects(slow: Cluster, tmp_path: Path) -> None:

@@ -12,11 +12,11 @@ import pytest
 from tests import etcd_build
 from tests.config import etcd_configurations
 from tests.config.etcd_configurations import ROWS, Row, prepare, write_keys
-from tests.conftest import PortBlock, environment, slowness
+from tests.conftest import PortBlock, environment
+from tests.timing import HANG_SECONDS
 
 ROOT = Path(__file__).parents[3]
 KVORUM = [sys.executable, "-m", "cluster.cli.main", "node"]
-START_SECONDS = 30.0
 
 pytestmark = pytest.mark.soak
 
@@ -45,7 +45,7 @@ def serves(program: list[str], row: Row, directory: Path, port: int) -> bool:
             stderr=output,
         )
     try:
-        deadline = time.monotonic() + START_SECONDS * slowness()
+        deadline = time.monotonic() + HANG_SECONDS
         while process.poll() is None:
             done = subprocess.run(
                 [*put, "put", "a", "1"], env=inherited, cwd=directory, capture_output=True, check=False
@@ -57,7 +57,7 @@ def serves(program: list[str], row: Row, directory: Path, port: int) -> bool:
     finally:
         process.terminate()
         try:
-            process.wait(START_SECONDS)
+            process.wait(HANG_SECONDS)
         finally:
             process.kill()
             print(f"--- {program}\n{(directory / 'output').read_text(errors='replace')[-3000:]}")

@@ -144,7 +144,7 @@ def test_a_member_of_the_earlier_release_is_kept_out_once_sessions_are_in_use(tm
         client.put("k", "in a session")
         cluster.source = earlier
         cluster.start(2, wait=False)
-        eventually(lambda: any("without exactly-once writes" in cluster.log(node) for node in range(2)), 60)
+        eventually(lambda: any("without exactly-once writes" in cluster.log(node) for node in range(2)))
         assert "dropped a message" in cluster.log(2)
         assert cluster.metric(2, "etcd_debugging_mvcc_current_revision") == 1
         client.put("k", "still in a session")

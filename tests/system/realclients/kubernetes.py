@@ -19,14 +19,14 @@ from types import TracebackType
 from typing import Any
 from urllib.parse import urlencode
 
-from tests.conftest import PortBlock, slowness
+from tests.conftest import PortBlock
 from tests.support import installs
 from tests.system.harness.cluster import eventually
 from tests.system.realclients import go_programs
+from tests.timing import HANG_SECONDS, slowness
 
 SOURCE = Path(__file__).parent / "apiserver"
 TOKEN = "a-token"
-START_SECONDS = 60.0
 
 Json = dict[str, Any]
 
@@ -78,7 +78,7 @@ class ApiServer:
         with open(self.directory / "apiserver.log", "wb") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
         try:
-            eventually(self.ready, START_SECONDS, "the API server ready")
+            eventually(self.ready, timeout=2 * HANG_SECONDS, what="the API server ready")
         except BaseException:
             self.__exit__(None, None, None)
             raise

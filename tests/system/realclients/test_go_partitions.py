@@ -26,12 +26,13 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from tests import skips
 from tests.checkers.history import Answer, Operation, Request, values_put
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support.children import Child
 from tests.system.harness.cluster import eventually
 from tests.system.harness.network import Network, NoNamespaces, PartitionedCluster
 from tests.system.harness.verdict import Judge
 from tests.system.realclients import go_programs
+from tests.timing import HANG_SECONDS
 
 SOURCE = go_programs.SOURCE / "history" / "main.go"
 
@@ -94,7 +95,7 @@ def calling(program: str, cluster: PartitionedCluster, *flags: str) -> Iterator[
         try:
             yield history
             process.stdin.close()
-            assert process.wait(30 * slowness()) == 0
+            assert process.wait(HANG_SECONDS) == 0
         finally:
             process.kill()
             reader.join()

@@ -12,11 +12,12 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import METHODS, Method
-from tests.conftest import OUTLIVING, PortBlock, environment, slowness
+from tests.conftest import OUTLIVING, PortBlock, environment
 from tests.support.children import Child
 from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl
+from tests.timing import HANG_SECONDS
 
 WATCHERS = 50
 
@@ -77,7 +78,7 @@ def test_many_watchers_cost_the_cluster_one(cluster: Cluster, proxy: str) -> Non
         for _ in range(WATCHERS):
             channel = stack.enter_context(grpc.insecure_channel(proxy, [("grpc.use_local_subchannel_pool", 1)]))
             watch = channel.stream_stream(shape.path, shape.request.SerializeToString, shape.response.FromString)
-            streams.append(watch(requests(), timeout=120 * slowness()))
+            streams.append(watch(requests(), timeout=4 * HANG_SECONDS))
             assert next(streams[-1]).created
         watchers = [cluster.metric(node, "etcd_debugging_mvcc_watcher_total") for node in range(3)]
         assert sum(watchers) < WATCHERS / 5

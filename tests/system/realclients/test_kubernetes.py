@@ -16,6 +16,7 @@ import pytest
 
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.realclients.kubernetes import ApiServer, Json, Refused
+from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
 
@@ -61,7 +62,7 @@ def config_map(name: str, **data: str) -> Json:
 
 
 def test_it_stores_lists_and_deletes(api: ApiServer) -> None:
-    spaces = eventually(lambda: len(api.ask("GET", "/api/v1/namespaces")["items"]) >= 4 and api, 30.0, "namespaces")
+    spaces = eventually(lambda: len(api.ask("GET", "/api/v1/namespaces")["items"]) >= 4 and api, what="namespaces")
     assert spaces
 
     def own_service() -> str:
@@ -69,7 +70,7 @@ def test_it_stores_lists_and_deletes(api: ApiServer) -> None:
             return api.ask("GET", "/api/v1/namespaces/default/services/kubernetes")["spec"]["clusterIP"]
         return ""
 
-    assert eventually(own_service, 30.0, "the service of the API server") == "10.96.0.1"
+    assert eventually(own_service, what="the service of the API server") == "10.96.0.1"
     for number in range(250):
         api.ask("POST", MAPS, config_map(f"page-{number:03}", n=str(number)))
     names, token = list[str](), ""
@@ -121,7 +122,7 @@ def test_custom_resources(api: ApiServer) -> None:
             return api.ask("GET", boats)["items"] == []
         return False
 
-    eventually(served, 30.0, "the new resource")
+    eventually(served, what="the new resource")
     before = api.ask("GET", boats)["metadata"]["resourceVersion"]
     boat = {"apiVersion": "harbour.example/v1", "kind": "Boat", "metadata": {"name": "ada"}, "sails": 2}
     api.ask("POST", boats, boat)
@@ -142,7 +143,7 @@ def test_versions_before_a_compaction_are_gone(api: ApiServer) -> None:
         time.sleep(0.5)  # each attempt writes, and the compaction is seconds away
         return False
 
-    eventually(expired, 6.0 * COMPACTION_SECONDS, "the compaction")
+    eventually(expired, timeout=2 * HANG_SECONDS, what="the compaction")
 
 
 class Writers:
@@ -192,7 +193,9 @@ class Writers:
             self.done += 1
         except (Refused, OSError):  # it may have been done
             self.failed += 1
-            self.there[name] = eventually(lambda: self._read(name), 60.0, f"an answer about {name}")[0]
+            self.there[name] = eventually(
+                lambda: self._read(name), timeout=2 * HANG_SECONDS, what=f"an answer about {name}"
+            )[0]
 
     def _read(self, name: str) -> tuple[str | None] | None:
         try:
@@ -247,10 +250,18 @@ def test_no_event_is_lost_or_repeated_while_processes_die(cluster: Cluster, api:
                 cluster.kill(node, process)
                 if process == "supervisor":
                     cluster.start(node, wait=False)
-                eventually(lambda before=before: writers.done > before + 20, 60.0, "writes go on")
-                eventually(lambda node=node: cluster.healthy(node), 60.0, f"node {node} healthy")
+                eventually(
+                    lambda before=before: writers.done > before + 20, timeout=2 * HANG_SECONDS, what="writes go on"
+                )
+                eventually(
+                    lambda node=node: cluster.healthy(node), timeout=2 * HANG_SECONDS, what=f"node {node} healthy"
+                )
         last = api.ask("POST", MAPS, config_map("the-last"))["metadata"]["resourceVersion"]
-        eventually(lambda: int(follower.version) >= int(last) or following.done(), 60.0, "the last event")
+        eventually(
+            lambda: int(follower.version) >= int(last) or following.done(),
+            timeout=2 * HANG_SECONDS,
+            what="the last event",
+        )
         over.set()
         following.result()
     assert follower.wrong == []
@@ -267,5 +278,7 @@ def test_no_event_is_lost_or_repeated_while_processes_die(cluster: Cluster, api:
         return {status: float(count) for status, count in re.findall(pattern, api.text("/metrics"), re.M)}
 
     before = checks().get("success", 0)
-    eventually(lambda: checks().get("success", 0) > before, 60.0, "a comparison after the last kill")
+    eventually(
+        lambda: checks().get("success", 0) > before, timeout=2 * HANG_SECONDS, what="a comparison after the last kill"
+    )
     assert "failure" not in checks()

@@ -22,15 +22,16 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.conftest import environment, slowness
+from tests.conftest import environment
 from tests.support import installs
 from tests.support.etcds import binary
 from tests.system.harness.cluster import Cluster
 from tests.system.realclients.pairs import NODES, etcd
 from tests.system.realclients.requirements import NEEDS
+from tests.timing import HANG_SECONDS
 
 RELEASE = "0.12.0"
-SECONDS = 480.0
+SECONDS = 16 * HANG_SECONDS
 """On an idle machine it takes 80 s, mostly in sleeps."""
 
 FAIL_AT_ETCD = {"TestClient::test_user_pwd_auth": "it names a module that isn't there"}
@@ -70,7 +71,7 @@ def suite() -> tuple[str, Path]:
 
     def download(home: Path) -> None:
         pip = [sys.executable, "-m", "pip", "download", "--quiet", "--disable-pip-version-check", "--no-deps"]
-        subprocess.run([*pip, f"etcd3=={RELEASE}", "-d", home], check=True, timeout=installs.SECONDS * slowness())
+        subprocess.run([*pip, f"etcd3=={RELEASE}", "-d", home], check=True, timeout=installs.SECONDS)
         shutil.unpack_archive(home / f"etcd3-{RELEASE}.tar.gz", home)
 
     return python, installs.kept("python_etcd3_release", RELEASE, download) / f"etcd3-{RELEASE}"
@@ -92,7 +93,7 @@ def run(suite: tuple[str, Path], directory: Path, endpoint: str, pids: list[int]
         cwd=release,
         capture_output=True,
         text=True,
-        timeout=SECONDS * slowness(),
+        timeout=SECONDS,
         env=environment(
             PATH=f"{directory}:{os.environ['PATH']}",
             PYTHONPATH=str(directory),

@@ -10,9 +10,9 @@ from google.protobuf.message import Message
 
 from kvorum import wire
 from kvorum.wire import METHODS, Kind, Method
-from tests.conftest import slowness
 from tests.system.harness.batches import next_batch
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS
 
 
 def refusal(node: Cluster, request: Message, token: str) -> set[str]:
@@ -23,7 +23,7 @@ def refusal(node: Cluster, request: Message, token: str) -> set[str]:
         socket.connect(f"tcp://{node.endpoint(0)}")
         call = wire.encode(method, Kind.CALL, 1 if token else 0, 5, request.SerializeToString())
         socket.send(wire.encode(0, Kind.TOKEN, 0, 1, token.encode()) + call)
-        assert socket.poll(int(10_000 * slowness()))
+        assert socket.poll(int(HANG_SECONDS * 1000))
         (answer,) = next_batch(socket)
     natively = answer.payload.decode() if answer.status else ""
     with grpc.insecure_channel(node.gateway(0)) as channel:
@@ -34,7 +34,7 @@ def refusal(node: Cluster, request: Message, token: str) -> set[str]:
         }.get(method, (channel.unary_unary, request))
         function = form(shape.path, shape.request.SerializeToString, shape.response.FromString)
         try:
-            answer = function(sent, metadata=[("token", token)] if token else None, timeout=10 * slowness())
+            answer = function(sent, metadata=[("token", token)] if token else None, timeout=HANG_SECONDS)
             if isinstance(answer, Iterator):
                 next(answer)
         except grpc.RpcError as error:

@@ -24,10 +24,10 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import KvorumError
 from kvorum.wire import METHODS, Method
-from tests.conftest import slowness
 from tests.support.stores import put_op, range_op, txn_op
 from tests.system.harness.cluster import Cluster
 from tests.system.security.refusals import refusal
+from tests.timing import HANG_SECONDS
 
 SECRET = "a secret that nobody else writes"
 OTHERS_LEASE = 7
@@ -106,7 +106,7 @@ def test_a_watch_from_a_key_on_is_more_than_that_key(node: Cluster, ada: str) ->
         shape = METHODS[Method.WATCH]
         watch = channel.stream_stream(shape.path, shape.request.SerializeToString, shape.response.FromString)
         create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a", range_end=b"\0"))
-        answer = next(watch(iter([create]), metadata=[("token", ada)], timeout=10 * slowness()))
+        answer = next(watch(iter([create]), metadata=[("token", ada)], timeout=HANG_SECONDS))
     assert (answer.created, answer.canceled) == (True, True)
     assert answer.cancel_reason.endswith(errors.PermissionDenied.text)
 

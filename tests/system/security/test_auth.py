@@ -23,11 +23,11 @@ from cluster.config.node import NodeConfig
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.users import enable, post
 from tests.system.security.self_signed import SelfSignedCluster
+from tests.timing import HANG_SECONDS
 
 
 def expect_no_snapshot_for_strangers(cluster: Cluster, patch: pytest.MonkeyPatch) -> None:
@@ -162,7 +162,7 @@ def test_signed_tokens_are_good_on_every_member(tmp_path: Path) -> None:
 
         def call(path: str, request: Message, response: type[Message]) -> Any:
             function = channel.unary_unary(path, type(request).SerializeToString, response.FromString)
-            return function(request, metadata=metadata, timeout=20 * slowness())
+            return function(request, metadata=metadata, timeout=HANG_SECONDS)
 
         with grpc.insecure_channel(cluster.gateway(1)) as channel:
             call("/etcdserverpb.KV/Put", pb.PutRequest(key=b"a", value=b"1"), pb.PutResponse)
@@ -171,7 +171,7 @@ def test_signed_tokens_are_good_on_every_member(tmp_path: Path) -> None:
             )
             creates = [pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)) for key in (b"a", b"x")]
             for create, allowed in zip(creates, (True, False), strict=True):
-                first = next(watch(iter([create]), metadata=metadata, timeout=20 * slowness()))
+                first = next(watch(iter([create]), metadata=metadata, timeout=HANG_SECONDS))
                 assert (first.created, first.canceled) == (True, not allowed)
             for name, allowed in (b"b/boss", True), (b"x/boss", False):
                 lease = call("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=60), pb.LeaseGrantResponse).ID

@@ -28,10 +28,10 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Kind, Method
-from tests.conftest import slowness
 from tests.support import zmtp
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.undisturbed import undisturbed
+from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.alone
 
@@ -113,7 +113,11 @@ def test_silent_connections_are_closed(cluster: Cluster) -> None:
             assert zmtp.is_dropped(connection, max(0.01, deadline - time.monotonic())), "still open"
             connection.close()
         for name, pid in pids.items():
-            eventually(lambda name=name, pid=pid: descriptors(pid) <= before[name] + 10, 10.0, "the descriptors back")
+            eventually(
+                lambda name=name, pid=pid: descriptors(pid) <= before[name] + 10,
+                promised=10.0,
+                what="the descriptors back",
+            )
 
 
 def descriptors(pid: int) -> int:
@@ -137,7 +141,7 @@ def test_zeromq_at_the_http_port_and_http_at_a_zeromq_port_lead_nowhere(cluster:
         asker.setsockopt(zmq.LINGER, 0)
         asker.connect(f"tcp://127.0.0.1:{port(cluster, 'metrics')}")
         asker.send(wire.encode(Method.STATUS, Kind.CALL, 0, 1, b""))
-        assert asker.poll(int(10_000 * slowness()))
+        assert asker.poll(int(HANG_SECONDS * 1000))
         (refusal,) = wire.decode(asker.recv())
         assert refusal.status == Code.PERMISSION_DENIED
         assert f"metrics port; connect to tcp://127.0.0.1:{port(cluster, 'native')}".encode() in refusal.payload
@@ -419,7 +423,7 @@ def test_frames_full_of_records_do_not_delay_other_clients(cluster: Cluster) -> 
             asker.socket.send(call(99) * count)
         heard = 0
         while heard < 10 * count:
-            assert asker.socket.poll(int(20_000 * slowness())), f"{heard} answers"
+            assert asker.socket.poll(int(HANG_SECONDS * 1000)), f"{heard} answers"
             heard += len(wire.decode(asker.socket.recv()))
 
 
@@ -486,7 +490,7 @@ def test_invalid_frames_at_the_peer_port_never_reach_the_core(trio: Cluster) -> 
             stranger.send_multipart([peer_frame(cluster_id, peer, here, beat), b"", b""])
             stranger.close()
         count = 2 * (len(frames) + 3)
-        eventually(lambda: malformed(trio) >= before + count, 10.0, f"{count} frames dropped")
+        eventually(lambda: malformed(trio) >= before + count, promised=10.0, what=f"{count} frames dropped")
     assert int(trio.metric(0, "kvorum_raft_term")) == term, "no frame was believed"
 
 
@@ -507,13 +511,13 @@ def test_another_program_cannot_replace_a_member(trio: Cluster) -> None:
             forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer')}")
             wanted = malformed(trio) + 1
             forger.send(peer_frame(cluster_id, members[1], here, b"\xff" * 50))
-            eventually(lambda wanted=wanted: malformed(trio) >= wanted, 5.0, "a frame dropped")
+            eventually(lambda wanted=wanted: malformed(trio) >= wanted, promised=5.0, what="a frame dropped")
             forger.close()
         for _ in range(2):  # no member is cut off: it can follow either of the others
             leader = trio.leader()
             target = members[(leader + 1) % 3]
             trio.request(leader, Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
-            eventually(lambda leader=leader: trio.leader() == (leader + 1) % 3, 5.0, "the next leader")
+            eventually(lambda leader=leader: trio.leader() == (leader + 1) % 3, promised=5.0, what="the next leader")
 
 
 def test_an_implausible_heartbeat_is_dropped(trio: Cluster) -> None:
@@ -536,7 +540,7 @@ def test_an_implausible_heartbeat_is_dropped(trio: Cluster) -> None:
         forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer', node)}")
         for lie in lies:
             forger.send(peer_frame(cluster_id, lie.sender, here, raft.encode(lie)[0]))
-        eventually(lambda: trio.metric(node, dropped) >= before + len(lies), 10.0, "all of them dropped")
+        eventually(lambda: trio.metric(node, dropped) >= before + len(lies), promised=10.0, what="all of them dropped")
         forger.close()
     assert (trio.leader(), trio.pid(node, "raft")) == (leader, process)
     assert int(trio.metric(node, "kvorum_raft_term")) == term

@@ -21,12 +21,12 @@ from cluster.cli import local
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
-from tests.conftest import slowness
 from tests.support import zmtp
 from tests.support.curve_cluster import CurveCluster
 from tests.support.recording_relay import Relay
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
+from tests.timing import HANG_SECONDS, slowness
 
 KEY, VALUE = b"where/the/treasure/is", b"under the old tree"
 STEPS = {
@@ -71,7 +71,7 @@ class LockedCluster(CurveCluster):
         credentials = grpc.ssl_channel_credentials(Path(self.files.ca_file).read_bytes(), key, certificate)
         with grpc.secure_channel(f"127.0.0.1:{port}", credentials) as channel:
             put = channel.unary_unary("/etcdserverpb.KV/Put", pb.PutRequest.SerializeToString)
-            put(pb.PutRequest(key=KEY, value=VALUE), timeout=20 * slowness())
+            put(pb.PutRequest(key=KEY, value=VALUE), timeout=HANG_SECONDS)
 
 
 @pytest.fixture(scope="module")
@@ -127,7 +127,7 @@ def test_strangers_who_take_all_connections_end_no_process(tmp_path: Path) -> No
         contextlib.ExitStack() as connections,
     ):
         put = channel.unary_unary("/etcdserverpb.KV/Put", pb.PutRequest.SerializeToString)
-        put(pb.PutRequest(key=KEY), timeout=20 * slowness())
+        put(pb.PutRequest(key=KEY), timeout=HANG_SECONDS)
         pids = cluster.pids(0)
         for step in STEPS.values():
             for _ in range(DESCRIPTORS + 50):

@@ -14,9 +14,9 @@ from typing import NamedTuple, TypeVar
 
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
-from tests.conftest import slowness
 from tests.system.sharing.links import Link
 from tests.system.sharing.transports import Ports, Transport
+from tests.timing import slowness
 
 STEP_SECONDS_MAX = 20.0
 """Only ends a test that hangs. On an idle machine, a step takes a few seconds at most."""
