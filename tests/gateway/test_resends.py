@@ -36,6 +36,7 @@ from kvorum.wire import Kind, Method
 from tests.client.harness import A, B, Harness
 from tests.gateway.real_edge import Client, Node, running
 from tests.native.edges import frame
+from tests.timing import eventually
 
 PATHS = {shape.path.rpartition("/")[2]: shape.path for shape in [*wire.METHODS.values(), *LOCAL.values()]}
 READS = {
@@ -223,13 +224,13 @@ def test_a_deadline_is_never_reported_early(node: Node, client: Client) -> None:
 
 def test_no_write_behind_the_last_stream_of_a_goaway_reaches_apply(node: Node) -> None:
     """The GOAWAY waits behind a response that the client does not read, and meanwhile the client sends a put."""
-    with closing(Client(node, window=1 << 30)) as client:
+    with closing(Client(node, window=1 << 30)) as client, closing(Client(node)) as idle:
         client.h2.increment_flow_control_window(1 << 30)
         read = client.call(b"", PATHS["Range"])
         node.respond(client.at_apply(), bytes(4 << 20))
         node.edge.drain(60)
-        time.sleep(0.6)  # the last GOAWAY follows the first after 500 ms
-        node.gateway.turn()
+        # Both connections get their last GOAWAY in the same turn, and the idle one ends with it.
+        eventually(lambda: receive_or_turn(idle) == b"", what="the last GOAWAY", tolerated=())
         write = client.call(b"", PATHS["Put"])
         client.flush()
         node.gateway.turn()

@@ -371,6 +371,10 @@ def stepped(limits: Limits = DEFAULT) -> Iterator[tuple[Edge, Answering]]:
         stepping.close()
 
 
+def poll_until(to: Edge, answering: Answering, holds: Callable[[], object]) -> None:
+    eventually(holds, timeout=WAIT, step=lambda: answering(to.poll(0.01)), tolerated=())
+
+
 def closed_for(answering: Answering) -> list[int]:
     """Why connections were closed."""
     return [event[7] for event, _, _ in answering.events if event[5] == edge.CLOSED]

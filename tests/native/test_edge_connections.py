@@ -13,7 +13,6 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 
 import h2.connection
 import h2.events
@@ -24,9 +23,21 @@ from native import edge
 from native.edge import Edge, Limits
 from tests.support.children import Child
 from tests.support.talks import is_closed
-from tests.timing import eventually
 
-from .edges import CALM, SILENT, WAIT, Answering, Peer, closed_for, frame, framed, listen, others_are_served, stepped
+from .edges import (
+    CALM,
+    SILENT,
+    WAIT,
+    Answering,
+    Peer,
+    closed_for,
+    frame,
+    framed,
+    listen,
+    others_are_served,
+    poll_until,
+    stepped,
+)
 
 IDLE_SECONDS = 1.1
 """Longer than EDGE_IDLE_MS: a connection without a call counts as idle then."""
@@ -199,10 +210,6 @@ def test_an_answer_that_is_still_being_sent_is_not_cut_off(size: int) -> None:
                     chunk = slow.recv(1 << 16)
                     assert chunk, f"cut off after {received} bytes"
                     received += len(chunk)
-
-
-def poll_until(to: Edge, answering: Answering, holds: Callable[[], bool]) -> None:
-    eventually(holds, timeout=WAIT, step=lambda: answering(to.poll(0.01)), tolerated=())
 
 
 def ended(client: socket.socket) -> bool:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 
@@ -12,7 +11,7 @@ import pytest
 from native import edge
 from native.edge import Edge, Limits, record
 
-from .edges import WAIT, Answering, Service, closed_for, service, stepped
+from .edges import WAIT, Answering, Service, closed_for, poll_until, service, stepped
 
 
 @pytest.fixture
@@ -144,11 +143,12 @@ def test_closing_lets_everything_out_first() -> None:
 
 def closing(to: Edge, answering: Answering, size: int) -> socket.socket:
     """A connection that is to be closed after a response of this size, which its client has not read yet."""
+    others = set(answering.open)
     client = pair(to)
     client.sendall(b"x")
     answering(to.poll(0))
     assert read(client, 1) == b"x"
-    (connection,) = answering.open
+    (connection,) = answering.open - others
     to.deliver(record(edge.WRITE, connection, bytes(size)) + record(edge.CLOSE, connection))
     return client
 
@@ -157,7 +157,8 @@ def closing(to: Edge, answering: Answering, size: int) -> socket.socket:
 def test_closing_does_not_truncate_a_long_response(cause: str) -> None:
     with stepped() as (to, answering), closing(to, answering, 8 << 20) as client:
         if cause == "pause":
-            time.sleep(1.1)  # longer than EDGE_LINGER_MS
+            with closing(to, answering, 1):  # its EDGE_LINGER_MS begin later than the client's would
+                poll_until(to, answering, lambda: to.stats()["connections"] < 2)
         else:
             client.shutdown(socket.SHUT_WR)
         received, more = 0, b"x"
@@ -174,10 +175,7 @@ def test_closing_waits_for_a_client_that_does_not_read_only_for_a_time(draining:
     with stepped(limits) as (to, answering), closing(to, answering, 8 << 20):
         if draining:
             to.drain(0.02)
-        end = time.monotonic() + WAIT
-        while not closed_for(answering):
-            assert time.monotonic() < end
-            answering(to.poll(0.01))
+        poll_until(to, answering, lambda: closed_for(answering))
 
 
 def test_too_much_for_a_reader_that_stands_still_ends_it() -> None:

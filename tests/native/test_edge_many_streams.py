@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import time
 from collections.abc import Iterator
 
 import h2.settings
@@ -14,7 +13,7 @@ import pytest
 from native import edge
 from native.edge import Edge, Limits, record
 
-from .edges import Peer, frame, stepped
+from .edges import Answering, Peer, frame, stepped
 
 UNLIMITED = (1 << 32) - 1
 HEAD = {":method": "POST", ":scheme": "http", ":path": "/test.Echo/Topic", "content-type": "application/grpc"}
@@ -61,6 +60,12 @@ def calls(streams: range) -> bytes:
     return b"".join(frame(1, 4, stream, BLOCK) for stream in streams)
 
 
+def let_calls_age(to: Edge) -> None:
+    """Make a call with a deadline of YOUNG_MS. When the edge has ended it, no earlier call is young."""
+    with contextlib.closing(Peer(to, Answering(to))) as peer:
+        assert peer.result(peer.call(b"", "/test.Echo/Silent", grpc_timeout="100m"))[1] == "context deadline exceeded"
+
+
 def test_no_limit_is_announced_as_in_grpc_go() -> None:
     with stepped(Limits(streams_max=UNLIMITED)) as stepping:
         peer = Peer(*stepping)
@@ -75,11 +80,12 @@ def test_a_client_may_cancel_all_its_calls_at_once(response: int | None) -> None
         client.send(calls(STREAMS))
         assert client.edge.stats()["streams"] == (0 if response == edge.END else len(STREAMS))
         if response is None:
-            time.sleep(0.11)  # the edge reads the real clock
+            let_calls_age(client.edge)
+        others = int(response is None)
         client.send(b"".join(frame(3, 0, stream, b"\0\0\0\x08") for stream in STREAMS))
         client.send(calls(range(STREAMS.stop + 1, STREAMS.stop + 2)))
         stats = client.edge.stats()
-        assert (stats["floods"], stats["connections"], stats["calls"]) == (0, 1, len(STREAMS) + 1)
+        assert (stats["floods"], stats["connections"], stats["calls"]) == (0, 1, len(STREAMS) + 1 + others)
         assert stats["streams"] <= 1
 
 

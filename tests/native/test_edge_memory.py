@@ -16,15 +16,12 @@ import pytest
 from native import edge
 from native.edge import Edge, Limits
 
-from .edges import WAIT, Answering, Peer, closed_for, framed, others_are_served, stepped
+from .edges import Answering, Peer, closed_for, framed, others_are_served, poll_until, stepped
 
 
 def work_until_read(peer: Peer) -> None:
     """The edge reads a throttled connection only after a while."""
-    end = time.monotonic() + WAIT
-    while any(fcntl.ioctl(peer.socket, termios.TIOCOUTQ, bytes(4))):
-        assert time.monotonic() < end
-        peer.answering(peer.edge.poll(0.01))
+    poll_until(peer.edge, peer.answering, lambda: not any(fcntl.ioctl(peer.socket, termios.TIOCOUTQ, bytes(4))))
 
 
 def test_a_stream_may_send_what_its_window_holds_until_python_grants(stepping: tuple[Edge, Answering]) -> None:
