@@ -12,7 +12,7 @@ from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import DEBIAN_11, booted
 from tests.system.harness.packages import built
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 HOME = "/home/ada/my programs/käse"
 HOSTILE = "PYTHONHOME=/nowhere PYTHONPATH=/home/ada/shadow LD_LIBRARY_PATH=/home/ada/shadow LC_ALL=xx_XX"

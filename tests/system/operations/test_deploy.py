@@ -17,7 +17,7 @@ from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13
 from tests.system.harness.packages import built, released_package, released_playbook
 from tests.timing import HANG_SECONDS
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 
 def refuses_unsuitable_hosts(operator):

@@ -17,7 +17,7 @@ from tests.system.harness.machines import booted
 from tests.system.harness.packages import built
 from tests.timing import HANG_SECONDS
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.soak, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 LEASE = 7
 FAULT = "/etc/systemd/system/kvorum.service.d/fault.conf"

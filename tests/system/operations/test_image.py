@@ -24,7 +24,7 @@ from tests.system.harness.deploying import writing
 from tests.system.harness.image_podman import IMAGE, loaded
 from tests.system.harness.packages import built
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 
 @pytest.fixture

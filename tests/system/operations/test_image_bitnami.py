@@ -9,7 +9,7 @@ from cluster.certificates import issuing
 from tests import etcd_build
 from tests.system.harness.image_podman import IMAGE, loaded
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 RUN, HEALTHCHECK = (f"/opt/bitnami/scripts/etcd/{name}.sh" for name in ("run", "healthcheck"))
 PASSWORD = "correct-horse"

@@ -11,7 +11,7 @@ import pytest
 from tests.system.harness.image_podman import IMAGE, loaded
 from tests.system.operations.etcd_swaps import running, start
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 OWN = "/var/lib/kvorum"
 

@@ -13,7 +13,7 @@ from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted
 from tests.system.harness.packages import built, released_package
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 CONFIG, UPGRADE = "/etc/kvorum/kvorum.toml", "dpkg -i /var/tmp/kvorum.deb"
 SEEN_VERSION = """cd /proc/$(systemctl show -P MainPID kvorum)

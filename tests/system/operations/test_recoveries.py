@@ -20,7 +20,7 @@ from tests.system.harness.machines import DEBIAN_11, DEBIAN_12, DEBIAN_13, boote
 from tests.system.harness.packages import built, released_package
 from tests.timing import HANG_SECONDS
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.soak, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 USERS = {"kvorum_users": {"app": {"readwrite": "/app/"}}}
 

@@ -17,7 +17,7 @@ from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted
 from tests.system.harness.packages import built
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 CONFIG = "/etc/kvorum/kvorum.toml"
 

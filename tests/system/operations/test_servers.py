@@ -19,7 +19,7 @@ from tests.system.harness.cluster import ROOT, eventually
 from tests.system.harness.machines import DEBIAN_13, SUITES, Machine, booted
 from tests.system.harness.packages import built, released_package
 
-pytestmark = [pytest.mark.soak, pytest.mark.alone]
+pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
 AS_ANOTHER_RELEASE = """cd /opt/kvorum; old=$(readlink current) new=releases/0.0.0-$(date +%s%N)
 mv $old $new; ln -sfn $new current; sed -i "s|${old#*/}|${new#*/}|" $new/release.json; systemctl restart kvorum"""
