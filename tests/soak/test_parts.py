@@ -17,6 +17,7 @@ ONLY_NAME_FILES = (
     "tests/conftest.py",
     "tests/test_documents.py",
     "tests/test_layout.py",
+    "tests/test_shell_settings.py",
     "tests/releases/old_tests/exceptions.py",
     "tests/system/harness/failpoints.py",
 )
