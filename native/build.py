@@ -8,8 +8,10 @@ once, and the compiler checks the declaration that Python uses. The modules are 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import re
 import shutil
+import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -123,6 +125,13 @@ def edge_ffi() -> FFI:
 BUILDERS: tuple[Callable[[], FFI], ...] = (wal_ffi, fast_path_ffi, poller_ffi, edge_ffi)
 
 
+def _output_dir() -> str:
+    """Each interpreter has its own. setuptools compares only the times of files, but a module also depends on the
+    headers and libraries of the Python that has built it."""
+    interpreter = f"{sys.base_prefix} {sys.version}"
+    return f"build/lib/{hashlib.sha256(interpreter.encode()).hexdigest()[:16]}"
+
+
 def main() -> None:
     """Build in place. A new module replaces the old file by a rename, since running processes have the old one
     mapped."""
@@ -131,7 +140,8 @@ def main() -> None:
         for module in modules:  # use pip's file name: of two files, Python would load the one without abi3
             module.py_limited_api = True  # type: ignore[attr-defined]
         command = Distribution({"ext_modules": modules}).get_command_obj("build_ext")
-        command.build_lib, command.build_temp = "build/lib", "build/temp"
+        command.build_lib = _output_dir()
+        command.build_temp = "build/temp"
         command.ensure_finalized()
         command.run()
         for output in command.get_outputs():
