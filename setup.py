@@ -30,12 +30,15 @@ from typing import Any
 from setuptools import Distribution, find_packages, setup
 from setuptools.command.build_ext import build_ext
 
-if sys.version_info < (3, 11):  # noqa: UP036 (pip runs this file before it reads python_requires)
-    sys.exit(f"kvorum: Python 3.11 or newer is needed, but this is {sys.version.split()[0]}")
-
-import tomllib
-
 ROOT = Path(__file__).resolve().parent
+PREREQUISITES = runpy.run_path(str(ROOT / "native/prerequisites.py"))
+
+try:
+    import tomllib
+except ImportError:  # pip runs this file before it reads python_requires
+    PREREQUISITES["require_python"]()
+    raise
+
 VERSION = re.findall(r'^__version__ = "(.+)"', (ROOT / "kvorum/__init__.py").read_text(encoding="utf-8"), re.M)[0]
 FOLDERS = ("kvorum", "cluster", "storage", "native")
 
@@ -223,7 +226,7 @@ def main() -> None:
         sys.exit("kvorum: one source distribution has all packages; make it in the root, without KVORUM_PACKAGE")
     # pip asks for dist_info before it downloads the dependencies.
     if which in ("full", "server") and {"dist_info", "bdist_wheel", "editable_wheel"} & set(sys.argv):
-        runpy.run_path(str(ROOT / "native/prerequisites.py"))["require"]()
+        PREREQUISITES["require"]()
     # A new directory each time: setuptools would pack what an earlier build has left there.
     with tempfile.TemporaryDirectory(prefix="kvorum.build-") as build:
         options = {"build": {"build_base": build}, "egg_info": {"egg_base": build}}
@@ -233,7 +236,7 @@ def main() -> None:
             long_description_content_type="text/markdown",
             license="Apache-2.0",
             license_files=["LICENSE"],
-            python_requires=">=3.11",
+            python_requires=f">={PREREQUISITES['PYTHONS'][0]}",  # an upper bound would also apply to the client's users
             zip_safe=False,
             options={} if "sdist" in sys.argv else options,
             **packages[which](),

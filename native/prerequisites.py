@@ -1,9 +1,11 @@
-"""Checks for the C compiler and the headers that the build of a node needs, and names the packages that are missing.
+"""Checks for the Python, the C compiler and the headers that the build of a node needs, and says how to get them.
 
     python -m native.prerequisites            fails with that message if something is missing
     python -m native.prerequisites --debian   prints only the names of the missing Debian packages
+    python -m native.prerequisites --python   prints only the kind and version of this Python
 
 setup.py and ops/develop.sh run it before anything is installed, so it uses only the standard library.
+It also runs on Pythons that it refuses.
 """
 
 from __future__ import annotations
@@ -25,7 +27,10 @@ class Prerequisite(NamedTuple):
     fedora: str
 
 
-_PYTHON = f"python{sys.version_info.major}.{sys.version_info.minor}"
+PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+"""The versions that run a node: rocksdict has no package for later ones. ops/python.sh reads this line."""
+_VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
+_PYTHON = f"python{_VERSION}"
 COMPILER = Prerequisite("a C compiler", "gcc", "gcc")
 HEADERS = (
     Prerequisite("stdio.h", "libc6-dev", "glibc-devel"),
@@ -34,9 +39,30 @@ HEADERS = (
     Prerequisite("openssl/ssl.h", "libssl-dev", "openssl-devel"),
     Prerequisite("zlib.h", "zlib1g-dev", "zlib-devel"),
 )
-CLIENT_ALONE = """The client alone (`import kvorum` and kvorumctl) needs no compiler:
+CLIENT_ALONE = f"""\
+The client alone (`import kvorum` and kvorumctl) needs no compiler, and runs on Python {PYTHONS[0]} or newer:
     pip install ./ops/client                          in a clone
     pip install "git+URL#subdirectory=ops/client"     from the repository"""
+
+
+def interpreter() -> str:
+    """Such as "Python 3.14". Builds without CPython's stable ABI, which the C parts use, have other names."""
+    if sys.implementation.name != "cpython":
+        return f"{sys.implementation.name} {_VERSION}"
+    if sysconfig.get_config_var("Py_GIL_DISABLED"):
+        return f"free-threaded Python {_VERSION}"
+    return f"Python {_VERSION}"
+
+
+def require_python() -> None:
+    """Raise SystemExit with instructions unless this Python runs a node."""
+    if interpreter() not in [f"Python {version}" for version in PYTHONS]:
+        raise SystemExit(
+            f"kvorum: a node needs Python {PYTHONS[0]} to {PYTHONS[-1]}, but this is {interpreter()}.\n"
+            f"Install one with your package manager or `uv python install {PYTHONS[-1]}`, and use its pip:\n"
+            f"    python{PYTHONS[-1]} -m venv ~/kvorum-venv && . ~/kvorum-venv/bin/activate\n"
+            f"{CLIENT_ALONE}"
+        )
 
 
 def compiler() -> list[str]:
@@ -65,6 +91,7 @@ def require() -> None:
     """Raise SystemExit with instructions if a node cannot be built on this machine."""
     if not sysconfig.get_platform().startswith("linux"):
         raise SystemExit(f"kvorum: a node runs only on Linux.\n{CLIENT_ALONE}")
+    require_python()
     lacking = missing()
     if not lacking:
         return
@@ -83,5 +110,7 @@ def require() -> None:
 if __name__ == "__main__":
     if sys.argv[1:] == ["--debian"]:
         print(*(one.debian for one in missing()))
+    elif sys.argv[1:] == ["--python"]:
+        print(interpreter())
     else:
         require()

@@ -2,7 +2,7 @@
 # For developers: install kvorum from this clone into .venv/. The Makefile runs this; ops/install is for servers.
 #
 #   ops/develop.sh check [--base-port P]   check the version of Python and the ports of `make up`
-#   ops/develop.sh python                  only an empty .venv/
+#   ops/develop.sh NAME-tools              only an empty virtual environment, in build/NAME-tools/
 #   ops/develop.sh deploy                  only the playbook's planner, Ansible and ssh, which need no compiler
 #   ops/develop.sh run                     what a node needs, with the C parts
 #   ops/develop.sh compile                 also the compiler for native/compile.py
@@ -66,27 +66,7 @@ offers() {
 
 candidate() { LC_ALL=C apt-cache policy "$1" | sed -n 's/^ *Candidate: \([0-9].*\)/\1/p'; }
 
-# $KVORUM_PYTHON, or a Python of at least 3.11, first the distribution's own. Distributions build Python with
-# profile-guided optimisation, and pyenv by default does not: this saves 12 to 18 % of the time of a put or a txn.
-find_python() {
-    set -- /usr/bin/python3 python3 python3.14 python3.13 python3.12 python3.11
-    [ -z "${KVORUM_PYTHON:-}" ] || set -- "$KVORUM_PYTHON"
-    [ ! -x .venv/bin/pip ] || set -- .venv/bin/python "$@"
-    for python; do
-        if "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2> /dev/null; then return 0; fi
-    done
-    return 1
-}
-
-require_python() {
-    find_python || { [ -z "${KVORUM_PYTHON:-}" ] && offers python3 3.11 && apt python3 && find_python; } || {
-        python=${KVORUM_PYTHON:-python3}
-        found=$("$python" --version 2>&1) || found=missing
-        fail "Python 3.11 or newer is needed, but $python is $found.
-Install a newer one, for example with your package manager, pyenv or uv. If it is not in PATH, name it:
-    make up KVORUM_PYTHON=/path/to/python3.12"
-    }
-}
+. ops/python.sh
 
 # unpack PACKAGE: into .venv/PACKAGE/. Installed, Debian's package would start a service.
 unpack() {
@@ -168,17 +148,7 @@ npm_install() (
     echo "$locked" > node_modules/.stamp
 )
 
-make_environment() {
-    [ ! -x .venv/bin/pip ] || return 0 # pip comes last, so an interrupted run is repeated
-    require_python
-    venv=$(basename "$(readlink -f "$(command -v "$python")")")-venv
-    "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$venv" || fail "install $venv, and try again"
-    say "making .venv with $("$python" --version)"
-    "$python" -m venv .venv
-}
-
 install_packages() {
-    make_environment
     missing=
     [ "$what" = deploy ] || missing=$(.venv/bin/python -m native.prerequisites --debian)
     # If the installation fails, the second check says what to do.
@@ -215,11 +185,11 @@ install_packages() {
 case $what in
 check)
     shift
-    require_python
+    choose_python_of_node
     "$python" -m ops.up check "$@"
     ;;
-python)
-    make_environment
+*-tools)
+    make_tools_environment "build/$what"
     ;;
 bindings)
     get_node
@@ -252,6 +222,7 @@ soak)
 run | compile | dashboards | deploy | site | test | integration)
     unset PYTHONDONTWRITEBYTECODE # otherwise each command here compiles its modules again
     mkdir -p build
+    make_environment
     stamp=.venv/.kvorum-$what
     state=$( (pwd; cat ops/develop.sh ops/locked.sh setup.py pyproject.toml ops/constraints.txt kvorum/__init__.py) | cksum)
     if [ "$(cat "$stamp" 2> /dev/null)" != "$state" ] || [ ! -x .venv/bin/kvorum ]; then
@@ -262,6 +233,7 @@ run | compile | dashboards | deploy | site | test | integration)
         .venv/bin/python -m native.compile --prune
     fi
     echo "$state" > "$stamp"
+    rm -f $unfinished
     [ "$what" != dashboards ] || has grafana || get_preview
     ;;
 *)

@@ -9,7 +9,7 @@ set -eu
 cd "$(dirname "$0")/.."
 . ops/locked.sh
 tools=build/lock-tools
-[ -x $tools/bin/pip ] || "${KVORUM_PYTHON:-python3}" -m venv $tools
+ops/develop.sh lock-tools
 pip_install $tools uv setuptools
 
 upgrade=

@@ -20,8 +20,7 @@ export SOURCE_DATE_EPOCH
 umask 022
 
 get_tools() {
-    ops/develop.sh python
-    [ -x $tools/bin/pip ] || .venv/bin/python -m venv $tools
+    ops/develop.sh package-tools
     pip_install $tools "$@" >&2
 }
 
@@ -44,6 +43,7 @@ make_wheels() {
     requirements .venv age s3 > $tools/extras.txt
     $tools/bin/python -m pip download --quiet --only-binary :all: --find-links $packages --dest $packages \
         --requirement $tools/extras.txt $packages/kvorum*.whl pip
+    echo "kvorum: these wheels install a node only on $(.venv/bin/python -m native.prerequisites --python)" >&2
     ls $packages/kvorum*.whl
 }
 

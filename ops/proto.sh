@@ -5,10 +5,8 @@
 # users have different runtimes. grpcio-tools 1.71 contains protoc 5.29, the oldest version that setup.py permits.
 set -eu
 cd "$(dirname "$0")/.."
-tools=build/proto-venv
-if [ ! -x $tools/bin/python ]; then
-    .venv/bin/python -m venv $tools
-    $tools/bin/python -m pip install --quiet --disable-pip-version-check 'grpcio-tools==1.71.*' 'setuptools<80'
-fi
+tools=build/proto-tools
+ops/develop.sh proto-tools
+$tools/bin/python -m pip install --quiet --disable-pip-version-check 'grpcio-tools==1.71.*' 'setuptools<80'
 $tools/bin/python -m grpc_tools.protoc -I . --python_out=. --pyi_out=. kvorum/etcd.proto
 git diff --stat -- kvorum/etcd_pb2.py kvorum/etcd_pb2.pyi

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import importlib.metadata
 import os
+import re
 import runpy
 import shlex
 import subprocess
 import sys
+import sysconfig
 from pathlib import Path
 
 import pytest
@@ -102,5 +104,35 @@ def test_an_old_python_is_told_which_version_is_needed(monkeypatch: pytest.Monke
     with monkeypatch.context() as patch:
         patch.setattr(sys, "version_info", (3, 10, 13))
         patch.setitem(sys.modules, "tomllib", None)
-        with pytest.raises(SystemExit, match=r"Python 3\.11 or newer is needed"):
+        with pytest.raises(SystemExit, match=r"(?s)3\.11 to 3\.14, but this is Python 3\.10.*client.*3\.11 or newer"):
             runpy.run_path(str(ROOT / "setup.py"))
+
+
+@pytest.mark.parametrize("package", ["full", "server", "client"])
+def test_only_a_node_refuses_a_later_python(monkeypatch: pytest.MonkeyPatch, package: str) -> None:
+    importlib.import_module("setuptools.command.build_ext")  # with the real version
+    metadata = {}
+    monkeypatch.setattr("setuptools.setup", metadata.update)
+    monkeypatch.setattr(sys, "argv", ["setup.py", "dist_info"])
+    monkeypatch.setenv("KVORUM_PACKAGE", package)
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "version_info", (3, 99, 0))
+        main = runpy.run_path(str(ROOT / "setup.py"))["main"]
+    if package == "client":
+        main()
+        assert metadata["python_requires"] == ">=3.11"
+    else:
+        with pytest.raises(SystemExit, match=r"(?s)but this is Python 3\.99.*uv python install.*ops/client"):
+            main()
+
+
+def test_a_free_threaded_python_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sysconfig.get_config_vars(), "Py_GIL_DISABLED", 1)
+    with pytest.raises(SystemExit, match="but this is free-threaded Python"):
+        prerequisites.require()
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/start/tutorial.md", "docs/install/server.md"])
+def test_the_manual_names_the_pythons_of_a_node(page: str) -> None:
+    ranges = re.findall(r"Python\s(3\.\d+)\sto\s(3\.\d+)", (ROOT / page).read_text())
+    assert ranges == [(prerequisites.PYTHONS[0], prerequisites.PYTHONS[-1])]

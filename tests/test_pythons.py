@@ -1,23 +1,131 @@
-"""The choice of the Python that tests/system/operations/test_newest_python.py runs."""
+"""Which Python `make` uses (ops/python.sh), on a machine whose Pythons are stand-ins."""
 
 from __future__ import annotations
 
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support import pythons
+from native.prerequisites import PYTHONS
+
+ROOT = Path(__file__).parents[1]
+OLDEST = PYTHONS[0]
+NEWEST = PYTHONS[-1]
+TOO_NEW = "3.99"
+REQUIREMENT = f"a node needs Python {OLDEST} to {NEWEST}"
+TOOLS = "basename cat cksum dirname grep ln ls mkdir mktemp mv paste readlink rm sed sort touch"
+STAND_IN = """
+case $* in
+    *--python | --version) echo "Python $version" ;;
+    *base_prefix* | *_base_executable*) readlink -f "$0" ;;
+    "-c import pip") [ -d "${0%/bin/*}/lib/$version" ] ;;
+    "-m venv --clear "*) rm -rf "$4"; mkdir -p "$4/bin" "$4/lib/$version"; ln -s "$0" "$4/bin/python"
+        ln -s /bin/sh "$4/bin/pip" ;;
+    "-m pip install "*) [ -z "$OFFLINE" ] && ln -sf /bin/sh .venv/bin/kvorum ;;
+esac
+"""
+
+
+class Machine:
+    """A clone that is also the home directory. Its bin/ stands for /usr/bin, and has no apt-get."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root
+        for folder in ("bin", "ops"):
+            (root / folder).mkdir()
+        for tool in TOOLS.split():
+            (root / "bin" / tool).symlink_to(shutil.which(tool))
+        for name in ("ops/develop.sh", "ops/python.sh", "ops/locked.sh"):
+            (root / name).write_text((ROOT / name).read_text().replace("/usr/bin/python3", "bin/python3"))
+        for name in ("native", "kvorum", "setup.py", "pyproject.toml", "ops/constraints.txt"):
+            (root / name).symlink_to(ROOT / name)
+
+    def install(self, version: str, place: str = "bin/python3") -> str:
+        path = self.root / place
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(f"#!/bin/sh\nversion={version}{STAND_IN}")
+        path.chmod(0o755)
+        return str(path)
+
+    def develop(self, what: str = "run", *, fails: bool = False, **variables: str) -> str:
+        variables |= {"HOME": str(self.root), "PATH": str(self.root / "bin")}
+        command = ["/bin/sh", self.root / "ops/develop.sh", what]
+        done = subprocess.run(command, env=variables, capture_output=True, text=True)
+        assert done.returncode == int(fails), done.stderr
+        return done.stderr
+
+    def python_of(self, environment: str = ".venv") -> str:
+        return str((self.root / environment / "bin/python").resolve())
+
+
+@pytest.fixture
+def machine(tmp_path: Path) -> Machine:
+    return Machine(tmp_path)
 
 
 @pytest.mark.parametrize(
-    ("wheels", "interpreters", "chosen", "newest"),
-    [({11, 13, 14}, {11, 14, 15}, 14, 14), ({11, 13, 14}, {11, 12, 13}, 13, 14), ({11, 13}, {11, 12}, 11, 13)],
+    "place", [f"bin/python{NEWEST}", ".pyenv/versions/x/bin/python3", ".local/share/uv/python/x/bin/python3"]
 )
-def test_the_newest_version_with_wheels_and_an_interpreter_is_chosen(wheels, interpreters, chosen, newest) -> None:
-    found = pythons.choose(wheels.__contains__, {minor: Path(f"python3.{minor}") for minor in interpreters}.get)
-    assert found == (Path(f"python3.{chosen}"), chosen, newest)
+def test_a_supported_python_is_found_if_the_systems_is_too_new(machine: Machine, place: str) -> None:
+    machine.install(TOO_NEW)
+    supported = machine.install(NEWEST, place)
+    machine.develop()
+    assert machine.python_of() == supported
 
 
-def test_an_index_that_offers_nothing_is_an_error() -> None:
-    with pytest.raises(LookupError, match="no interpreter"):
-        pythons.choose(lambda _: False, lambda _: Path("python"))
+@pytest.mark.parametrize("what", ["check", "run", "deploy", "test"])
+def test_without_a_supported_python_the_error_says_how_to_get_one(machine: Machine, what: str) -> None:
+    machine.install(TOO_NEW)
+    error = machine.develop(what, fails=True)
+    assert f"{REQUIREMENT}, but python3 is Python {TOO_NEW}" in error
+    assert f"uv python install {NEWEST}" in error
+    assert not (machine.root / ".venv").exists()
+
+
+def test_a_wrong_choice_is_refused_even_after_an_installation(machine: Machine) -> None:
+    supported = machine.install(OLDEST)
+    machine.develop()
+    for wrong, description in ((machine.install(TOO_NEW, "new"), f"Python {TOO_NEW}"), ("/nowhere", "missing")):
+        error = machine.develop(fails=True, KVORUM_PYTHON=wrong)
+        assert f"{REQUIREMENT}, but KVORUM_PYTHON={wrong} is {description}" in error
+        assert error.endswith(f"with KVORUM_PYTHON={supported}\n")
+
+
+def test_an_installation_keeps_its_python_and_refuses_another(machine: Machine) -> None:
+    of_system = machine.install(OLDEST)
+    chosen = machine.install(NEWEST, "my python")
+    machine.develop(KVORUM_PYTHON=chosen)
+    assert machine.develop(KVORUM_PYTHON=chosen) == machine.develop() == ""
+    assert "make down && rm -rf .venv" in machine.develop(fails=True, KVORUM_PYTHON=of_system)
+    assert machine.python_of() == chosen
+
+
+@pytest.mark.parametrize("choice", ["", "python3"])
+def test_a_failed_installation_does_not_decide_the_next(machine: Machine, choice: str) -> None:
+    of_system = machine.install(OLDEST)
+    machine.develop(fails=True, KVORUM_PYTHON=machine.install(NEWEST, "other"), OFFLINE="yes")
+    machine.develop(KVORUM_PYTHON=choice)
+    assert machine.python_of() == of_system
+
+
+@pytest.mark.parametrize("upgraded", [NEWEST, TOO_NEW])
+def test_an_upgrade_of_the_system_moves_the_environment_aside(machine: Machine, upgraded: str) -> None:
+    machine.install(OLDEST)
+    machine.install(NEWEST, f"bin/python{NEWEST}")
+    machine.develop()
+    machine.install(upgraded)
+    assert "installing kvorum" in machine.develop()
+    assert (machine.root / ".venv/lib" / NEWEST).exists()
+    assert list(machine.root.glob(f"build/old-venv.*/.venv/lib/{OLDEST}"))
+
+
+def test_the_tools_for_packages_take_a_later_python_and_follow_the_choice(machine: Machine) -> None:
+    of_system = machine.install(TOO_NEW)
+    machine.develop("package-tools")
+    assert machine.python_of("build/package-tools") == of_system
+    chosen = machine.install(NEWEST, "other")
+    machine.develop(KVORUM_PYTHON=chosen)
+    machine.develop("package-tools")
+    assert machine.python_of("build/package-tools") == chosen, "`make wheel` downloads wheels for this Python"
