@@ -1,6 +1,6 @@
-"""kvorum on the newest Python that all its dependencies have wheels for (tests/support/pythons.py).
+"""A node on the newest Python that it supports, and the client alone on the next one.
 
-One installation, compiled without optimization to save time, serves both tests. The summary names the interpreter.
+One installation from git, compiled without optimization to save time, serves all tests of the node.
 """
 
 from __future__ import annotations
@@ -9,17 +9,24 @@ import re
 import runpy
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
+from kvorum import __version__
+from native.prerequisites import PYTHONS
 from tests.conftest import environment
 from tests.support import pythons
 from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.operations.pip_installs import check_node, make_clone, run
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]  # it shares the cores with the other installations
 
+NEWEST = PYTHONS[-1]
+TOO_NEW = f"3.{int(NEWEST.removeprefix('3.')) + 1}"
+LOCKED = f"--constraint={ROOT}/ops/constraints.txt"
 SAMPLE = [
     *(
         "tests/config",
@@ -41,37 +48,23 @@ COMPILED_SAMPLE = ["tests/raft/test_scripts.py", "tests/storage/test_semantics.p
 class Installation(NamedTuple):
     sources: Path
     bin: Path
-    description: str
-
-
-def run(*command: str | Path, cwd: Path, **variables: str) -> str:
-    done = subprocess.run(command, cwd=cwd, env=environment(**variables), capture_output=True, text=True, timeout=3600)
-    assert done.returncode == 0, done.stdout[-5000:] + done.stderr[-5000:]
-    return done.stdout
 
 
 @pytest.fixture(scope="module")
 def installation(tmp_path_factory: pytest.TempPathFactory) -> Installation:
     folder = tmp_path_factory.mktemp("newest")
-    setup, locked = runpy.run_path(str(ROOT / "setup.py")), f"--constraint={ROOT}/ops/constraints.txt"
-    # pip stops at the first requirement without a wheel, and rocksdict is usually the last to get one.
-    requirements = [locked, "rocksdict", *setup["NEEDS"], *setup["EXTRAS"]["compile"]]
-    choice = pythons.choose(
-        lambda minor: pythons.has_wheels(minor, requirements, folder / "wheels"),
-        lambda minor: pythons.installed(minor) or pythons.from_conda_forge(minor, folder),
-    )
-    description = f"Python 3.{choice.minor} ({choice.python}); wheels exist up to 3.{choice.newest_minor_with_wheels}"
-    print(description)
-    sources, venv = folder / "sources", folder / "venv"
-    built = shutil.ignore_patterns(
-        ".*", "build", "compiled", "bin", "node_modules", "*.so", "*.egg-info", "__pycache__"
-    )
-    shutil.copytree(ROOT, sources, ignore=built)
-    run(choice.python, "-m", "venv", venv, cwd=folder)
-    run(venv / "bin/pip", "install", "-q", "--no-compile", locked, f"{sources}[test]", cwd=folder, CFLAGS="-O0")
-    (native,) = venv.glob(f"lib/python3.{choice.minor}/site-packages/kvorum_server/native")
+    sources = make_clone(folder / "sources")
+    run("git", "clean", "-fdx", cwd=sources)
+    venv = folder / "venv"
+    run(pythons.interpreter(NEWEST), "-m", "venv", venv)
+    run(venv / "bin/pip", "install", "--no-compile", LOCKED, f"kvorum[test] @ git+{sources.as_uri()}", CFLAGS="-O0")
+    (native,) = venv.glob(f"lib/python{NEWEST}/site-packages/kvorum_server/native")
     shutil.copytree(native, sources / "native", dirs_exist_ok=True)  # the tests import the sources, with this build
-    return Installation(sources, venv / "bin", description)
+    return Installation(sources, venv / "bin")
+
+
+def test_from_git(installation: Installation) -> None:
+    check_node(installation.bin)
 
 
 def test_a_compiled_node_serves_a_put_a_get_and_a_watch(installation: Installation, tmp_path: Path) -> None:
@@ -103,4 +96,22 @@ def test_a_sample_of_the_tests_passes(installation: Installation, request: pytes
     passed = 0
     for arguments in (SAMPLE, ["-p", "tests.compiled", *COMPILED_SAMPLE]):
         passed += int(re.findall(r"(\d+) passed", run(*command, *arguments, cwd=installation.sources))[-1])
-    request.node.user_properties.append((f"tests passed on {installation.description}", passed))
+    request.node.user_properties.append((f"tests passed on Python {NEWEST}", passed))
+
+
+@pytest.mark.parametrize("version", PYTHONS)
+def test_all_dependencies_have_wheels(version: str, tmp_path: Path) -> None:
+    setup = runpy.run_path(str(ROOT / "setup.py"))
+    options = [f"--python-version={version}", "--only-binary=:all:", f"--dest={tmp_path}", LOCKED]
+    run(sys.executable, "-m", "pip", "download", *options, *setup["NEEDS"], *setup["EXTRAS"]["compile"])
+    assert list(tmp_path.glob("rocksdict-*.whl"))
+
+
+def test_the_next_python_is_refused_for_a_node_and_installs_the_client(tmp_path: Path) -> None:
+    run(pythons.interpreter(TOO_NEW), "-m", "venv", tmp_path)
+    pip = tmp_path / "bin/pip"
+    refused = subprocess.run([pip, "install", ROOT], env=environment(), capture_output=True, text=True)
+    assert refused.returncode == 1
+    assert f"a node needs Python {PYTHONS[0]} to {NEWEST}, but this is Python {TOO_NEW}" in refused.stderr
+    run(pip, "install", ROOT / "ops/client")
+    assert __version__ in run(tmp_path / "bin/kvorumctl", "version")
