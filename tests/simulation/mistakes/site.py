@@ -199,6 +199,7 @@ class Site:
             "short-list": {LIST: ",".join([own, *others[:-1]])},
             "long-list": {LIST: ",".join([*entries, f"n9=http://192.0.2.9:{PEER_PORT}"])},
             "no-list": {LIST: ""},
+            "as-added": {LIST: self._as_founders(self.members)[LIST], STATE: "existing", TOKEN: ""},
             "other-state": {STATE: "" if host.settings.get(STATE) == "existing" else "existing"},
         }[kind]
 

@@ -10,6 +10,10 @@ SCRIPTS = {
         "plan 1 token; start; wait 2; update n1; wait 2; add n2; start; wait 2; add n3; start; wait 2;"
         "wipe n1; start; wait 2; pause n2 n3; wait 5"
     ),
+    "it first tries to join without its token": (
+        "plan 1 token; start; wait 2; update n1; wait 2; add n2; start; wait 2; add n3; start; wait 2;"
+        "wipe n1; mistake n1 as-added; start; wait 3; stop; correct; wait 5"
+    ),
     "all machines are rolled back": "plan 3; start; wait 2; copy 2; roll-back; start n1; wait 2; start",
     "the state is taken back": (
         "plan 3; start n1; wait 1; mistake n1 other-state; start n1; wait 11; stop;"
