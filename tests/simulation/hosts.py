@@ -207,7 +207,7 @@ class Hosts(Observer):
 
     def _record_admission(self, node: Node) -> None:
         for host in self.all:
-            if host.node is node and node.raftd is not None and node.raftd.participates:
+            if host.node is node and node.raftd is not None and node.raftd.has_begun:
                 host.current.is_provisional = False
 
     def _node_at(self, member: int) -> Node:
