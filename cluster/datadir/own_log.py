@@ -50,7 +50,7 @@ class OwnLog:
         if self._admitted_id != self._log_id:
             self._write(ADMITTED, {})
         try:
-            provisional.unmark(self._directory)
+            provisional.admit(self._directory)
         except OSError as error:
             raise UnusableDataDir(Exit.DISK_FAILED, f"cannot write to {self._directory}: {error.strerror}") from error
 

@@ -41,8 +41,17 @@ def mark(data_dir: str) -> None:
 
 
 def unmark(data_dir: str) -> None:
+    """Raises OSError."""
+    _remove(data_dir, PROVISIONAL)
+
+
+def admit(data_dir: str) -> None:
     """Remove the mark, and the records that matter only before the admission. Raises OSError."""
-    for name in (PROVISIONAL, ATTEMPTS, CONTACTS):
+    _remove(data_dir, PROVISIONAL, ATTEMPTS, CONTACTS)
+
+
+def _remove(data_dir: str, *names: str) -> None:
+    for name in names:
         path = Path(data_dir, name)
         if path.exists():
             path.unlink()

@@ -12,6 +12,7 @@ from cluster.datadir import contacts, data_dir, provisional, succession
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.datadir.own_log import OwnLog
 from cluster.datadir.peer_logs import PeerLogs
+from cluster.datadir.restore import target_dirs
 from cluster.ipc.sighting import Relation
 from cluster.replica import main as raft_main
 from cluster.replica.known_clusters import KnownClusters
@@ -153,6 +154,15 @@ def test_only_another_token_makes_it_disregard_its_cluster(tmp_path, record, cha
     assert start(second).members == second.members
     assert knows_its_cluster(second) == ("initial-cluster-token" not in change)
     assert knows_its_cluster(start(first))
+
+
+def test_its_contacts_and_attempts_outlast_the_preparation_of_a_restore(tmp_path):
+    begin(first := settings(tmp_path))
+    PeerLogs(first.data_dir).record(first.member_id, 7)
+    succession.settle(second := settings(tmp_path, 2, **{"initial-backup": "file"}))
+    target_dirs.discard_interrupted(second)
+    assert knows_its_cluster(second)
+    assert Path(first.data_dir, "attempts.json").exists()
 
 
 def test_the_admission_ends_it(tmp_path):
