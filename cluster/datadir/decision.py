@@ -266,9 +266,9 @@ def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> b
     if is_restored and not _wants_backup(config):  # the backup could not be restored again
         return wants_new_cluster and knows_its_cluster
     has_other_id = not joins and identity.member_id != config.member_id  # also after an attempt to join
-    if has_other_id and seen.is_refused:
-        return True
     has_lost_its_list = len(members) > 1 and not config.peers and not config.initial_cluster_text
+    if has_other_id and seen.is_refused and not has_lost_its_list:
+        return True
     if identity.joined or has_lost_its_list:  # the settings do not say who the members are
         return wants_new_cluster
     own = next(member for member in members if member.id == identity.member_id)

@@ -75,8 +75,12 @@ def test_it_follows_corrected_settings(tmp_path, auto_join, mistake):
     assert not knows_its_cluster(right)
 
 
-def test_it_does_not_become_a_cluster_of_its_own_when_the_list_is_omitted(tmp_path):
-    begin(first := settings(tmp_path))
+@pytest.mark.parametrize("is_refused", [False, True])
+@pytest.mark.parametrize("token", ["etcd-cluster", "omitted later"])
+def test_it_does_not_become_a_cluster_of_its_own_when_the_list_is_omitted(tmp_path, token, is_refused):
+    begin(first := settings(tmp_path, **{"initial-cluster-token": token}))
+    if is_refused:
+        OwnLog(first.data_dir, 7, is_new=True).record_refusal("its cluster runs")
     assert start(settings(tmp_path, 0)).members == first.members
 
 
