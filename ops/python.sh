@@ -52,7 +52,9 @@ choose_python() {
 Repeat the command with KVORUM_PYTHON=$(outside_environment "$python")"
     else
         if find_python "$1"; then return 0; fi
-        if ! has /usr/bin/python3 && offers python3 "$oldest" && apt python3 && find_python "$1"; then return 0; fi
+        # Debian's python3-minimal lacks most of the standard library.
+        if ! /usr/bin/python3 -c 'import shlex' 2> /dev/null &&
+            offers python3 "$oldest" && apt python3 && find_python "$1"; then return 0; fi
         problem="$2, but python3 is $(describe python3)."
     fi
     fail "$problem
@@ -68,25 +70,36 @@ To change the Python and keep the cluster's data, run this and repeat the comman
     make down && rm -rf .venv"
 }
 
-# create_environment DIRECTORY
+# create_environment DIRECTORY [--clear]
 create_environment() {
     venv=$(basename "$(readlink -f "$python")")-venv
     "$python" -c 'import ensurepip, venv' 2> /dev/null || apt "$venv" || fail "install $venv, and try again"
     say "making $1 with $("$python" --version)"
-    "$python" -m venv --clear "$1"
+    "$python" -m venv ${2:-} "$1"
+}
+
+# As after `uv venv`.
+only_lacks_pip() {
+    [ ! -e .venv/bin/pip ] && runs_a_node .venv/bin/python || return 1
+    [ -z "${KVORUM_PYTHON:-}" ] || [ "$(identity .venv/bin/python)" = "$(identity "$python")" ]
 }
 
 # The caller removes $unfinished when its installation has succeeded.
 make_environment() {
     choose_python_of_node
     ! has_chosen_python .venv || return 0
+    if only_lacks_pip; then
+        python=$(outside_environment .venv/bin/python)
+        create_environment .venv
+        return
+    fi
     python=$(outside_environment "$python")
     if [ ! -e $unfinished ] && [ -n "$(ls -A .venv 2> /dev/null)" ]; then
         aside=$(mktemp -d build/old-venv.XXXX)
         say "moving .venv/ into $aside/, because a node cannot be installed in it"
         mv .venv "$aside"
     fi
-    create_environment .venv
+    create_environment .venv --clear
     touch $unfinished
 }
 
@@ -95,5 +108,5 @@ make_tools_environment() {
     choose_python runs_tools "Python $oldest or newer is needed"
     ! has_chosen_python "$1" || return 0
     python=$(outside_environment "$python")
-    create_environment "$1"
+    create_environment "$1" --clear
 }

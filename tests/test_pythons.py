@@ -23,6 +23,7 @@ case $* in
     "-c import pip") [ -d "${0%/bin/*}/lib/$version" ] ;;
     "-m venv --clear "*) rm -rf "$4"; mkdir -p "$4/bin" "$4/lib/$version"; ln -s "$0" "$4/bin/python"
         ln -s /bin/sh "$4/bin/pip" ;;
+    "-m venv .venv") ln -s /bin/sh .venv/bin/pip ;;
     "-m pip install "*) [ -z "$OFFLINE" ] && ln -sf /bin/sh .venv/bin/kvorum ;;
 esac
 """
@@ -119,6 +120,16 @@ def test_an_upgrade_of_the_system_moves_the_environment_aside(machine: Machine, 
     assert "installing kvorum" in machine.develop()
     assert (machine.root / ".venv/lib" / NEWEST).exists()
     assert list(machine.root.glob(f"build/old-venv.*/.venv/lib/{OLDEST}"))
+
+
+def test_an_environment_without_pip_keeps_its_packages(machine: Machine) -> None:
+    machine.install(OLDEST)
+    machine.develop("python")
+    (machine.root / ".venv/bin/pip").unlink()
+    (machine.root / ".venv/own").touch()
+    machine.develop()
+    assert (machine.root / ".venv/bin/pip").exists()
+    assert (machine.root / ".venv/own").exists()
 
 
 def test_the_tools_for_packages_take_a_later_python_and_follow_the_choice(machine: Machine) -> None:
