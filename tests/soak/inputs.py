@@ -1,19 +1,22 @@
 """What the result of a part depends on.
 
-The inputs are the interpreter and every file that git does not ignore, with two exceptions: the test files of other
-parts, which no file may import (tests/test_layout.py), and the manual if the part declares that it reads none of it.
-So a new kind of file is an input of every part.
+The inputs are the interpreter, VARIABLES and every file that git does not ignore, with two exceptions: the test files
+of other parts, which no file may import (tests/test_layout.py), and the manual if the part declares that it reads none
+of it. So a new kind of file is an input of every part.
 """
 
 from __future__ import annotations
 
 import hashlib
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
 
 from tests.soak import results
 from tests.soak.parts import Part, files_of
+
+VARIABLES = ("CFLAGS", "MORE_ETCDS")
 
 
 def checksums(parts: Sequence[Part], root: Path) -> dict[Part, str]:
@@ -23,10 +26,11 @@ def checksums(parts: Sequence[Part], root: Path) -> dict[Part, str]:
         return dict.fromkeys(parts, results.version(root))
     owners = {file: part for part in parts for file in files_of(part, parts, root)}
     interpreter = (sys.version, str(Path(sys.executable).resolve()))
+    variables = [os.environ.get(name) for name in VARIABLES]
 
     def checksum(part: Part) -> str:
         inputs = [(name, files[name]) for name in sorted(files) if _is_input(name, owners.get(name), part)]
-        return hashlib.sha256(repr((interpreter, inputs)).encode()).hexdigest()
+        return hashlib.sha256(repr((interpreter, variables, inputs)).encode()).hexdigest()
 
     return {part: checksum(part) for part in parts}
 

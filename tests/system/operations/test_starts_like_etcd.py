@@ -13,7 +13,7 @@ from tests import etcd_build
 from tests.config import etcd_configurations
 from tests.config.etcd_configurations import ROWS, Row, prepare, write_keys
 from tests.conftest import PortBlock, environment
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, upper_bound
 
 ROOT = Path(__file__).parents[3]
 KVORUM = [sys.executable, "-m", "cluster.cli.main", "node"]
@@ -57,7 +57,7 @@ def serves(program: list[str], row: Row, directory: Path, port: int) -> bool:
     finally:
         process.terminate()
         try:
-            process.wait(HANG_SECONDS)
+            process.wait(upper_bound(30))
         finally:
             process.kill()
             print(f"--- {program}\n{(directory / 'output').read_text(errors='replace')[-3000:]}")
