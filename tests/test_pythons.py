@@ -124,7 +124,8 @@ def test_an_upgrade_of_the_system_moves_the_environment_aside(machine: Machine, 
 
 def test_an_environment_without_pip_keeps_its_packages(machine: Machine) -> None:
     machine.install(OLDEST)
-    machine.develop("python")
+    machine.develop()
+    (machine.root / ".venv/.kvorum-run").unlink()
     (machine.root / ".venv/bin/pip").unlink()
     (machine.root / ".venv/own").touch()
     machine.develop()
