@@ -29,6 +29,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from kvorum._shared.filesystem import is_dir
 from native._wal import ffi, lib
 
 ADVICE = (
@@ -178,7 +179,7 @@ def locked(directory: Path) -> bool:
 
 def other_format(directory: Path) -> int | None:
     """The format of the newest segment with an intact header, unless it is this version's. Raises OSError."""
-    for sequence in reversed(listing(directory).segments if directory.is_dir() else []):
+    for sequence in reversed(listing(directory).segments if is_dir(directory) else []):
         header = _Reader().header(directory / segment_name(sequence), sequence, None)
         if isinstance(header, Header | OtherFormat):
             return header.found if isinstance(header, OtherFormat) else None

@@ -36,6 +36,7 @@ from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, errno_of
 from cluster.startup import certificates, service, setting_warnings
+from kvorum._shared.filesystem import exists
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 
@@ -315,6 +316,6 @@ def _is_running(config: NodeConfig) -> bool:
 
 
 def _listening_ports() -> set[int]:
-    tables = [path for path in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if path.exists()]
+    tables = [path for path in (Path("/proc/net/tcp"), Path("/proc/net/tcp6")) if exists(path)]
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
     return {int(row[1].rpartition(":")[2], 16) for row in rows if row[3] == "0A"}

@@ -20,7 +20,7 @@ from cluster.datadir.decision import decide
 from cluster.datadir.observation import Stage, Wal, observe, recorded_identity
 from cluster.runtime.exits import Exit
 from kvorum._shared.cli import progress
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, is_dir, sync_dir
 from storage.engine import blob_files, copies
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged, StoreInUse
@@ -39,10 +39,10 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     wal = Path(wal_dir) if wal_dir else where / "wal"
     if reason := obstacle(where, wal, target):
         return refused(reason)
-    if not (where / "store" / "CURRENT").exists():
+    if not exists(where / "store" / "CURRENT"):
         if copies.data_files(where / "store"):
             return _damaged(where, "its file CURRENT is missing")
-        if damage.aside(where / "store").exists():
+        if exists(damage.aside(where / "store")):
             return _damaged(where, f"it was moved to {damage.aside(where / 'store')}")
         return refused(wrong_path.explain(where) or f"{where} contains no store")
     try:
@@ -83,7 +83,7 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
             return f"{directory}: no such directory"
     if not os.access(data_dir, os.R_OK | os.X_OK):
         return f"cannot read {data_dir}: run this command as the node's user"
-    has_own_data = store.exists() or damage.aside(store).exists() or (wal.is_relative_to(data_dir) and wal.exists())
+    has_own_data = exists(store) or exists(damage.aside(store)) or (wal.is_relative_to(data_dir) and exists(wal))
     if not has_own_data and (mistake := wrong_path.explain(data_dir)):
         return f"{data_dir} contains no store. {mistake}"
     if reason := format_obstacle(data_dir, wal):
@@ -94,10 +94,10 @@ def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
         return f"a restore into {data_dir} is incomplete"
     if seen.wal is Wal.FOREIGN:
         return wal_obstacle(data_dir, wal, is_given=True) or decide(seen, None).reason
-    if not (store / "CURRENT").exists() and ((data_dir / "store.old").exists() or store_dir.is_being_replaced(store)):
+    if not exists(store / "CURRENT") and (exists(data_dir / "store.old") or store_dir.is_being_replaced(store)):
         why = "the installation of a snapshot was interrupted: start the node and stop it with SIGTERM"
         return f"{data_dir} contains no store, because {why}"
-    return f"{target} exists already" if target.exists() else ""
+    return f"{target} exists already" if exists(target) else ""
 
 
 def write(keyspace: Keyspace, target: Path) -> str:
@@ -142,7 +142,7 @@ def wal_obstacle(data_dir: Path, wal: Path, *, is_given: bool) -> str:
     if not segments(wal):
         if not is_given:
             return f"{wal} contains no WAL: give the node's --wal-dir, or an empty directory if the WAL is lost"
-        if not wal.is_dir():
+        if not is_dir(wal):
             return f"--wal-dir {wal}: no such directory"
         print(f"kvorum: warning: {wal} contains no WAL, so the snapshot may lack the latest writes", file=sys.stderr)
     header = next((record.fields for record in journal.dump(wal) if record.type == "header"), None)

@@ -18,6 +18,7 @@ from cluster.datadir import access, files, places
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.startup import configuration
+from kvorum._shared.filesystem import is_dir
 
 VOLUME = Path("/bitnami")
 """Users mount it, its folder etcd, or etcd/data."""
@@ -48,7 +49,7 @@ def _settings(
     bitnami = Bitnami(given, is_standalone=is_standalone)
     values = bitnami.settings(flags, warn)
     plain = sources.gather(flags, given, lambda repeated: None)
-    if is_standalone and (VOLUME / "etcd").is_dir() and not sources.named_file(flags, given):
+    if is_standalone and is_dir(VOLUME / "etcd") and not sources.named_file(flags, given):
         plain["data-dir"] = plain.get("data-dir") or str(VOLUME / "etcd/data")
     if directory := _data_dir(values, plain, given.get("ETCD_DATA_DIR", ""), warn):
         values["data-dir"] = directory
@@ -75,7 +76,7 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
       variable: ETCD_DATA_DIR. Bitnami's image overrides it, so the data can be on the volume nevertheless.
     """
     volume, name = str(VOLUME / "etcd/data"), plain.get("name", "default")
-    wanted = values.get("data-dir") or (volume if VOLUME.is_dir() else "")
+    wanted = values.get("data-dir") or (volume if is_dir(VOLUME) else "")
     if variable and wanted == variable and not _has_data(wanted) and _has_data(volume):
         raise ConfigError(f"{volume} has data, but ETCD_DATA_DIR={wanted} has none. Remove that variable")
     if (wanted, values.get("name")) == (plain.get("data-dir", ""), plain.get("name")):

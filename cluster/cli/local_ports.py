@@ -14,6 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from cluster.config.settings import ConfigError
+from kvorum._shared.filesystem import exists
 
 PORTS_APART = 20
 PORTS_USED = 6
@@ -26,7 +27,7 @@ FILE = "base-port"
 def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
     """The first port of the cluster in `directory`, reserved until `held` closes. Raises ConfigError and OSError."""
     saved = directory / FILE
-    if saved.exists():
+    if exists(saved):
         text = saved.read_text(errors="replace").strip()
         if not text.isdecimal() or not FIRST <= int(text) < END:
             raise ConfigError(f"{saved}: expected a port from {FIRST} to {END - 1}")
@@ -35,7 +36,7 @@ def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
                 f"--base-port 0: the cluster in {directory} needs the ports from {text}, which are in use"
             )
         return int(text)
-    if (directory / "node1").exists():
+    if exists(directory / "node1"):
         raise ConfigError(f"--base-port 0: the cluster in {directory} was created with other ports; give those")
     candidates = range(FIRST, END - PORTS_APART * nodes, PORTS_APART)
     for base in random.sample(candidates, min(ATTEMPTS, len(candidates))):

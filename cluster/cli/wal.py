@@ -15,6 +15,7 @@ from pathlib import Path
 
 from cluster.datadir import files, wrong_path
 from cluster.runtime.exits import Exit
+from kvorum._shared.filesystem import is_dir
 from native.segments import Dumped, other_format
 from storage import formats
 from storage.log import wal
@@ -27,7 +28,7 @@ PRINTED_BYTES = 256
 def main(act: str, directory: str) -> int:
     """Verify or dump (`act`) the log in `directory`. Returns the exit code."""
     path = Path(directory)
-    if files.has_member(path) and (path / "wal").is_dir():
+    if files.has_member(path) and is_dir(path / "wal"):
         path /= "wal"
     if obstacle := format_obstacle(Path(directory), path):
         print(f"kvorum: {obstacle}", file=sys.stderr)

@@ -20,6 +20,7 @@ from pathlib import Path
 from cluster.config import etcd_settings, root_password, sources
 from cluster.config.settings import BY_NAME, NATIVE_PORT, ConfigError
 from cluster.config.values import Warn, texts
+from kvorum._shared.filesystem import exists, is_dir
 
 CONF = Path("/opt/bitnami/etcd/conf")
 SNAPSHOTS = "/init-snapshot"
@@ -62,7 +63,7 @@ class Bitnami:
         if self._is_standalone and not has_file:
             before = dict(values)
             values |= _from_file(file, warn)
-            if file.exists() and (members := variables.get("ETCD_INITIAL_CLUSTER")):
+            if exists(file) and (members := variables.get("ETCD_INITIAL_CLUSTER")):
                 values["initial-cluster"] = members  # Bitnami writes it into the file
             values |= _from_cfg(self._cfg, warn)
             kvorums = {name: text for name, text in variables.items() if name.startswith("KVORUM_")}
@@ -143,7 +144,7 @@ def _from_file(path: Path, warn: Warn) -> dict[str, str]:
         return {}
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror}") from error
-    if path.is_dir():  # what Docker mounts for a file that the host lacks
+    if is_dir(path):  # what Docker mounts for a file that the host lacks
         raise ConfigError(f"{path} is a directory: check the source of its mount")
     return sources.gather({"config-file": str(path)}, {}, warn)
 

@@ -10,10 +10,11 @@ import os
 from pathlib import Path
 
 from cluster.datadir import places
+from kvorum._shared.filesystem import exists
 
 
 def in_image() -> bool:
-    return places.IMAGE_MARK.exists()
+    return exists(places.IMAGE_MARK)
 
 
 def explain(error: Exception) -> str:

@@ -13,6 +13,7 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum._shared.filesystem import is_dir
 from storage.migrations import detection
 
 MEMBER = detection.MEMBER
@@ -131,7 +132,7 @@ def meaning(name: str, named_entries: Collection[str] = ()) -> Meaning:
 def entries(directory: Path) -> set[str]:
     """The names in the directory of a WAL or a store, without those that the table says mean nothing. Empty if it is
     missing. Raises OSError."""
-    if not directory.is_dir():
+    if not is_dir(directory):
         return set()
     return set(os.listdir(directory)) - {file.name for file in FILES if file.meaning is Meaning.NOTHING}
 

@@ -38,6 +38,7 @@ from cluster.runtime.process import exit_for
 from cluster.startup.entry import enter
 from cluster.startup.join import is_running
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.filesystem import exists
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
@@ -104,7 +105,7 @@ def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
     terms = [found.prev[1], *(term for first, term in found.terms if first <= snapshot.index)]
     if not found.prev[0] <= snapshot.index <= found.last_index or terms[-1] != snapshot.term:
         return False
-    if snapshot.index == found.prev[0] or damage.reported(store) or not (store / "CURRENT").exists():
+    if snapshot.index == found.prev[0] or damage.reported(store) or not exists(store / "CURRENT"):
         return True
     try:
         return inspect(store)[0].index < found.prev[0]
@@ -122,7 +123,7 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
         log.error(
             f"--force-new-cluster: the store has applied up to entry {applied}, and the log holds {found.prev[0] + 1} "
             f"to {found.last_index}: one of the two is incomplete, so this member can't continue alone"
-            + (remedy if kept.exists() else "")
+            + (remedy if exists(kept) else "")
         )
         return Exit.DAMAGED
     memberships = open_memberships(wal, found, keyspace)

@@ -19,6 +19,7 @@ from cluster.datadir.etcd import etcd_files
 from cluster.datadir.files import Meaning
 from cluster.datadir.member_file import Identity
 from cluster.datadir.unusable import UnusableDataDir, cannot_use
+from kvorum._shared.filesystem import exists, is_dir
 from storage import proposal_format
 from storage.log.entry import RESTORED, EntryKind
 from storage.migrations import detection
@@ -178,7 +179,7 @@ def _etcd(data: Path, wal: Path) -> Etcd:
 
 
 def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str, ...]:
-    if not data.is_dir():
+    if not is_dir(data):
         return ()
     names = set(os.listdir(data)) - etcd_files.entries(data)
     if os.path.isfile(data / files.ETCD_DATABASE):  # so it is no mistaken directory, whatever else it has
@@ -186,7 +187,7 @@ def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str
     if wal.is_relative_to(data):
         names = names.difference(wal.relative_to(data).parts[:1])
     for name in ("store", "wal"):
-        if (data / name).is_dir() and not files.entries(data / name):
+        if is_dir(data / name) and not files.entries(data / name):
             names = names - {name}
     if _has_no_epochs(data):  # a first start ended before member.json
         names = names - {files.EPOCH}
@@ -195,7 +196,7 @@ def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str
 
 def _has_no_epochs(data: Path) -> bool:
     """Whether the file `epoch` shows that no process of a node has ever run here."""
-    return (data / files.EPOCH).exists() and (data / files.EPOCH).read_bytes() == b"0\n"
+    return exists(data / files.EPOCH) and (data / files.EPOCH).read_bytes() == b"0\n"
 
 
 def _wal(seen: Observation) -> Wal:

@@ -17,6 +17,7 @@ from pathlib import Path
 from cluster.config.settings import ConfigError
 from cluster.datadir import files
 from cluster.datadir.etcd import etcd_files
+from kvorum._shared.filesystem import exists
 
 IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
 """Only the image has this program (ops/release/image.py)."""
@@ -25,7 +26,7 @@ ETCD_HOME, KVORUM_HOME = Path("/"), Path("/var/lib/kvorum")
 
 def _homes() -> tuple[Path, ...]:
     here, both = Path.cwd(), (KVORUM_HOME, ETCD_HOME)
-    return both if here in both and IMAGE_MARK.exists() else (here,)
+    return both if here in both and exists(IMAGE_MARK) else (here,)
 
 
 def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
@@ -85,7 +86,7 @@ def for_restore(values: Mapping[str, str]) -> dict[str, str]:
 
 def is_lost_with_container(directory: Path) -> bool:
     """Whether only etcd's `member` in it is on a volume."""
-    return IMAGE_MARK.exists() and _is_on_volume(directory / "member") and not _is_on_volume(directory)
+    return exists(IMAGE_MARK) and _is_on_volume(directory / "member") and not _is_on_volume(directory)
 
 
 def _is_on_volume(path: Path) -> bool:

@@ -20,7 +20,7 @@ from pathlib import Path
 from cluster.datadir import member_file
 from cluster.datadir.files import ATTEMPTS, CONTACTS, EPOCH, FILES, MEMBER, PROVISIONAL, SUCCESSOR
 from cluster.datadir.observation import observe
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, is_dir, sync_dir
 from storage.failpoint import hit
 from storage.snapshot import store_dir
 
@@ -53,7 +53,7 @@ def admit(data_dir: str) -> None:
 def _remove(data_dir: str, *names: str) -> None:
     for name in names:
         path = Path(data_dir, name)
-        if path.exists():
+        if exists(path):
             path.unlink()
             sync_dir(data_dir)
 
@@ -102,7 +102,7 @@ def _delete_wal(wal: Path) -> None:
     """An unused WAL has one segment. Other files in its directory stay."""
     from native import segments
 
-    if wal.is_dir():
+    if is_dir(wal):
         names = segments.listing(wal)
         numbered = (*map(segments.spare_name, names.spares), *map(segments.segment_name, names.segments))
         for name in ("high-water", "spare.tmp", *numbered):

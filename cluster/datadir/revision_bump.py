@@ -26,7 +26,7 @@ from itertools import chain
 from pathlib import Path
 
 from cluster.datadir import whole_log
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, sync_dir
 from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.engine.rocks import RocksEngine
@@ -80,7 +80,7 @@ def commit(wal: WriteAheadLog, before: HardState, after: HardState) -> None:
 def finish(store: Path, prev: tuple[int, int]) -> None:
     """Step 3, or the rollback. The durable log begins after the entry `prev` (index, term). Raises OSError."""
     copy = store_dir.forced(store)
-    if not copy.exists():
+    if not exists(copy):
         return
     try:
         is_committed = tuple(json.loads((copy / "CONTENTS").read_bytes())[:2]) == prev
@@ -91,7 +91,7 @@ def finish(store: Path, prev: tuple[int, int]) -> None:
         sync_dir(copy.parent)
         return
     ready = store_dir.auxiliary(store, "ready")
-    if ready.exists():  # a snapshot from the old cluster
+    if exists(ready):  # a snapshot from the old cluster
         replacement.discard(store)
     copy.rename(ready)
     sync_dir(ready.parent)

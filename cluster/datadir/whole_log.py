@@ -10,6 +10,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from kvorum._shared.filesystem import exists
 from storage.engine import copies
 from storage.engine.rocks_errors import StoreDamaged
 from storage.keyspace import Keyspace
@@ -23,13 +24,13 @@ TXN_ENTRIES = 256
 def copy_store(store: Path, copy: Path, link: Callable[[Path, Path], None]) -> None:
     """Create the directory `copy`, which stays empty if the store has no data. Raises StoreDamaged, or OSError."""
     copy.mkdir(0o700)
-    if not (store / "CURRENT").exists():
+    if not exists(store / "CURRENT"):
         if copies.data_files(store):
             raise StoreDamaged(f"{store / 'CURRENT'} is missing")
         return
     copies.assemble(store.resolve(), copy, link)
     for name in ("NOTE", "DAMAGED"):
-        if (store / name).exists():
+        if exists(store / name):
             shutil.copyfile(store / name, copy / name)
     damage.verify(copy)
     listed = set(inspect(copy)[1])

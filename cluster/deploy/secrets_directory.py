@@ -11,7 +11,7 @@ from pathlib import Path
 from cluster.certificates import files
 from cluster.deploy.codec import as_bytes, as_text
 from cluster.deploy.steps import Refusal
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import is_dir, is_file, sync_dir
 
 FILE_BYTES_MAX = 1 << 20
 
@@ -28,17 +28,17 @@ def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
     if configured:
         folder = Path(os.path.abspath(os.path.expanduser(configured)))
     else:
-        existing = [path for path in (hidden, visible, *sorted(source.glob("*.secrets"))) if path.is_dir()]
+        existing = [path for path in (hidden, visible, *sorted(source.glob("*.secrets"))) if is_dir(path)]
         if len({path.resolve() for path in existing}) > 1:
             raise Refusal(f"both {existing[0]} and {existing[-1]} exist: move one away, or set kvorum_secrets")
         folder = existing[0] if existing else hidden
-    above = source if source.is_dir() else source.parent
+    above = source if is_dir(source) else source.parent
     if folder.is_relative_to(above) and not any(part.startswith(".") for part in folder.relative_to(above).parts):
         rename = shlex.join(["mv", str(folder), str(folder.with_name(f".{folder.name}"))])
         text = f"with {above} as its inventory, Ansible reads the passwords in {folder} as hosts. Hide them: {rename}"
         if configured:
             text += ", and change kvorum_secrets"
-        if source.is_dir():
+        if is_dir(source):
             raise Refusal(text)
         note(text)
     return str(folder)
@@ -56,7 +56,7 @@ def read(path: str) -> str:
 def load(directory: str) -> dict[str, str]:
     root = Path(directory)
     paths = [*root.glob("[!.]*"), *root.glob("clients/*/[!.]*")]
-    return {path.relative_to(root).as_posix(): read(str(path)) for path in paths if path.is_file()}
+    return {path.relative_to(root).as_posix(): read(str(path)) for path in paths if is_file(path)}
 
 
 def keep(directory: str, texts: Mapping[str, str]) -> None:

@@ -42,6 +42,7 @@ from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
 from cluster.startup.join import RestoreCheck
+from kvorum._shared.filesystem import exists
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
 from storage.log.wal import Damaged, NoSpace, Recovered, WalFailed, WriteAheadLog
@@ -118,7 +119,7 @@ def build(
         catch_up_entries=node.snapshot_catchup_entries,
         strict_reconfig=node.strict_reconfig_check,
         members_unknown=applied < first - 1,
-        has_damaged_store=bool(reported(Path(node.store_dir))) or aside(Path(node.store_dir)).exists(),
+        has_damaged_store=bool(reported(Path(node.store_dir))) or exists(aside(Path(node.store_dir))),
         tick_seconds=node.heartbeat_ms / 1000,
         listening=Listening(listen_ticks, PATIENCE_ELECTIONS * election_ticks, link.connections),
         second_cluster=SecondCluster(logger, led_ms, last_quorum.now_ms, recorder.record),

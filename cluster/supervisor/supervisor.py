@@ -49,6 +49,7 @@ from cluster.startup.renewal import Renewal
 from cluster.supervisor.forks import Fork, Forks, NoForkServer
 from cluster.supervisor.monitoring.server import MonitoringServer
 from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES, RESTART, STEADY_SECONDS, CannotStart, ProcessManager
+from kvorum._shared.filesystem import exists
 from storage.failpoint import hit
 from storage.migrations import detection
 from storage.sizes.measuring import disk_sizes
@@ -262,7 +263,7 @@ class Supervisor:
             yield launcher.CERTIFICATES
         if not detection.is_current(Path(config.data_dir), store, Path(config.wal_dir)):
             yield launcher.MIGRATION
-        if config.force_new_cluster or store_dir.forced(store).exists():
+        if config.force_new_cluster or exists(store_dir.forced(store)):
             yield launcher.FORCE_NEW_CLUSTER
 
     def _open_monitoring(self) -> None:

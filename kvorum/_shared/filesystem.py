@@ -2,8 +2,39 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import re
+import stat
+
+
+def exists(path: str | os.PathLike[str]) -> bool:
+    """Raises OSError if that is unknown, as after EACCES or EIO.
+
+    From Python 3.14 on, pathlib returns False instead, so data that cannot be read would count as missing.
+    """
+    return _mode(path) is not None
+
+
+def is_dir(path: str | os.PathLike[str]) -> bool:
+    """Raises OSError like `exists`."""
+    return stat.S_ISDIR(_mode(path) or 0)
+
+
+def is_file(path: str | os.PathLike[str]) -> bool:
+    """Raises OSError like `exists`."""
+    return stat.S_ISREG(_mode(path) or 0)
+
+
+def _mode(path: str | os.PathLike[str]) -> int | None:
+    try:
+        return os.stat(path).st_mode
+    except ValueError:  # no file can have this name
+        return None
+    except OSError as error:
+        if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ELOOP):
+            return None
+        raise
 
 
 def sync_dir(path: str | os.PathLike[str]) -> None:

@@ -13,6 +13,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import NamedTuple
 
+from kvorum._shared.filesystem import exists
+
 
 class Record(NamedTuple):
     succeeded_at: float | None
@@ -33,4 +35,4 @@ def read(directory: Path) -> Record:
         succeeded_at = (directory / "succeeded").stat().st_mtime
     except FileNotFoundError:
         succeeded_at = None
-    return Record(succeeded_at, (directory / "failed").exists())
+    return Record(succeeded_at, exists(directory / "failed"))

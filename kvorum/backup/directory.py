@@ -20,7 +20,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, is_dir, sync_dir
 from kvorum.backup.objects import (
     ObjectExists,
     ObjectMissing,
@@ -55,7 +55,7 @@ class DirectoryStore(Store):
         self._root = Path(location).absolute()
         with self._errors("open"):
             if create:
-                for folder in reversed([each for each in (self._root, *self._root.parents) if not each.exists()]):
+                for folder in reversed([each for each in (self._root, *self._root.parents) if not exists(each)]):
                     folder.mkdir(mode=0o700, exist_ok=True)
                     _sync_folder(folder.parent)
             self._check_root()
@@ -162,7 +162,7 @@ class DirectoryStore(Store):
                     return True
             except FileExistsError:
                 return False
-            if path.exists():
+            if exists(path):
                 return False
         os.replace(partial, path)
         return True
@@ -201,8 +201,8 @@ class DirectoryStore(Store):
 
     def _check_root(self) -> None:
         """A missing root, such as that of an unmounted disk, must not pass for an empty archive."""
-        if not self._root.is_dir():
-            problem = "is not a directory" if self._root.exists() else "does not exist"
+        if not is_dir(self._root):
+            problem = "is not a directory" if exists(self._root) else "does not exist"
             raise StoreError(f"the archive {self.location} {problem}")
 
     def _describe(self, name: str) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
+from kvorum._shared.filesystem import is_file
 from kvorum.backup.objects import import_extra
 from kvorum.backup.streams import CHUNK_BYTES, as_chunks
 
@@ -135,7 +136,7 @@ def _read_identities(path: str) -> Identities:
 
 def _is_file(path: str) -> bool:
     try:
-        return Path(path).is_file()
+        return is_file(Path(path))
     except OSError:  # an RSA key is too long for a name
         return False
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from kvorum._shared.filesystem import exists
 from storage.engine import manifest
 
 DATA_SUFFIXES = (".sst", ".blob")
@@ -67,7 +68,7 @@ class PinnedCopy:
         self._descriptors: dict[str, int] = {}
         self.path = _new_directory(store)
         try:
-            assemble(store, self.path, self._pin if _DESCRIPTORS.exists() else os.link)
+            assemble(store, self.path, self._pin if exists(_DESCRIPTORS) else os.link)
         except BaseException:
             self.close()
             raise
@@ -94,7 +95,7 @@ def isolated(path: Path, fd: int) -> Iterator[Path]:
     may have deleted it from `path`. Without /proc, the file is copied."""
     directory = _new_directory(path.parent)
     try:
-        if _DESCRIPTORS.exists():
+        if exists(_DESCRIPTORS):
             (directory / path.name).symlink_to(_DESCRIPTORS / str(fd))
         else:
             with open(fd, "rb", closefd=False) as file, open(directory / path.name, "wb") as copy:

@@ -54,7 +54,7 @@ from typing import TypeVar, cast
 
 from rocksdict import AccessType, Options, Rdict, ReadOptions, WriteBatch, WriteOptions
 
-from kvorum._shared.filesystem import free_bytes
+from kvorum._shared.filesystem import exists, free_bytes
 from storage import formats, row_keys
 from storage.engine import blob_files, manifest, references, rocks_options
 from storage.engine.base import Batch, Probe, Rows
@@ -148,7 +148,7 @@ class RocksEngine:
         *,
         value_cache_bytes: int | None = None,
     ) -> None:
-        if (path / "CURRENT").exists():
+        if exists(path / "CURRENT"):
             families = _opened(path, lambda: Rdict.list_cf(str(path)))
             if families != ["default"]:
                 raise NotOurStore(f"{path} has column families {families}; expected only 'default'")

@@ -21,6 +21,7 @@ from typing import NamedTuple
 
 from rocksdict import AccessType, Rdict
 
+from kvorum._shared.filesystem import exists
 from storage.engine import manifest, rocks_tables
 from storage.engine.copies import data_files
 from storage.engine.cursors import Pairs
@@ -180,5 +181,5 @@ class DamagedStore:
 def _manifests(store: Path) -> list[Path]:
     """The file that CURRENT names, and then the others, newest first. A crash in a rollover leaves two, of which the
     newer can be incomplete."""
-    current = manifest.current(store) if (store / "CURRENT").exists() else ""
+    current = manifest.current(store) if exists(store / "CURRENT") else ""
     return sorted(store.glob("MANIFEST-*"), key=lambda path: (path.name == current, len(path.name), path.name))[::-1]

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from kvorum._shared.filesystem import exists
 from storage import formats
 
 MEMBER, MEMBER_MIGRATING = "member.json", "member.json.migrating"
@@ -56,11 +57,11 @@ def _newest_header(wal_dir: Path, size: int) -> bytes:
 
 def is_interrupted(data_dir: Path) -> bool:
     """Whether a migration has begun to replace the old files, and has not finished."""
-    return (data_dir / MEMBER_MIGRATING).exists()
+    return exists(data_dir / MEMBER_MIGRATING)
 
 
 def has_store(store: Path) -> bool:
-    return (store / "CURRENT").exists()
+    return exists(store / "CURRENT")
 
 
 def note_store_format(store: Path) -> None:

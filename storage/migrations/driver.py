@@ -33,7 +33,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, is_file, sync_dir
 from native import segments
 from storage import formats, row_keys, store_state
 from storage.engine.copies import DATA_SUFFIXES
@@ -123,7 +123,7 @@ def _locked(member: Member) -> Iterator[None]:
             (member.wal_dir, os.O_RDONLY, fcntl.flock),
             (member.store / "LOCK", os.O_RDWR, fcntl.lockf),
         ):
-            if path.exists():
+            if exists(path):
                 fd = os.open(path, mode | os.O_CLOEXEC)
                 stack.callback(os.close, fd)
                 try:
@@ -179,7 +179,7 @@ def _no_wal(member: Member) -> CannotMigrate:
 
 def _discard_copies(member: Member) -> None:
     for copy in (member.new_store, member.new_wal):
-        if copy.exists():
+        if exists(copy):
             shutil.rmtree(copy)
             sync_dir(copy.parent)  # otherwise a crash could restore the copy, and a later commit would install it
 
@@ -240,7 +240,7 @@ def _copy_store(store: Path, copy: Path) -> None:
 
 def _store_files(directory: Path) -> list[Path]:
     """The store's files except LOCK, because closing or deleting that file would release this process's lock."""
-    return [path for path in directory.iterdir() if path.is_file() and path.name != "LOCK"]
+    return [path for path in directory.iterdir() if is_file(path) and path.name != "LOCK"]
 
 
 def _run_steps(store: Path, source: int, progress: Callable[[float], None]) -> None:
@@ -267,17 +267,17 @@ def _run_steps(store: Path, source: int, progress: Callable[[float], None]) -> N
 def _install(directory: Path, files: Callable[[Path], list[Path]]) -> None:
     """Replace the `files` of the directory by those of its copy, if it has one."""
     copy, installing = directory / _COPY, directory / _INSTALLING
-    if copy.exists():
+    if exists(copy):
         for path in files(directory):
             path.unlink()
             hit("migration.install")
         sync_dir(directory)
         _rename(copy, installing)
-    if installing.exists():
+    if exists(installing):
         for path in files(installing):
             _rename(path, directory / path.name)
         shutil.rmtree(installing)
-    if directory.exists():
+    if exists(directory):
         sync_dir(directory)
 
 

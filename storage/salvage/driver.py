@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.filesystem import is_dir
 from storage import protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine, step_rows
 from storage.engine.rocks import RocksEngine
@@ -55,7 +56,7 @@ class Salvage:
 
     def __init__(self, store: Path, wal: Path, scratch: Path, applied: int) -> None:
         self._scratch, self._log = scratch, ReadableLog(wal)
-        self._stores = [path for path in (store, damage.aside(store)) if path.is_dir()]
+        self._stores = [path for path in (store, damage.aside(store)) if is_dir(path)]
         notes = [note for note in map(damage.read_note, self._stores) if note]
         self._last = max(applied, self._log.last, *(note.flushed for note in notes))
         self._is_only_voter = bool(notes) and not any(others for _, others in notes)

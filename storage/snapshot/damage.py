@@ -23,7 +23,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, sync_dir
 from kvorum._shared.manual import locate
 from storage import row_keys, store_state
 from storage.engine import blob_files, manifest, rocks_tables
@@ -63,7 +63,7 @@ def verify(store: Path) -> None:
     it open. Changes no file. Raises StoreDamaged, UnknownFormat, or OSError."""
     note = read_note(store)
     flushed = note.flushed if note else 0
-    if not (store / "CURRENT").exists():
+    if not exists(store / "CURRENT"):
         if flushed:
             raise StoreDamaged(f"{store / 'CURRENT'} is missing")
         return
@@ -97,7 +97,7 @@ def withdraw_if_intact(store: Path) -> bool:
     path = store / named[0]
     try:
         verify(store)
-        if path.suffix and path.exists():
+        if path.suffix and exists(path):
             with open(path, "rb") as file:
                 (blob_files if path.suffix == ".blob" else rocks_tables).verify(path, file.fileno())
     except OSError:
@@ -130,7 +130,7 @@ def set_aside(store: Path) -> None:
     if store_dir.is_anchored(store):
         _set_files_aside(store)
         return
-    if aside(store).exists():  # this store is its unfinished replacement, so the earlier one has more data
+    if exists(aside(store)):  # this store is its unfinished replacement, so the earlier one has more data
         _remove(store)
     else:
         store.rename(aside(store))
@@ -139,7 +139,7 @@ def set_aside(store: Path) -> None:
 
 def is_replayed(store: Path) -> bool:
     """Whether store.damaged was set aside for a replay of the log. Release 0.2.0 also did so without a replacement."""
-    return (aside(store) / "REPLAYED").exists()
+    return exists(aside(store) / "REPLAYED")
 
 
 def put_back(store: Path) -> bool:
@@ -148,7 +148,7 @@ def put_back(store: Path) -> bool:
     Only an empty store is deleted, and a missing one counts as empty, so a crash at any point is harmless. Raises
     OSError."""
     kept = aside(store)
-    if not kept.exists() or not _is_empty(store):
+    if not exists(kept) or not _is_empty(store):
         return False
     if not reported(kept):
         report(kept, StoreDamaged("an earlier release has found damage; its log names the file"))
@@ -172,7 +172,7 @@ def _is_empty(store: Path) -> bool:
 def _set_files_aside(store: Path) -> None:
     """store.damaged appears by one rename, with hard links, and then the store is emptied. A crash in between leaves
     the damaged store in place, whose damage is found again."""
-    if not aside(store).exists():
+    if not exists(aside(store)):
         links = auxiliary(store, "old")
         links.mkdir(0o700)
         for path in store_dir.files(store):
@@ -192,9 +192,9 @@ def remove_aside(store: Path) -> None:
 def _remove(directory: Path) -> None:
     """Rename the directory before deleting it, so that a crash does not leave a part of it under its name."""
     trash = directory.with_name("trash")
-    if trash.exists():
+    if exists(trash):
         shutil.rmtree(trash)
-    if directory.exists():
+    if exists(directory):
         directory.rename(trash)
         shutil.rmtree(trash)
 

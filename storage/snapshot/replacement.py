@@ -32,7 +32,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from kvorum._shared.filesystem import free_bytes, sync_dir
+from kvorum._shared.filesystem import exists, free_bytes, sync_dir
 from storage.engine.copies import DATA_SUFFIXES, data_files
 from storage.failpoint import hit
 from storage.sizes.measuring import disk_sizes
@@ -205,8 +205,8 @@ def recover(store: Path) -> None:
     remove_copies(store)
     store_dir.finish_replacement(store)
     old, new = auxiliary(store, "old"), auxiliary(store, "ready")
-    if old.exists() and not store.exists():
-        (new if new.exists() else old).rename(store)
+    if exists(old) and not exists(store):
+        (new if exists(new) else old).rename(store)
         sync_dir(store.parent)
         hit("replacement.installed")
     (store / "CONTENTS").unlink(missing_ok=True)

@@ -17,12 +17,12 @@ import os
 import re
 from pathlib import Path
 
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, is_file, sync_dir
 from storage.failpoint import hit
 
 
 def is_anchored(store: Path) -> bool:
-    if store.with_name(f"{store.name}.ready").exists():  # release 89e0005 has begun a replacement by renames
+    if exists(store.with_name(f"{store.name}.ready")):  # release 89e0005 has begun a replacement by renames
         return False
     try:
         return store.is_symlink() or store.is_mount() or _mount_id(store) != _mount_id(store.parent)
@@ -42,7 +42,7 @@ def forced(store: Path) -> Path:
 
 def files(directory: Path) -> list[Path]:
     """The regular files in `directory`, without subdirectories such as lost+found."""
-    return [path for path in directory.iterdir() if path.is_file()]
+    return [path for path in directory.iterdir() if is_file(path)]
 
 
 def replace_files(store: Path, source: Path | None) -> None:
@@ -57,13 +57,13 @@ def replace_files(store: Path, source: Path | None) -> None:
 
 
 def is_being_replaced(store: Path) -> bool:
-    return any(stage.exists() for stage in _stages(store))
+    return any(exists(stage) for stage in _stages(store))
 
 
 def finish_replacement(store: Path) -> None:
     """Complete `replace_files`, if it has begun. Raises OSError."""
     clearing, installing = _stages(store)
-    if clearing.exists():
+    if exists(clearing):
         (store / "CURRENT").unlink(missing_ok=True)
         sync_dir(store)
         for path in files(store):
@@ -72,7 +72,7 @@ def finish_replacement(store: Path) -> None:
         sync_dir(store)
         clearing.rename(installing)
         sync_dir(store)
-    if installing.exists():
+    if exists(installing):
         for path in sorted(files(installing), key=lambda path: path.name == "CURRENT"):
             if path.name == "CURRENT":
                 sync_dir(store)

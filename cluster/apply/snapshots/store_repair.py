@@ -27,6 +27,7 @@ from cluster.config.identity import first_members
 from cluster.config.node import NodeConfig
 from cluster.runtime import log
 from cluster.runtime.metrics import ApplyMetrics
+from kvorum._shared.filesystem import exists
 from storage.engine import blob_files
 from storage.engine.rocks import RocksEngine
 from storage.engine.rocks_errors import StoreDamaged
@@ -69,7 +70,7 @@ class StoreRepair:
         if not damage.is_replayed(store) and damage.put_back(store):
             log.warn(f"{damage.aside(store)} is moved back to {store}, because it has not been replaced")
         self._note = damage.read_note(store)
-        if damage.aside(store).exists():
+        if exists(damage.aside(store)):
             lost = damage.read_note(damage.aside(store))
             self._rebuilt_at = max(lost.flushed if lost else 0, 1)
         else:
@@ -84,7 +85,7 @@ class StoreRepair:
             self._relapse.unlink(missing_ok=True)
         self.may_compact = not self._knows_damaged_table()
         self._metrics.store_rebuilding.set(float(bool(health.damage or self._rebuilt_at)))
-        if not self._relapse.exists():
+        if not exists(self._relapse):
             try:
                 return self._open_store()
             except StoreDamaged as found:

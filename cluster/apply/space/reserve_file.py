@@ -14,6 +14,7 @@ import os
 from pathlib import Path
 
 from cluster.runtime import log
+from kvorum._shared.filesystem import exists
 from native import segments
 from storage.log.wal import node_segment_bytes
 from storage.sizes.disk import SEGMENT_BYTES, DiskSizes
@@ -28,7 +29,7 @@ class ReserveFile:
         self._awaits_wal = disk.is_small and not self._is_wal_allocated()
         self._failures = log.RateLimited()
         self.file_bytes = disk.reserve_bytes * node_segment_bytes() // SEGMENT_BYTES
-        self.held = self._path.exists() and self._path.stat().st_size == self.file_bytes
+        self.held = exists(self._path) and self._path.stat().st_size == self.file_bytes
         if not self.held:  # it is incomplete, or was made for another size of the disk
             self._path.unlink(missing_ok=True)
 

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.datadir.files import ETCD_DATABASE
+from kvorum._shared.filesystem import is_dir, is_file
 
 DATABASE = ETCD_DATABASE
 OWN_WAL_FILES = "kvorum's files out of {} (etcd's stay: `member`, *.tmp, and those with a hyphen in their names)"
@@ -66,14 +67,14 @@ def _wal_files(directory: Path) -> tuple[Path, ...]:
 def may_exist(database: Path) -> bool:
     """Whether there is such a database, or its data directory exists and this user cannot search it."""
     try:
-        return database.is_file()
+        return is_file(database)
     except PermissionError:
         return os.path.isdir(database.parents[2])
 
 
 def entries(directory: Path) -> set[str]:
     """The names in `directory` that are etcd's. Raises OSError."""
-    names = os.listdir(directory) if directory.is_dir() else []
+    names = os.listdir(directory) if is_dir(directory) else []
     found = set(filter(_WAL_FILE.fullmatch, names))
     if found:
         found |= _PREALLOCATED.intersection(names)

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from cluster.datadir.etcd.etcd_files import Files
 from cluster.datadir.files import RECEIPT
-from kvorum._shared.filesystem import sync_dir
+from kvorum._shared.filesystem import exists, sync_dir
 
 NAME = RECEIPT
 EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
@@ -118,8 +118,8 @@ def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
     if not data.restored_at:
         from cluster.datadir.etcd import etcd_state  # loads protobuf
 
-        return epoch.exists() and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
-    if not receipt.exists():
-        return member.exists() and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
+        return exists(epoch) and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
+    if not exists(receipt):
+        return exists(member) and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
     known, written = receipt.stat().st_mtime_ns, receipt.read_bytes().strip()
     return written.isdigit() and _is_same_time(int(written), known) and data.restored_at != known

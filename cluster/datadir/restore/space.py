@@ -28,7 +28,7 @@ from cluster.datadir.etcd import etcd_files
 from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
-from kvorum._shared.filesystem import free_bytes
+from kvorum._shared.filesystem import exists, free_bytes, is_file
 from kvorum.backup import snapshot_file
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments
@@ -249,11 +249,11 @@ def _wal_files(directory: Path) -> list[Path]:
 
 
 def _allocated(paths: Iterable[Path]) -> int:
-    return sum(path.stat().st_blocks * 512 for path in paths if path.is_file())
+    return sum(path.stat().st_blocks * 512 for path in paths if is_file(path))
 
 
 def _existing(path: Path) -> Path:
-    return next(candidate for candidate in (path, *path.absolute().parents) if candidate.exists())
+    return next(candidate for candidate in (path, *path.absolute().parents) if exists(candidate))
 
 
 def _device(path: Path) -> int:

@@ -25,6 +25,7 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import data_dir, files, member_file, provisional
 from cluster.datadir.files import MEMBER, MEMBER_RESTORING
 from cluster.datadir.observation import Stage, observe_node
+from kvorum._shared.filesystem import exists, is_dir, is_file
 from native import segments
 from storage.failpoint import hit
 from storage.log import wal as journal
@@ -42,7 +43,7 @@ def check(config: NodeConfig) -> None:
     """Raises Occupied, UnusableDataDir or OSError unless the directories are missing, empty, or left by an interrupted
     restore. They can contain lost+found and etcd's files."""
     data, wal = Path(config.data_dir), Path(config.wal_dir)
-    if data.exists() and not data.is_dir():
+    if exists(data) and not is_dir(data):
         raise Occupied(f'data-dir "{data}" not empty or could not be read')
     seen = observe_node(config)
     if seen.stage is Stage.RESTORING:
@@ -51,7 +52,7 @@ def check(config: NodeConfig) -> None:
         raise seen.failure
     if files.has_member(data) or seen.content:
         raise Occupied(f'data-dir "{data}" not empty or could not be read')
-    if (wal.exists() and not wal.is_dir()) or seen.wal_content:
+    if (exists(wal) and not is_dir(wal)) or seen.wal_content:
         raise Occupied(f'wal-dir "{wal}" exists and is not empty')
 
 
@@ -96,7 +97,7 @@ def restoring(
 def discard_interrupted(config: NodeConfig) -> None:
     """Remove the files of an interrupted restore, if there is one. Raises Occupied or OSError."""
     data = Path(config.data_dir)
-    if not any((data / name).exists() for name in (MEMBER_RESTORING, files.PROVISIONAL)):
+    if not any(exists(data / name) for name in (MEMBER_RESTORING, files.PROVISIONAL)):
         return
     lock = _lock(data)
     try:
@@ -127,7 +128,7 @@ def _create(directory: Path) -> list[Path]:
     """Create the directory if necessary, with mode 0700 unless that locks etcd out. Returns the new directories,
     outermost first."""
     real = directory.resolve()
-    missing = [path for path in (*reversed(real.parents), real) if not path.exists()]
+    missing = [path for path in (*reversed(real.parents), real) if not exists(path)]
     real.mkdir(0o700, parents=True, exist_ok=True)
     with suppress(PermissionError):  # a volume of another owner; the node warns about it
         if not data_dir.is_shared_with_etcd(str(real)):
@@ -137,7 +138,7 @@ def _create(directory: Path) -> list[Path]:
 
 def _sync(directory: Path) -> None:
     for path in directory.iterdir():
-        if path.is_file():
+        if is_file(path):
             sync(path)
     sync(directory)
     journal.sync_names_above(directory)
@@ -147,18 +148,18 @@ def _undo(config: NodeConfig) -> None:
     """Remove the files of an incomplete restore, if there is one."""
     data, store = Path(config.data_dir), Path(config.store_dir)
     identity = member_file.read(config.data_dir, MEMBER_RESTORING)
-    if identity is None or (data / MEMBER).exists():
+    if identity is None or exists(data / MEMBER):
         return
     wal = data / (identity.restored_wal_dir or "wal")
-    if wal.is_dir() and not segments.locked(wal) and all(record.type != "entry" for record in journal.dump(wal)):
+    if is_dir(wal) and not segments.locked(wal) and all(record.type != "entry" for record in journal.dump(wal)):
         names = segments.listing(wal)
         for name in (*map(segments.segment_name, names.segments), *map(segments.spare_name, names.spares)):
             (wal / name).unlink()
         (wal / _UNFINISHED_SPARE).unlink(missing_ok=True)
         sync(wal)
-    if store.is_dir():
+    if is_dir(store):
         for path in store.iterdir():
-            if path.is_file():
+            if is_file(path):
                 path.unlink()
                 hit("restore.undo")
         sync(store)
