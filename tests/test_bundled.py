@@ -7,8 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from native.prerequisites import PYTHONS
 from ops.release.branches import BRANCHES, SUPPORT_ENDS, Branch
-from ops.release.places import HERE
+from ops.release.places import HERE, PYTHON
 
 each_branch = pytest.mark.parametrize("branch", BRANCHES, ids=[branch.package for branch in BRANCHES])
 
@@ -20,6 +21,10 @@ def test_every_lock_is_on_the_branch(branch: Branch) -> None:
     for lock in locks:
         versions = re.findall(rf"/{branch.package}(?:_linux-\w+)?-(\d+\.\d+)[.-]", lock.read_text())
         assert versions == [branch.version], f"{lock.name}: run `make lock UPGRADE=conda`"
+
+
+def test_the_bundled_python_runs_a_node() -> None:
+    assert PYTHON in PYTHONS
 
 
 def test_the_end_of_support_is_known_for_exactly_these_branches() -> None:

@@ -20,7 +20,7 @@ class Branch(NamedTuple):
 
 BRANCHES = (Branch("python", PYTHON), Branch("openssl", OPENSSL), Branch("sysroot", ".".join(map(str, GLIBC))))
 SUPPORT_ENDS = {
-    Branch("python", "3.11"): date(2027, 10, 1),  # https://devguide.python.org/versions/
+    Branch("python", "3.14"): date(2030, 10, 1),  # https://devguide.python.org/versions/
     Branch("openssl", "3.5"): date(2030, 4, 8),  # https://openssl-library.org/policies/releasestrat/
     Branch("sysroot", "2.28"): date(2029, 3, 1),  # the image's glibc is that of AlmaLinux 8
 }

@@ -20,7 +20,9 @@ _PLATFORM = "linux-64" if MACHINE == "x86_64" else f"linux-{MACHINE}"
 _GLIBC = ".".join(map(str, GLIBC))
 LOCK = HERE / f"locks/{_PLATFORM}.txt"
 
-_RUNTIME = (f"python {PYTHON}.*", f"openssl {OPENSSL}.*", "libnghttp2", "libstdcxx", "tini")
+_WITH_GIL = f"python_abi * *_cp{PYTHON.replace('.', '')}"
+"""conda-forge also has a free-threaded build of each version, which needs other wheels."""
+_RUNTIME = (f"python {PYTHON}.*", _WITH_GIL, f"openssl {OPENSSL}.*", "libnghttp2", "libstdcxx", "tini")
 _BUILD = (f"gcc_impl_{_PLATFORM} 14.*", f"sysroot_{_PLATFORM} {_GLIBC}.*", "zlib")
 
 

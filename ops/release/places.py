@@ -12,7 +12,7 @@ TREE = WORK / "tree"
 ENVIRONMENT = WORK / "environment"
 PACKAGES = ROOT / "build/packages"
 
-PYTHON = "3.11"
+PYTHON = "3.14"
 GLIBC = (2, 28)
 """The oldest that a host may have."""
 

@@ -23,9 +23,9 @@ _RUNS_AT = "/opt/kvorum/current"
 """The prefix in conda's binaries. OpenSSL looks for its configuration there, so only root may be able to create it."""
 _LIBRARY = f"lib/python{PYTHON}"
 _UNUSED = (
-    *("__pycache__", "*.a", "config-3.*", "ensurepip", "idlelib", "lib2to3", "pydoc_data", "site-packages", "test"),
+    *("__pycache__", "*.a", "config-3.*", "ensurepip", "idlelib", "pydoc_data", "site-packages", "test"),
     *("_test*", "_ctypes_test*", "_xx*", "xx*", "tkinter", "_tkinter*", "turtle*"),
-    *("curses", "_curses*", "readline*", "nis.*", "_crypt.*"),
+    *("curses", "_curses*", "readline*"),
 )
 """Parts of Python's standard library."""
 _FILES = {

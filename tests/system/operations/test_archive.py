@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cluster.certificates import issuing
+from ops.release.places import PYTHON
 from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import DEBIAN_11, booted
 from tests.system.harness.packages import built
@@ -22,7 +23,7 @@ HOSTILE = "PYTHONHOME=/nowhere PYTHONPATH=/home/ada/shadow LD_LIBRARY_PATH=/home
 def machine():
     with booted(1, [DEBIAN_11]) as (one,):
         one.copy(built("dist"), "/var/tmp/kvorum.tar.gz")
-        for folder in ("shadow", ".local/lib/python3.11/site-packages"):
+        for folder in ("shadow", f".local/lib/python{PYTHON}/site-packages"):
             one.write(f"/home/ada/{folder}/rocksdict.py", "raise SystemExit('a package of the host was imported')")
         one.write("/home/ada/shadow/libssl.so.3", "not a library")
         one.run("useradd ada; chown -R ada /home/ada")
