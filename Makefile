@@ -64,7 +64,7 @@ dashboards-down:
 	@if [ -x $(PYTHON) ]; then $(PYTHON) -m ops.dashboards down; fi
 
 down: dashboards-down
-	@if [ -x $(PYTHON) ]; then $(PYTHON) ops/up.py down; else echo "nothing is installed, so nothing runs"; fi
+	@if [ -x $(PYTHON) ]; then $(PYTHON) -m ops.up down; else echo "nothing is installed, so nothing runs"; fi
 
 check tests: test
 
