@@ -16,10 +16,9 @@ from cluster.runtime import log
 SILENT_SECONDS = 10.0
 """Every running member sends something at least once in raft_link.PING_SECONDS."""
 REPEAT_SECONDS = 60.0
-SAME_SETTINGS = (
-    "All founders of a cluster need the same --initial-cluster and --initial-cluster-token, and restored ones the same "
-    "snapshot and flags. If the member with the mistake has never had data, correct its settings and restart it. "
-    "Otherwise also move its data directory away, and repeat its restore if it had one"
+CORRECT_IT = (
+    "If the member with the mistake has never had data, correct its settings and restart it. Otherwise also move its "
+    "data directory away, and repeat its restore if it had one"
 )
 
 
@@ -56,7 +55,8 @@ class PeerVersions:
         if now >= self._silent_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(
                 f"member {peer:x} at {address} accepts connections but has sent no valid message. Either it cannot "
-                f"reach this member, or it belongs to another cluster. {SAME_SETTINGS}"
+                "reach this member, or it began with another --initial-cluster or --initial-cluster-token, or was "
+                f"restored from another snapshot or with other flags. {CORRECT_IT}"
             )
 
     def with_sessions(self, peer: int) -> None:

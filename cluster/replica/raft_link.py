@@ -40,7 +40,7 @@ from cluster.replica.member_link import MemberLink
 from cluster.replica.peer_codec import Encoded, LinkMessage, Ping, Pong, TicketVerified, encode_control
 from cluster.replica.peer_connections import EXPRESS_TYPES
 from cluster.replica.peer_route import PeerRoute
-from cluster.replica.peer_versions import SAME_SETTINGS, PeerVersions
+from cluster.replica.peer_versions import CORRECT_IT, PeerVersions
 from cluster.replica.return_path import reply_briefly
 from cluster.replica.snapshot_relay import Challenge, SnapshotRelay, is_snapshot_call
 from cluster.replica.version_page import VersionPage
@@ -358,7 +358,8 @@ class RaftLink:
         if history != self._history:
             if sender in self._peers:
                 self._foreign.warn(
-                    f"ignored a message of member {sender:x}: it belongs to another cluster. {SAME_SETTINGS}"
+                    f"ignored a message of member {sender:x}: its --initial-cluster differs from this member's, or the "
+                    f"two were not restored from the same snapshot with the same flags. {CORRECT_IT}"
                 )
             return None
         if sender in self._removed:
