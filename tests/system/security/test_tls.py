@@ -215,9 +215,11 @@ def test_a_gateway_that_finds_bad_files_is_started_again_until_they_are_good(tmp
         os.rename(files.key, f"{files.key}.away")
         cluster.kill(0, "gateway")
         eventually(lambda: f"key {files.key}: No such file" in cluster.log(0), what="a gateway that says why not")
-        assert cluster.healthy(0)
+        assert cluster.http(0, "/health?serializable=true")[0] == 200
+        assert not cluster.healthy(0), "a member is ready only if every port serves"
         os.rename(f"{files.key}.away", files.key)
         eventually(lambda: http(port, way, "/version")[0] == 200, what="a gateway that serves")
+        eventually(lambda: cluster.healthy(0))
 
 
 def test_a_self_signed_certificate(tmp_path: Path) -> None:
