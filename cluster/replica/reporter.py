@@ -62,10 +62,11 @@ class RaftReporter:
             self._report_writes()
 
     def leader(self) -> None:
-        """Report a change of the leader. The metric is set at once, because /readyz depends on it."""
+        """Report a change of the leader. The metrics are set at once, so that they agree with /readyz and responses."""
         core = self._core
         self._cluster_log.leader(core.leader, core.term, self._peers.urls)
         self._metrics.has_leader.set(core.leader != 0)
+        self._metrics.is_leader.set(core.role is Role.LEADER)
         if core.leader and core.term > self._counted_term:
             self._counted_term = core.term
             self._metrics.leader_changes.add()
