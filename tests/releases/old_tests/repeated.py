@@ -48,7 +48,8 @@ def _statements(source: str) -> tuple[dict[str, str], set[str]]:
     module = ast.parse(source)
     functions = {}
     rest = set()
-    for node in module.body[1:] if ast.get_docstring(module) else module.body:
+    after_docstring = module.body[1:] if ast.get_docstring(module) else module.body
+    for node in after_docstring:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and node.name.startswith("test_"):
             functions[node.name] = ast.dump(node)
         elif isinstance(node, ast.Import | ast.ImportFrom):

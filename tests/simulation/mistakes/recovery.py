@@ -133,8 +133,9 @@ def _await_service(site: Site) -> list[Host]:
 
 def recover(site: Site) -> None:
     """Raises Violation."""
-    for step in ("heal", "correct", "restore" if site.is_restored_wrongly else "start"):
-        site.take(step)
+    site.take("heal")
+    site.take("correct")
+    site.take("restore" if site.is_restored_wrongly else "start")
     idle_rounds = 0
     for _ in range(ROUNDS + IDLE_ROUNDS):
         failing = _await_service(site)
