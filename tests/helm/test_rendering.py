@@ -106,6 +106,13 @@ def test_values_reach_the_settings(helm: Helm, tmp_path: Path) -> None:
     assert not (tmp_path / "etc/kvorum/peer-tls/ca.key").exists()
 
 
+def test_every_pod_gets_the_annotations(helm: Helm) -> None:
+    """A service mesh's sidecar would keep a hook's Job from completing."""
+    owners = [one for one in helm.render(EVERYTHING) if "template" in one.get("spec", {})]
+    assert {one["kind"] for one in owners} == {"StatefulSet", "Deployment", "Job"}
+    assert {one["spec"]["template"]["metadata"]["annotations"]["note"] for one in owners} == {"1"}
+
+
 def test_each_hook_checks_the_values_that_apply_to_its_event(helm: Helm) -> None:
     objects = helm.render(EVERYTHING | {"forceNewCluster": "kvorum-1"})
 

@@ -24,6 +24,10 @@ template:
   metadata:
     labels:
       {{- include "kvorum.podLabels" (list . "shrink-check") | nindent 6 }}
+    {{- with .Values.podAnnotations }}
+    annotations:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
   spec:
     {{- include "kvorum.pod" . | nindent 4 }}
     restartPolicy: Never
