@@ -1,37 +1,40 @@
-"""Limits the rate of failed logins, and keeps one client from delaying the logins of others.
+"""Limits the rate of guesses, and keeps one client from delaying the logins of others.
 
-    Authenticate ──▶ LoginLimits: too many failures of this user, or from this address? ──▶ refused, without a hash
-                 └─▶ FairQueue: round-robin over the addresses ──▶ the bcrypt thread ──▶ failed()
+    Authenticate ──▶ too many guesses for this user, from this address or from all? ──▶ refused, without a hash
+                 └─▶ FairQueue: waits while its address has made too many guesses ──▶ the bcrypt thread ──▶ failed()
 
-Leaky bucket: a failure adds 1, and `limit` drains per minute. When the level reaches the limit, logins are refused for
-about two seconds, after the next failure for four, and so on, up to a minute. The bucket does not drain during a pause,
-and nothing ends a pause early. So a client that keeps guessing gets one attempt a minute, and a program that fails
-occasionally is never refused. A wrong password that is only repeated is not a failure in this sense
-(cluster/apply/auth/known_passwords.py).
+Only guesses for a user refuse that user. Guesses for other names can only delay a login. A right password waits like a
+wrong one, because a faster response would identify it. Each limit is a token bucket, from which a guess takes one
+token. A wrong password that is only repeated is not a guess (cluster/apply/auth/known_passwords.py).
 
-The limit for a user is higher than one address can reach. Otherwise any client that can connect could lock a user out.
-Names of users who do not exist are treated in the same way, so a pause does not reveal which names exist. Pure.
+The guesses for one user from one address empty neither of the other buckets. So they do not lock the user out
+elsewhere, and do not make the address wait. Names of users who do not exist are treated like the others, so a refusal
+does not reveal which names exist. Pure.
 """
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Callable
+from collections import OrderedDict, deque
+from collections.abc import Callable, Hashable, Sequence
+from hashlib import sha256
 from ipaddress import IPv6Address
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
-ADDRESS_FAILURES, USER_FAILURES = 10, 50
-"""The failures allowed per minute."""
-MINUTE = 60.0
-PAUSE_SECONDS_MAX = 60.0
-OVER_MAX = 6.0
-"""How far the level can exceed the limit. 2 ** 6 is more than PAUSE_SECONDS_MAX."""
-NAME_CHARACTERS = 256
-"""Longer user names are truncated, to bound the memory."""
+
+class Rate(NamedTuple):
+    """Allows `burst` guesses at once, and then one every `seconds`."""
+
+    burst: int
+    seconds: float
+
+
+USER_AT_ADDRESS = Rate(10, 6.0)
+USER = Rate(50, 1.25)
+ADDRESS = Rate(20, 1.0)
+"""Its interval is shorter than the 2 s for which etcdctl waits for a login."""
 TRACKED_MAX = 10_000
-"""The most users, and the most addresses, that are tracked. Beyond it, the bucket with the oldest last failure is
-dropped. A hash takes a tenth of a second at the default cost, so fewer than 2,000 logins can fail before the first
-bucket is empty anyway."""
+"""The most buckets for each rate. Beyond it, the one with the oldest last guess is dropped. A hash takes a tenth of a
+second at the default cost, so fewer than 1,000 logins can fail before that bucket is full again anyway."""
 
 T = TypeVar("T")
 
@@ -44,92 +47,105 @@ def network(address: str) -> str:
     return f"{int(IPv6Address(address.partition('%')[0])) >> 64:x}::/64"
 
 
-class _Failures:
-    """One bucket for each user, or for each address. `limit` is the number of failures allowed per minute."""
+def _digest(user: str) -> bytes:
+    """Stands for a name of any length."""
+    return sha256(user.encode()).digest()
 
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self._levels: dict[str, tuple[float, float]] = {}  # level and end of the pause, ordered by last failure
+
+class _Buckets:
+    """A token bucket for each key. It is stored as the time at which it is full again."""
+
+    def __init__(self, rate: Rate) -> None:
+        self._rate = rate
+        self._full_at: OrderedDict[Hashable, float] = OrderedDict()  # ordered by the last guess
 
     def __len__(self) -> int:
-        return len(self._levels)
+        return len(self._full_at)
 
-    def pause(self, key: str, now: float) -> float:
-        """For how many seconds logins are still refused."""
-        found = self._levels.get(key)
-        return 0.0 if found is None else max(0.0, found[1] - now)
+    def empty_seconds(self, key: Hashable, now: float) -> float:
+        """How long it takes until the bucket has a token."""
+        return max(0.0, self._full_at.get(key, now) - now - (self._rate.burst - 1) * self._rate.seconds)
 
-    def add(self, key: str, now: float) -> None:
-        level, until = self._levels.pop(key, (0.0, now))
-        level = min(self._drained(level, until, now) + 1, self._limit - 1 + OVER_MAX)
-        over = level - (self._limit - 1)
-        self._levels[key] = level, now + (min(2.0**over, PAUSE_SECONDS_MAX) if over > 0 else 0.0)
-        self._forget(now)
-
-    def _drained(self, level: float, since: float, now: float) -> float:
-        return max(0.0, level - max(0.0, now - since) * self._limit / MINUTE)
-
-    def _forget(self, now: float) -> None:
-        while self._levels:
-            oldest = next(iter(self._levels))
-            if self._drained(*self._levels[oldest], now) and len(self._levels) <= TRACKED_MAX:
-                break
-            del self._levels[oldest]
+    def spend(self, key: Hashable, now: float) -> None:
+        self._full_at[key] = max(now, self._full_at.pop(key, now)) + self._rate.seconds
+        while len(self._full_at) > TRACKED_MAX or next(iter(self._full_at.values())) < now:
+            self._full_at.popitem(last=False)
 
 
 class LoginLimits:
-    """Args:
-    clock: monotonic seconds.
+    """`client` is the `network` of an address.
+
+    Args:
+      clock: monotonic seconds.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
-        self._users, self._addresses = _Failures(USER_FAILURES), _Failures(ADDRESS_FAILURES)
+        self._pairs = _Buckets(USER_AT_ADDRESS)
+        self._users = _Buckets(USER)
+        self._addresses = _Buckets(ADDRESS)
 
-    def pause(self, user: str, address: str) -> float:
-        """For how many seconds this login is still refused, or 0 if it is allowed."""
+    def refusal_seconds(self, user: str, client: str) -> float:
+        """For how long this login is still refused, or 0 if it is allowed."""
         now = self._clock()
-        return max(self._users.pause(user[:NAME_CHARACTERS], now), self._addresses.pause(network(address), now))
+        name = _digest(user)
+        return max(self._pairs.empty_seconds((name, client), now), self._users.empty_seconds(name, now))
 
-    def failed(self, user: str, address: str) -> None:
+    def must_wait(self, client: Hashable) -> bool:
+        return self._addresses.empty_seconds(client, self._clock()) > 0
+
+    def failed(self, user: str, client: str) -> None:
         now = self._clock()
-        self._users.add(user[:NAME_CHARACTERS], now)
-        self._addresses.add(network(address), now)
+        name = _digest(user)
+        self._pairs.spend((name, client), now)
+        self._users.spend(name, now)
+        self._addresses.spend(client, now)
 
 
 class FairQueue(Generic[T]):
-    """A queue that serves its senders round-robin. `size_max` limits the items of all senders together."""
+    """A tree of queues, which serves the branches of each level round-robin. All paths must have the same length."""
 
-    def __init__(self, size_max: int) -> None:
-        self._size_max, self._size = size_max, 0
-        self._senders: dict[str, deque[T]] = {}  # in the order of service
+    def __init__(self) -> None:
+        self._branches: dict[Hashable, FairQueue[T] | deque[T]] = {}  # in the order of service
+        self._sizes: dict[Hashable, int] = {}
+        self._size = 0
 
     def __len__(self) -> int:
         return self._size
 
-    def add(self, sender: str, item: T) -> T | None:
-        """Add an item. If the queue is full, the sender with the most items loses its last one, which is returned and
-        can be `item` itself."""
-        own = self._senders.setdefault(sender, deque())
-        own.append(item)
-        self._size += 1
-        if self._size <= self._size_max:
-            return None
-        longest = max(self._senders, key=lambda one: (len(self._senders[one]), one == sender))
-        self._size -= 1
-        dropped = self._senders[longest].pop()
-        if not self._senders[longest]:
-            del self._senders[longest]
-        return dropped
+    def add(self, path: Sequence[Hashable], item: T) -> None:
+        key, *rest = path
+        if key not in self._branches:
+            self._branches[key] = FairQueue() if rest else deque()
+        branch = self._branches[key]
+        if isinstance(branch, deque):
+            branch.append(item)
+        else:
+            branch.add(rest, item)
+        self._count(key, 1)
 
-    def pop(self) -> T | None:
-        """Remove and return the next item."""
-        if not self._size:
-            return None
-        sender = next(iter(self._senders))
-        items = self._senders.pop(sender)
-        item = items.popleft()
-        self._size -= 1
-        if items:
-            self._senders[sender] = items
+    def pop(self, must_wait: Callable[[Hashable], bool] = lambda key: False) -> T | None:
+        """Remove and return the next item. Branches of the first level that must wait keep their position."""
+        for key, branch in self._branches.items():
+            if not must_wait(key):
+                item = branch.popleft() if isinstance(branch, deque) else branch.pop()
+                self._branches[key] = self._branches.pop(key)
+                self._count(key, -1)
+                return item
+        return None
+
+    def evict(self) -> T:
+        """Remove and return the last item of the largest branch: among equal ones, of that which changed last."""
+        key = max(reversed(self._sizes), key=self._sizes.__getitem__)
+        branch = self._branches[key]
+        item = branch.pop() if isinstance(branch, deque) else branch.evict()
+        self._count(key, -1)
         return item
+
+    def _count(self, key: Hashable, change: int) -> None:
+        self._size += change
+        size = self._sizes.pop(key, 0) + change
+        if size:
+            self._sizes[key] = size
+        else:
+            del self._branches[key]

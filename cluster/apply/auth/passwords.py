@@ -8,8 +8,8 @@ because the library releases the GIL. There is one thread, so a flood of logins 
 normal priority, because a client waits for it and etcdctl gives up after 2 s. It starts with the first password, and
 then loads the library.
 
-Client addresses are served round-robin, and a client that guesses too often is refused
-(cluster/apply/auth/login_limits.py). The error is etcd's "too many requests", which clients do not retry at once.
+Addresses are served round-robin, as are the connections of an address and the users of a connection. Guesses are
+limited (cluster/apply/auth/login_limits.py). A refusal is etcd's "too many requests", after which clients back off.
 
 After a restart, all clients log in at once, and most share a few users. So a password that has matched is not hashed
 again until the queue is empty. After a change of password, some clients keep sending the old one. Such repeats are not
@@ -202,10 +202,11 @@ class Passwords:
         self._keyspace, self._replies, self._origins = keyspace, replies, origins
         self._worker, self._cost, self._propose, self._jwt = worker, cost, propose, jwt
         self._metrics, self._limits = metrics, LoginLimits(clock)
-        self._waiting = FairQueue[_Task](WAITING_MAX - 1)
+        self._waiting = FairQueue[_Task]()
         self._current: _Task | None = None  # the task that the worker is running
         self._known = KnownPasswords(secrets.token_bytes(32), clock)
         self._refusals = log.RateLimited()
+        self._delays = log.RateLimited(60.0)
         self._repeats = log.RateLimited(60.0)
         self._costs_of: object = None
         self._costs: list[bytes] = []  # the bcrypt costs of the users in the auth state `_costs_of`
@@ -274,7 +275,12 @@ class Passwords:
         """Count a wrong password. Only a guess counts towards the rate limit."""
         self._metrics.logins_failed.add()
         if result != _KNOWN_WRONG and self._known.add_wrong(attempt.fingerprint, attempt.user, result):
-            self._limits.failed(attempt.user, address)
+            self._limits.failed(attempt.user, network(address))
+            if self._limits.must_wait(network(address)):
+                self._delays.warn(
+                    f"logins from {address or 'this machine'} are delayed: too many wrong passwords, most recently "
+                    f"for {attempt.user!r:.80}"
+                )
         else:
             self._repeats.warn(
                 f"a login of {attempt.user!r:.80} from {address or 'this machine'} repeats a wrong user name or "
@@ -306,15 +312,14 @@ class Passwords:
             self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
     def _refused(self, task: _Task) -> bool:
-        """Refuse a login after too many guesses for this user or from this address."""
+        """Refuse a login after too many guesses for its user."""
         attempt = task.attempt
         if attempt is None:
             return False
         address = _address(task.caller)
-        seconds = self._limits.pause(attempt.user, address)
+        seconds = self._limits.refusal_seconds(attempt.user, network(address))
         if not seconds:
             return False
-        self._known.recall(attempt.fingerprint)  # a pause must not let the fingerprints of repeats expire
         self._metrics.logins_refused.add()
         self._refusals.warn(
             f"refused a login of {attempt.user!r:.80} from {address or 'this machine'}: too many wrong passwords. "
@@ -329,16 +334,24 @@ class Passwords:
         return task.attempt is not None and bool(_address(task.caller)) and origin is not None and not origin.address
 
     def _add(self, task: _Task, request_bytes: int) -> None:
-        fits = request_bytes <= LARGE_BYTES or len(self._waiting) < LARGE_WAITING_MAX
-        dropped = self._waiting.add(network(_address(task.caller)), task) if fits else task
-        if dropped is not None:
-            self._replies.fail(dropped.caller, errors.TooManyRequests())
+        caller = task.caller
+        if request_bytes > LARGE_BYTES and len(self._waiting) >= LARGE_WAITING_MAX:
+            self._replies.fail(caller, errors.TooManyRequests())
+            return
+        client = network(_address(caller))
+        connection = (caller.identity, self._origins.connection(caller.identity, caller.id))
+        if task.attempt is None:  # setting a password is no guess, so it does not wait with the logins of its address
+            self._waiting.add([f"changes from {client}", connection, ""], task)
+        else:
+            self._waiting.add([client, connection, task.attempt.user], task)
+        if len(self._waiting) >= WAITING_MAX:
+            self._replies.fail(self._waiting.evict().caller, errors.TooManyRequests())
         self._begin()
 
     def _begin(self) -> None:
         """Give the worker its next job. It gets one at a time, so that a rate limit also applies to queued logins."""
         while self._current is None:
-            task = self._waiting.pop()
+            task = self._waiting.pop(self._limits.must_wait)
             if task is None:
                 self._known.forget_right()
                 return
@@ -361,6 +374,7 @@ class Passwords:
 
     def tick(self) -> None:
         self._known.tick()
+        self._begin()
 
     def turn(self) -> None:
         """Continue the requests whose jobs are done, up to TURN_TASKS. The worker wakes the process for the next."""

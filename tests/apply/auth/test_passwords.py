@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from cluster.apply.auth import passwords
 from cluster.apply.auth.known_passwords import IDLE_SECONDS
-from cluster.apply.auth.login_limits import ADDRESS_FAILURES, USER_FAILURES
+from cluster.apply.auth.login_limits import ADDRESS, USER, USER_AT_ADDRESS
 from cluster.apply.auth.passwords import Thread, rehashed
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -245,19 +245,20 @@ def test_who_fails_too_often_is_refused_without_a_hash(capfd: pytest.CaptureFixt
     """Whether the user exists makes no difference."""
     for user in ("ada", "nobody"):
         world = Guarded()
-        statuses = [world.log_in(b"10.0.0.1", f"guess {number}", user) for number in range(ADDRESS_FAILURES)]
-        assert statuses == [Code.INVALID_ARGUMENT] * ADDRESS_FAILURES
+        statuses = [world.log_in(b"10.0.0.1", f"guess {number}", user) for number in range(USER_AT_ADDRESS.burst)]
+        assert statuses == [Code.INVALID_ARGUMENT] * USER_AT_ADDRESS.burst
         world.worker.free = False
-        assert world.log_in(b"10.0.0.1", "secret") == Code.RESOURCE_EXHAUSTED
+        assert world.log_in(b"10.0.0.1", "secret", user) == Code.RESOURCE_EXHAUSTED
         assert not world.worker.jobs
         world.worker.free = True
         assert world.log_in(b"10.0.0.2", "secret") == 0
-        world.now += 2.1
+        assert world.log_in(b"10.0.0.1", "top", "root") == 0
+        world.now += USER_AT_ADDRESS.seconds
         assert world.log_in(b"10.0.0.1", "secret") == 0
-        assert "refused a login of 'ada' from 10.0.0.1: too many wrong passwords" in capfd.readouterr().err
+        assert f"refused a login of '{user}' from 10.0.0.1: too many wrong passwords" in capfd.readouterr().err
         metrics = world.harness.apply.metrics
         counters = metrics.logins_failed, metrics.logins_refused
-        assert [one._cells[one._at] for one in counters] == [ADDRESS_FAILURES, 1]
+        assert [one._cells[one._at] for one in counters] == [USER_AT_ADDRESS.burst, 1]
 
 
 def test_a_flood_from_one_address_does_not_hold_up_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -302,7 +303,7 @@ def test_a_thousand_logins_at_once_share_a_hash(hashed_passwords: list[bytes]) -
     for id, (user, password) in enumerate(logins, 1):
         world.begin(b"10.0.0.1", password, user, id)
     assert statuses_of_waiting(world, b"10.0.0.1", len(logins)) == [0] * 1000 + [Code.INVALID_ARGUMENT] * 3 + [0]
-    assert hashed_passwords == [b"secret", b"wrong", b"wrong", b"secret", b"top"]
+    assert sorted(hashed_passwords) == [b"secret", b"secret", b"top", b"wrong", b"wrong"]
     assert world.log_in(b"10.0.0.1", "secret") == 0
     assert len(hashed_passwords) == 6, "no password is kept once the queue is empty"
 
@@ -311,10 +312,10 @@ def test_a_guess_that_needs_no_hash_is_rate_limited_too() -> None:
     world = Guarded()
     world.worker.free = False
     world.begin(b"10.0.0.2", "secret")
-    guesses = [f"guess {number}" for number in range(ADDRESS_FAILURES)]
+    guesses = [f"guess {number}" for number in range(USER_AT_ADDRESS.burst)]
     for id, guess in enumerate([*guesses, "secret"], 1):
         world.begin(b"10.0.0.1", guess, id=id)
-    assert statuses_of_waiting(world, b"10.0.0.1", 2 * ADDRESS_FAILURES)[-1] == Code.RESOURCE_EXHAUSTED
+    assert statuses_of_waiting(world, b"10.0.0.1", 2 * USER_AT_ADDRESS.burst)[-1] == Code.RESOURCE_EXHAUSTED
 
 
 @pytest.mark.parametrize("user", ["ada", "deleted"])
@@ -324,7 +325,7 @@ def test_stale_clients_lock_nobody_out_and_cost_two_hashes_for_each_password(
     """The member knows none of the passwords at first, as after a restart."""
     world = Guarded()
     stale = ["old", "older", "oldest"]
-    for host in range(USER_FAILURES + 1):
+    for host in range(USER.burst + 1):
         for address in (b"10.0.0.1", b"10.0.1.%d" % host):
             assert world.log_in(address, stale[host % len(stale)], user) == Code.INVALID_ARGUMENT
     assert sorted(hashed_passwords) == sorted(password.encode() for password in stale * 2)
@@ -354,10 +355,27 @@ def test_a_repeated_password_works_as_soon_as_it_is_right() -> None:
     assert accepted() == {("ada", "secret")}
 
 
-def test_one_password_for_many_users_is_guessing() -> None:
+def test_guesses_for_many_names_make_the_logins_of_their_address_wait(capfd: pytest.CaptureFixture[str]) -> None:
     world = Guarded()
-    statuses = [world.log_in(b"10.0.0.1", "common", f"user {number}") for number in range(ADDRESS_FAILURES + 1)]
-    assert statuses == [Code.INVALID_ARGUMENT] * ADDRESS_FAILURES + [Code.RESOURCE_EXHAUSTED]
+    for id in range(1, ADDRESS.burst + 3):
+        world.begin(b"10.0.0.1", "common", f"user {id}", id)
+    world.begin(b"10.0.0.1", "top", "root", 100)
+    assert statuses_of_waiting(world, b"10.0.0.1", 3) == [Code.INVALID_ARGUMENT] * ADDRESS.burst
+    assert world.log_in(b"10.0.0.2", "top", "root") == 0
+    for status in (Code.INVALID_ARGUMENT, Code.INVALID_ARGUMENT, 0):
+        world.wait(ADDRESS.seconds)
+        assert statuses_of_waiting(world, b"10.0.0.1", 3) == [status]
+    assert capfd.readouterr().err.count("logins from 10.0.0.1 are delayed") == 1
+
+
+def test_a_user_who_fills_the_queue_displaces_no_other_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(passwords, "WAITING_MAX", 10)
+    world = Guarded()
+    world.worker.free = False
+    for id in range(1, 20):
+        world.begin(b"10.0.0.1", id=id)
+    world.begin(b"10.0.0.1", "top", "root", 20)
+    assert statuses_of_waiting(world, b"10.0.0.1", 20)[-1] == 0
 
 
 def test_a_guesser_cannot_test_for_a_known_wrong_password_beyond_the_limit() -> None:
@@ -366,22 +384,22 @@ def test_a_guesser_cannot_test_for_a_known_wrong_password_beyond_the_limit() -> 
     for _ in range(3):
         world.log_in(b"10.0.0.2", "old")
     world.worker.free = False
-    guesses = [f"guess {number}" for number in range(ADDRESS_FAILURES)]
+    guesses = [f"guess {number}" for number in range(USER_AT_ADDRESS.burst)]
     for id, guess in enumerate([*guesses, "old"], 1):
         world.begin(b"10.0.0.1", guess, id=id)
     assert not world.harness.answers(b"10.0.0.1")
-    assert statuses_of_waiting(world, b"10.0.0.1", 2 * ADDRESS_FAILURES)[-1] == Code.RESOURCE_EXHAUSTED
+    assert statuses_of_waiting(world, b"10.0.0.1", 2 * USER_AT_ADDRESS.burst)[-1] == Code.RESOURCE_EXHAUSTED
     assert world.log_in(b"10.0.0.1", "old") == Code.RESOURCE_EXHAUSTED
 
 
-def test_pauses_end_although_an_address_has_more_stale_users_than_its_limit(hashed_passwords: list[bytes]) -> None:
-    """Each pause lets the member learn one more password, and it forgets none during the long pauses."""
+def test_more_outdated_users_than_the_limit_delay_their_address_only_once(hashed_passwords: list[bytes]) -> None:
     world = Guarded()
-    users = [f"deleted {number}" for number in range(ADDRESS_FAILURES + 6)]
-    for _ in range(14):
-        statuses = {world.log_in(b"10.0.0.1", "old", user) for user in users}
-        world.wait(IDLE_SECONDS * 2 / 3)
-    assert statuses == {Code.INVALID_ARGUMENT}
+    users = [f"deleted {number}" for number in range(ADDRESS.burst + 6)]
+    for id, user in enumerate(users, 1):
+        world.begin(b"10.0.0.1", "old", user, id)
+    world.wait(7 * ADDRESS.seconds)
+    assert statuses_of_waiting(world, b"10.0.0.1", 6) == [Code.INVALID_ARGUMENT] * len(users)
+    assert {world.log_in(b"10.0.0.1", "old", user) for user in users * 3} == {Code.INVALID_ARGUMENT}
     assert len(hashed_passwords) == 2 * len(users)
     assert world.log_in(b"10.0.0.1", "secret") == 0
 
@@ -412,7 +430,7 @@ def test_each_client_of_a_gateway_has_its_own_address() -> None:
 
     world = Guarded()
     both = client(1, b"10.0.0.1") + client(2, b"10.0.0.2")
-    for number in range(ADDRESS_FAILURES):
+    for number in range(USER_AT_ADDRESS.burst):
         assert world.log_in(b"gateway", f"guess {number}", id=1 << 32 | 1, before=both) == Code.INVALID_ARGUMENT
     assert world.log_in(b"gateway", "secret", id=1 << 32 | 3) == Code.RESOURCE_EXHAUSTED
     assert world.log_in(b"gateway", "secret", id=2 << 32 | 1) == 0
