@@ -43,6 +43,7 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from cluster.ipc.owners import Owner
 from cluster.watch.range_index import RangeIndex
 from storage import tags
 from storage.mvcc.range_tombstones import RangeTombstone
@@ -78,15 +79,6 @@ class ParsedChange:
     def __init__(self, revision: int, kind: int, key: bytes, event: bytes, prev: bytes) -> None:
         self.revision, self.kind, self.key, self.event = revision, kind, key, event
         self.prev = prev
-
-
-class Reader(NamedTuple):
-    """A user who was given a topic. `password`: the fingerprint of the user's password at that time
-    (storage.state.auth.packed). `added`: the auth revision that added the user."""
-
-    user: str
-    password: bytes
-    added: int = 0
 
 
 class WatchSpec(NamedTuple):
@@ -132,7 +124,7 @@ class Group:
     def __init__(self, spec: WatchSpec, topic: bytes, head: int, now: int) -> None:
         self.spec, self.topic = spec, topic
         self.last_event = self.covered = head
-        self.readers: set[Reader] = set()
+        self.readers: set[Owner] = set()
         self.gaps: deque[Gap] = deque()
         self.subscribed = False
         self.wanted_at = now  # tick at which a client was last given the topic, or the last subscriber left
@@ -185,14 +177,14 @@ class Groups:
     def topics(self) -> Container[bytes]:
         return self._by_topic
 
-    def revoke_topics(self, may_read: Callable[[Reader, WatchSpec], bool], now: int) -> list[bytes]:
+    def revoke_topics(self, may_read: Callable[[Owner, WatchSpec], bool], now: int) -> list[bytes]:
         """Replace the topic of each group with a reader who has lost access to its range. Returns the final
         publications of the old topics."""
         groups = self._by_spec.values()
         found = [one.topic for one in groups if not all(may_read(reader, one.spec) for reader in one.readers)]
         return [last for topic in found for last in self.replace_topic(topic, now)]
 
-    def add_reader(self, topic: bytes, reader: Reader) -> None:
+    def add_reader(self, topic: bytes, reader: Owner) -> None:
         """Record that a user was given this topic, or might be receiving it."""
         group = self._by_topic.get(topic)
         if group is not None:

@@ -7,9 +7,8 @@
 
 Rules are numbered like changes and come in the same order. So after a revocation, a watcher gets nothing that was
 written afterwards. A new watch needs a valid token. It then lasts as long as its owner has the permission
-(cluster/ipc/owners.py). The topic of a broadcast is also revoked when the password of one of its readers changes:
-clients then need a valid token to get the new topic. For that reason, a change of the rules invalidates all cached
-token lookups. Pure.
+(cluster/ipc/owners.py), also on a broadcast and across the streams of a native connection
+(cluster/watch/resumptions.py). A change of the rules can end tokens, so it invalidates all cached lookups. Pure.
 """
 
 from __future__ import annotations
@@ -18,7 +17,8 @@ from collections.abc import Callable
 
 from cluster.ipc.owners import Owner
 from cluster.ipc.token_limits import SLOTS_MAX, TOKEN_BYTES_MAX
-from cluster.watch.broadcast import Reader, WatchSpec
+from cluster.watch.broadcast import WatchSpec
+from cluster.watch.resumptions import Resumption, Resumptions
 from kvorum import errors
 from storage.state import auth
 from storage.state.auth import Auth
@@ -39,7 +39,13 @@ def _reason(error: errors.KvorumError) -> str:
     return f"rpc error: code = {_CODES[error.code]} desc = {error.text}"
 
 
-ANONYMOUS = Reader("", b"")
+def _access(rules: Auth, name: str) -> object:
+    """Everything that decides what a user may read."""
+    user = rules.users.get(name)
+    return None if user is None else (rules.added.get(name), {role: rules.roles.get(role) for role in user.roles})
+
+
+ANONYMOUS = Owner("", 0)
 """The reader of a topic that was given out while auth was off. It counts as a user without permissions."""
 
 
@@ -47,10 +53,11 @@ class Login:
     """A client's credentials. `token` is b"" if its CURVE key identifies the user. `user` is "" if the token is
     invalid, and auth.NODE for a process of a member."""
 
-    __slots__ = ("cached_until", "retry_at", "rules", "token", "user")
+    __slots__ = ("cached_until", "last_user", "retry_at", "rules", "token", "user")
 
     def __init__(self, token: bytes, user: str = "") -> None:
         self.token, self.user = token, user
+        self.last_user = user  # stays when the token becomes invalid
         self.cached_until = self.retry_at = 0
         self.rules = 0  # the version of the rules under which `user` was resolved
 
@@ -68,7 +75,9 @@ class Guard:
     ) -> None:
         self._identify, self._key_user = identify, key_user
         self._auth: Auth | None = Auth()  # None: auth is on, and the rules have not come yet
+        self._last_rules = Auth()
         self._permissions = Permissions()
+        self._resumptions = Resumptions()
         self._slots: dict[bytes, dict[int, Login]] = {}  # by connection
         self._lookups: dict[int, Login] = {}
         self._number = 0
@@ -90,8 +99,14 @@ class Guard:
         self._lookups.clear()
 
     def set_rules(self, rules: bytes) -> None:
-        self._auth = auth.unpacked(rules)
+        old = self._last_rules
+        new = self._auth = self._last_rules = auth.unpacked(rules)
         self._rules += 1
+        changed = {name for name in old.users if _access(old, name) != _access(new, name)}
+        if changed:
+            self._resumptions.revoke(
+                lambda owner, spec: owner.user in changed and not self._may_read(owner, spec.key, spec.stop)
+            )
 
     # ---- tokens
 
@@ -135,9 +150,28 @@ class Guard:
         if login is not None:
             login.user, login.cached_until, login.retry_at = user, now + TOKEN_CACHE_TICKS, 0
             login.rules = self._rules
+            login.last_user = user or login.last_user
 
     def forget_client(self, identity: bytes) -> None:
         self._slots.pop(identity, None)
+        self._resumptions.forget_client(identity)
+
+    # ---- resuming
+
+    def allow_resuming(self, identity: bytes, login: Login | None, spec: WatchSpec, first: int) -> None:
+        """A native connection has created an authorized watch that starts at the revision `first`."""
+        owner = self.owner(login)
+        if login is not None and owner is not None and login.token and identity in self._slots:
+            self._resumptions.add(identity, spec, Resumption(owner, login.token, first))
+
+    def resuming_login(self, identity: bytes, login: Login, spec: WatchSpec, start_revision: int) -> Login:
+        """For a request with an invalid token: the credentials of the watch that it resumes, or else `login`. The token
+        must be the watch's own, or one that has been valid for its owner."""
+        entry = self._resumptions.get(identity, spec)
+        if entry is None or start_revision < entry.first:
+            return login
+        is_owner = login.token == entry.token or login.last_user == entry.owner.user
+        return Login(entry.token, entry.owner.user) if is_owner else login
 
     # ---- checks
 
@@ -177,20 +211,13 @@ class Guard:
 
     # ---- topics of broadcasts
 
-    def reader(self, login: Login | None) -> Reader:
+    def reader(self, login: Login | None) -> Owner:
         """The reader to record when an authorized client is given a topic. `permits` checks it later."""
         if login is None or not self.on:
             return ANONYMOUS
         assert self._auth is not None
-        return Reader(login.user, self._password(login.user), self._auth.added.get(login.user, 0))
+        return Owner(login.user, self._auth.added.get(login.user, 0))
 
-    def permits(self, reader: Reader, spec: WatchSpec) -> bool:
+    def permits(self, reader: Owner, spec: WatchSpec) -> bool:
         """Whether a reader is still authorized after a change of the rules."""
-        if not self.on:
-            return True
-        owner = Owner(reader.user, reader.added)
-        return reader.password == self._password(reader.user) and self._may_read(owner, spec.key, spec.stop)
-
-    def _password(self, name: str) -> bytes:
-        user = self._auth.users.get(name) if self._auth is not None else None
-        return b"" if user is None else user.password
+        return not self.on or self._may_read(reader, spec.key, spec.stop)

@@ -19,9 +19,9 @@ from cluster.ipc.origins import Origins
 from cluster.ipc.owners import Owner
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.delivery import Delivery
-from cluster.watch.guard import Guard
+from cluster.watch.guard import Guard, Login
 from cluster.watch.session import ApplySession
-from cluster.watch.streams import Client, Stream, Task, Watcher, WatcherState
+from cluster.watch.streams import Client, Stream, Task, Watcher, WatcherState, spec_of
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -142,13 +142,21 @@ class RequestHandler:
         self._metrics.control_seconds.observe(self._clock() - began)
         return True
 
+    def _login(self, stream: Stream, request: pb.WatchCreateRequest) -> Login | None:
+        """The credentials that count for this request."""
+        login = stream.login
+        if login is None or login.user:
+            return login
+        return self._guard.resuming_login(stream.connection.identity, login, spec_of(request), request.start_revision)
+
     def _refusal(self, stream: Stream, request: pb.WatchCreateRequest) -> str:
         """The reason why the client is not authorized to watch these keys; "" if it is."""
         start = request.key or b"\0"
-        return self._guard.refusal(stream.login, start, exclusive_end(start, request.range_end))
+        return self._guard.refusal(self._login(stream, request), start, exclusive_end(start, request.range_end))
 
     def _create(self, stream: Stream, request: pb.WatchCreateRequest) -> None:
-        owner = self._guard.owner(stream.login)
+        login = self._login(stream, request)
+        owner = self._guard.owner(login)
         refusal = None
         if denied := self._refusal(stream, request):
             refusal = denied
@@ -174,6 +182,8 @@ class RequestHandler:
         head = self._delivery.head
         watcher = Watcher(stream, id, request, request.start_revision or head + 1)
         watcher.owner = owner
+        if owner is not None and stream.connection.address:  # a gateway's connection has the streams of many clients
+            self._guard.allow_resuming(stream.connection.identity, login, watcher.spec, watcher.next)
         self._clients.add(watcher)
         created = pb.WatchResponse(header=self._delivery.header(), watch_id=id, created=True)
         if request.broadcast and self._broadcast:
@@ -181,7 +191,7 @@ class RequestHandler:
             group = self._groups.join(watcher.spec, head, self._clients.ticks, create=shared)
             if group is not None:
                 created.topic, created.broadcast = group.topic, self._broadcast
-                self._groups.add_reader(group.topic, self._guard.reader(stream.login))
+                self._groups.add_reader(group.topic, self._guard.reader(login))
         self._clients.respond(stream, created)
         repair_from = self._groups.repair_from(watcher.spec, watcher.next) if request.broadcast else 0
         if repair_from:

@@ -51,6 +51,19 @@ class WatcherState(Enum):
     """Cancelled, or its stream has ended. This state is final."""
 
 
+def spec_of(request: pb.WatchCreateRequest) -> WatchSpec:
+    end = request.range_end
+    bound: bytes | None
+    if not end:
+        bound = None
+    elif end == b"\0":
+        bound = b""
+    else:
+        bound = end
+    filters = frozenset(request.filters)  # EventType has the numbers of FilterType
+    return WatchSpec(request.key or b"\0", bound, filters, request.prev_kv)
+
+
 class Watcher:
     """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py).
     `owner` is None until the watch has been authorized, which does not happen while auth is off."""
@@ -71,16 +84,7 @@ class Watcher:
 
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
         self.stream, self.id, self.next = stream, id, next
-        end = request.range_end
-        bound: bytes | None
-        if not end:
-            bound = None
-        elif end == b"\0":
-            bound = b""
-        else:
-            bound = end
-        filters = frozenset(request.filters)  # EventType has the numbers of FilterType
-        self.spec = WatchSpec(request.key or b"\0", bound, filters, request.prev_kv)
+        self.spec = spec_of(request)
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
         self.owner: Owner | None = None
         self.state = WatcherState.NEW

@@ -188,10 +188,16 @@ class WatchChannel:
         self.wake_at = 0.0
 
     def refuse(self, error: KvorumError) -> None:
-        """Hello is refused for good, because of the login or another cluster: end the watches that wait."""
+        """Hello is refused for good, because of the login or another cluster: end the watches that wait. A running
+        watch that has only waited for another one's login resumes, because its node may not need a valid token."""
         self.refused_token = None
+        is_connected = self.current is not None and self.current.phase is Phase.READY
         for watch in [watch for watch in self._watches if watch.state is State.WAITING]:
-            self._fail(watch, error)
+            if is_connected and watch.seen and not watch.renewed:
+                self._open(watch)
+                self.wake_at = 0.0
+            else:
+                self._fail(watch, error)
 
     def check(self) -> Check:
         return Check(dict(self.doubts))

@@ -34,6 +34,8 @@ class Members(BroadcastWorld, Guarded):
         made = [Subscriber(self, b"token of " + name.encode() if name else b"") for name in names]
         for one in made:
             one.watch(Watch(b"a", b"c"))
+            one.turn()
+            self.addresses[one.identity] = "10.0.0.1"
         heal(self, made, 60)
         assert [watch.state for one in made for watch in one.given] == [State.SUBSCRIBED] * len(made)
         return made
@@ -60,7 +62,7 @@ DELETE_USER = Method.USER_DELETE, pb.AuthUserDeleteRequest(name="bob")
 NEW_PASSWORD = Method.USER_CHANGE_PASSWORD, pb.AuthUserChangePasswordRequest(name="bob", hashedPassword="bmV3")
 
 
-@pytest.mark.parametrize("change", [REVOKE_PERMISSION, REVOKE_ROLE, DELETE_ROLE, DELETE_USER, NEW_PASSWORD])
+@pytest.mark.parametrize("change", [REVOKE_PERMISSION, REVOKE_ROLE, DELETE_ROLE, DELETE_USER])
 def test_who_may_no_longer_read_gets_nothing_written_after_and_the_others_everything_once(
     change: tuple[Method, object],
 ) -> None:
@@ -72,7 +74,7 @@ def test_who_may_no_longer_read_gets_nothing_written_after_and_the_others_everyt
     (old,) = world.topics()
     world.put(b"a", b"before")
     world.admin(*change)
-    if change[0] in (Method.USER_DELETE, Method.USER_CHANGE_PASSWORD):
+    if change is DELETE_USER:
         del world.users[b"token of bob"]
     world.put(b"a", b"after")
     heal(world, clients, 60)
@@ -84,6 +86,47 @@ def test_who_may_no_longer_read_gets_nothing_written_after_and_the_others_everyt
     assert heard[1] == HEAD.pack(old, ENDED, ENDED)
     assert [watch.state for one in (ada, root) for watch in one.given] == [State.SUBSCRIBED] * 2
     assert world.topics() != [old]
+
+
+def test_a_new_password_leaves_the_topic_alone() -> None:
+    world = Members()
+    world.enable()
+    clients = world.subscribed("bob", "bob")
+    before = world.topics()
+    world.admin(*NEW_PASSWORD)
+    del world.users[b"token of bob"]
+    world.put(b"a", b"after")
+    heal(world, clients, 10)
+    assert [values(one) for one in clients] == [[b"after"]] * 2
+    assert world.topics() == before
+
+
+@pytest.mark.parametrize("cause", ["gap", "broken broadcast", "another reader", "another watch's login"])
+def test_a_subscriber_returns_to_a_stream_after_its_password_has_changed(cause: str) -> None:
+    world = Members()
+    world.enable()
+    _, bob = clients = world.subscribed("ada", "bob")
+    world.admin(*NEW_PASSWORD)
+    del world.users[b"token of bob"]
+    if cause == "gap":
+        world.loss = 1.0
+    elif cause == "broken broadcast":
+        bob.break_broadcast()
+    elif cause == "another reader":
+        world.admin(Method.USER_DELETE, pb.AuthUserDeleteRequest(name="ada"))
+    else:
+        bob.core.refused_token = b"token of bob"
+        bob.break_broadcast()
+        bob.core.refuse(errors.AuthFailed())
+    world.put(b"a", b"permitted")
+    world.settle(1)
+    heal(world, clients, 100)
+    assert [watch.state for watch in bob.given] == [State.SUBSCRIBED]
+    world.admin(*REVOKE_ROLE)
+    world.put(b"a", b"revoked")
+    heal(world, clients, 20)
+    assert values(bob) == [b"permitted"]
+    assert bob.ended
 
 
 def test_a_change_that_takes_nothing_from_its_readers_leaves_a_topic_alone() -> None:
