@@ -173,17 +173,20 @@ export class Watch implements AsyncIterable<WatchEvent> {
   async #run(): Promise<void> {
     const { login } = this.#channel;
     const deadline = new Deadline(Infinity, this.#stop.signal);
+    // After a pause, the node accepts the watch's own token even if the password has changed.
+    let ownToken: string | undefined;
     try {
       for (let failures = 0; ;) {
         const start = this.#next;
         let token = "";
         try {
-          token = await login.obtain(deadline);
+          token = ownToken ??= await login.obtain(deadline);
           await this.#follow(await this.#connections.connect(deadline), token, deadline);
           while (this.#buffered > BUFFER_BYTES / 2)
             await deadline.promise<void>((resolve) => (this.#onDrained = resolve));
         } catch (error) {
           if (deadline.ended || !(login.rejected(error, token) || isOutage(error))) throw error;
+          ownToken = undefined;
           failures = this.#next > start ? 0 : failures + 1;
           await deadline.sleep(backoff(Math.min(failures, 4)));
         }

@@ -67,6 +67,24 @@ test("a slow consumer closes the stream, and resumes when it has caught up", asy
   assert.equal((await accept(a)).start, 13);
 });
 
+test("a slow consumer resumes with its own token after the password has changed", async (t) => {
+  const { a, client } = await setUp(t, { user: "ada", password: "old" });
+  const [watch, stream] = await Promise.all([client.watch("k"), accept(a)]);
+  stream.send({ events: [{ kv: { modRevision: 11, value: Buffer.alloc(5 << 20) } }] });
+  await a.next(undefined, Kind.StreamClose);
+  a.automatic.set(methods.authenticate.number, (request) => request.fail(3, "etcdserver: authentication failed"));
+  a.automatic.set(methods.range.number, (request) => request.fail(16, Text.invalidToken));
+  await assert.rejects(client.get("k"), /authentication failed/);
+  const batches = watch.batches();
+  await batches.next();
+  const resumed = accept(a, { revision: 11 }).then(({ send, token }) => {
+    send({ events: events(12) });
+    return token;
+  });
+  assert.equal((await batches.next()).value?.[0].kv.modRevision, 12);
+  assert.equal(await resumed, stream.token);
+});
+
 test("a compaction ends the watch after its buffered events", async (t) => {
   const { a, stream, revisions } = await startWatch(t);
   stream.send({ events: events(11) });

@@ -24,6 +24,8 @@ final class Watcher {
     /** The ID of the open stream, or 0. */
     long stream;
     String token;
+    /** The connection that had its stream when the sink became full, or null. */
+    Connection suspendedOn;
     int attempts;
     boolean ended;
     /** The highest revision that the cluster is known to have had. */

@@ -75,7 +75,12 @@ final class Watches implements Connection.Handler {
         watcher.created.whenComplete((nothing, error) -> deadline.cancel());
     }
 
+    /** Continues a suspended watch. The node accepts the watch's own token even if the password has changed. */
     void resume(Watcher watcher) {
+        if (connection != null && watcher.suspendedOn == connection && !watcher.ended) {
+            open(watcher, watcher.token, watcher.restart().toByteArray());
+        }
+        watcher.suspendedOn = null;
         if (!watcher.ended && watcher.stream == 0) {
             waiting.add(watcher);
         }
@@ -98,7 +103,6 @@ final class Watches implements Connection.Handler {
         if (token == null || connection == null && !connect() || route == Route.REQUEST_PORT && !established) {
             return;
         }
-        int slot = connection.slotOf(token);
         List<Watcher> oversized = new ArrayList<>();
         for (Watcher watcher : waiting) {
             byte[] request = watcher.restart().toByteArray();
@@ -106,14 +110,19 @@ final class Watches implements Connection.Handler {
                 oversized.add(watcher); // The node could close the connection, which all watches share.
                 continue;
             }
-            watcher.stream = ++lastId;
-            watcher.token = token;
-            streams.put(watcher.stream, watcher);
-            connection.send(METHOD, WireRecord.STREAM_OPEN, slot, watcher.stream, OPTIONS);
-            connection.send(METHOD, WireRecord.STREAM_MESSAGE, slot, watcher.stream, request);
+            open(watcher, token, request);
         }
         waiting.clear();
         oversized.forEach(watcher -> fail(watcher, new RefusedException(Errors.INVALID_ARGUMENT, Errors.TOO_LARGE)));
+    }
+
+    private void open(Watcher watcher, String token, byte[] request) {
+        int slot = connection.slotOf(token);
+        watcher.stream = ++lastId;
+        watcher.token = token;
+        streams.put(watcher.stream, watcher);
+        connection.send(METHOD, WireRecord.STREAM_OPEN, slot, watcher.stream, OPTIONS);
+        connection.send(METHOD, WireRecord.STREAM_MESSAGE, slot, watcher.stream, request);
     }
 
     private boolean connect() {
@@ -241,6 +250,7 @@ final class Watches implements Connection.Handler {
             rejected(watcher, Errors.ofCancelReason(response.getCancelReason()));
         } else if (!watcher.receive(response, bytes)) {
             closeStream(watcher);
+            watcher.suspendedOn = connection;
         }
     }
 

@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.google.protobuf.ByteString;
+import io.kvorum.proto.AuthenticateResponse;
 import io.kvorum.proto.Event;
 import io.kvorum.proto.KeyValue;
 import io.kvorum.proto.RangeRequest;
@@ -134,6 +135,30 @@ class StreamsTest extends WithFakeNode {
         node.reply(stream, events(3, 9 << 20).build());
         node.reply(stream, events(4, 1).build());
         node.expect(Method.WATCH, WireRecord.STREAM_CLOSE);
+        unblock.complete(null);
+        node.reply(create(4, 4), events(4, 1).build());
+        for (long revision = 2; revision <= 4; revision++) {
+            assertEquals(revision, delivered.take().get(0).getKv().getModRevision());
+        }
+    }
+
+    @Test
+    void suspendedWatchResumesWithoutLogin() throws InterruptedException {
+        client.close();
+        client = builder().user("ada", "old").build();
+        CompletableFuture<Void> unblock = new CompletableFuture<>();
+        client.watch(Keys.of("k"), events -> {
+            unblock.join();
+            delivered.add(events);
+        });
+        node.reply(node.expect(Method.AUTHENTICATE), AuthenticateResponse.newBuilder().setToken("1").build());
+        FakeNode.Request stream = create(0, 1);
+        node.reply(stream, events(2, 1).build());
+        node.reply(stream, events(3, 9 << 20).build());
+        node.expect(Method.WATCH, WireRecord.STREAM_CLOSE);
+        client.get("k");
+        node.fail(node.expect(Method.RANGE), 16, Errors.INVALID_TOKEN);
+        node.fail(node.expect(Method.AUTHENTICATE), 3, "etcdserver: authentication failed");
         unblock.complete(null);
         node.reply(create(4, 4), events(4, 1).build());
         for (long revision = 2; revision <= 4; revision++) {
