@@ -26,6 +26,8 @@ _OPTIONS = (
     "notify_closed_port",
     "silence_ms_max",
     "ttl_ms",
+    "notify_open",
+    "round_trip_ms",
 )
 
 
@@ -61,7 +63,7 @@ class Router(NamedTuple):
     and `connections_max` connections of non-local clients (zmtp.h defines which one is closed); 0 means no limit.
     `curve` is a secret key of 32 bytes; with it, non-local clients need a key that was passed to `Poller.allow`. `tls`
     does not apply to the first `plain_listeners` of `fds`. With `pongs_while_busy`, clients' heartbeats survive a
-    long computation between two waits."""
+    long computation between two waits. `round_trip_ms` extends the time limits of a connection for a slow link."""
 
     fds: Sequence[int]
     message_max: int = 0
@@ -71,6 +73,7 @@ class Router(NamedTuple):
     curve: bytes = b""
     plain_listeners: int = 0
     pongs_while_busy: bool = False
+    round_trip_ms: int = 0
 
 
 class Dealer(NamedTuple):
@@ -83,6 +86,9 @@ class Dealer(NamedTuple):
     notify_closed_port: it also reports a refused attempt to connect (see `Poller.closed_ports`).
     silence_ms_max: send heartbeats, and reconnect if the peer sends nothing for this time; 0 means neither.
     ttl_ms: ask the peer to end the connection if nothing arrives there for this time. The owner must poll more often.
+    notify_open: `Poller.wait` reports once that a connection has opened.
+    round_trip_ms: extends the time limits of a connection for a slow link.
+    source_address: the IP address to connect from; with "", the kernel chooses it.
     """
 
     host: str
@@ -97,6 +103,9 @@ class Dealer(NamedTuple):
     tls: TlsConfig | None = None
     silence_ms_max: int = 0
     ttl_ms: int = 0
+    notify_open: bool = False
+    round_trip_ms: int = 0
+    source_address: str = ""
 
 
 class Poller:
@@ -134,7 +143,14 @@ class Poller:
         if isinstance(source, int):
             number: int = lib.poller_add_fd(self._poller, source)
         elif isinstance(source, Router):
-            names = "message_max", "queue_max", "connections_max", "plain_listeners", "pongs_while_busy"
+            names = (
+                "message_max",
+                "queue_max",
+                "connections_max",
+                "plain_listeners",
+                "pongs_while_busy",
+                "round_trip_ms",
+            )
             options = {name: getattr(source, name) for name in names}
             limits = ffi.new("struct zmtp_limits *", options)
             number = lib.poller_add_router(self._poller, limits, source.fds, len(source.fds))
@@ -143,7 +159,8 @@ class Poller:
             retry_ms, retry_ms_max = source.retry_ms
             limits = ffi.new("struct zmtp_limits *", options | {"retry_ms": retry_ms, "retry_ms_max": retry_ms_max})
             port = source.port.encode() if source.port else ffi.NULL
-            number = lib.poller_add_dealer(self._poller, limits, source.host.encode(), port)
+            address = source.source_address.encode() or ffi.NULL
+            number = lib.poller_add_dealer(self._poller, limits, source.host.encode(), port, address)
         else:
             self._sockets.append(source)
             number = lib.poller_add_socket(self._poller, source.underlying)

@@ -57,6 +57,15 @@ SUPPORTED: tuple[Setting, ...] = (
         "instead of UTC in backup names), compress (true: gzip backups)",
     ),
     Setting(
+        "set-member-local-addr",
+        "false",
+        "BOOL",
+        "connect to peers from the IP address in --initial-advertise-peer-urls, which this host must have; of several "
+        "URLs, the first in alphabetical order counts, without host names and loopback addresses; the same as "
+        "--feature-gates SetMemberLocalAddr=true",
+        boolean=True,
+    ),
+    Setting(
         "warning-unary-request-duration",
         "300ms",
         "DURATION",
@@ -92,7 +101,6 @@ _FIXED = {
     "memory-mlock": ("false", "prevent swapping with MemorySwapMax=0 in its systemd unit"),
     "pre-vote": ("true", "pre-vote is always enabled"),
     "unsafe-no-fsync": ("false", "every write is synced; put the data directory of a test cluster on a tmpfs"),
-    "set-member-local-addr": ("false", "the operating system chooses the source address of peer connections"),
     "priority-request": ("false", "requests have no priorities"),
     "all-alpha": ("false", "enable each feature gate by name"),
     "all-beta": ("true", "kvorum has no beta features to disable"),
@@ -108,7 +116,7 @@ _NEEDLESS: dict[str, str] = {
     **dict.fromkeys(("compaction-batch-limit", "compaction-sleep-interval"), _COMPACTION),
     **dict.fromkeys(("max-snapshots", "max-wals"), "files that are no longer needed are removed at once"),
     **dict.fromkeys(("client-cert-file", "client-key-file"), "the JSON API does not connect to its own node over TLS"),
-    **dict.fromkeys(("raft-read-timeout", "raft-write-timeout"), "peer connections have a fixed timeout of 20 s"),
+    **dict.fromkeys(("raft-read-timeout", "raft-write-timeout"), "peer timeouts follow --election-timeout"),
     **dict.fromkeys(("discovery-dial-timeout", "discovery-request-timeout"), NO_DISCOVERY),
     **dict.fromkeys(("discovery-keepalive-time", "discovery-keepalive-timeout"), NO_DISCOVERY),
     **dict.fromkeys(("discovery-insecure-transport", "discovery-insecure-skip-tls-verify"), NO_DISCOVERY),
@@ -148,7 +156,7 @@ _GATES = {
 }
 """The feature gates. The setting of a gate has the name that etcd's flag had before 3.6, without "experimental-"."""
 
-_ALL_ALPHA = ("CompactHashCheck", "InitialCorruptCheck")
+_ALL_ALPHA = ("CompactHashCheck", "InitialCorruptCheck", "SetMemberLocalAddr")
 """The gates that AllAlpha sets and that have an effect here."""
 _OWN = (*DEFAULTS, *_REFUSED, *_REMOVED, *_FIXED, *_NEEDLESS, "feature-gates")
 _BOOLEANS = {"1": "true", "t": "true", "0": "false", "f": "false"}

@@ -25,6 +25,7 @@ from cluster.config import (
     listeners,
     logging,
     named_entries,
+    peer_network,
     peer_sockets,
     peer_tls,
     tokens,
@@ -34,6 +35,7 @@ from cluster.config import tls as tls_settings
 from cluster.config.curve import Curve
 from cluster.config.initial_cluster import Member
 from cluster.config.logging import Rotation
+from cluster.config.peer_network import PeerNetwork
 from cluster.config.peer_tls import PeerTls
 from cluster.config.settings import BY_NAME, SETTINGS, ConfigError
 from cluster.config.tls import Tls
@@ -149,6 +151,7 @@ class NodeConfig(NamedTuple):
     initial_backup_point: str = ""
     initial_backup_key_file: str = ""
     initial_backup_bump_revision: int = 0
+    peer_source: str = ""  # the IP address of outgoing peer connections; "": any
     log_rotation: Rotation | None = None
     named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (named_entries.py)
     warnings: tuple[str, ...] = ()  # for the log: settings that have no effect, or not the one that was asked for
@@ -182,6 +185,10 @@ class NodeConfig(NamedTuple):
     def peers(self) -> tuple[Member, ...]:
         """The members other than this one."""
         return tuple(member for member in self.members if member.id != self.member_id)
+
+    @property
+    def peer_network(self) -> PeerNetwork:
+        return PeerNetwork(self.peer_source, self.heartbeat_ms, self.election_ms)
 
     def ipc(self, name: str) -> str:
         """The path of this node's local socket `name`."""
@@ -317,6 +324,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         peer_tls=peer_tls.resolve(
             get, listens=any(map(listeners.encrypted, found.listen_peers)), data_dir=data_dir, warn=warn
         ),
+        peer_source=peer_network.source_address(get, found.peers, warn),
         curve=curve.resolve(get),
         log_level=logging.level(get),
         log_format=logging.format(get),

@@ -138,7 +138,7 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     peers = [one for each in memberships for one in each.roster.members if own != one.ID]
     others = {peer_address(url) for one in peers for url in one.peerURLs}
     time_ms = last_quorum.now_ms()  # the others were not lost if they have a leader after this moment
-    if others and is_running(config.cluster_id, sorted(others), config.peer_tls):
+    if others and is_running(config.cluster_id, sorted(others), config):
         log.error(
             "--force-new-cluster: another member of this cluster is running. Remove this flag, or stop the others"
         )

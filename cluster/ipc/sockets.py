@@ -5,7 +5,7 @@
                                           member's identity would cut that member off
     peers, calling     DEALER tcp         a short queue, and none without a connection. Raft resends its messages, and a
                                           peer that returns must not get a flood of old ones. A connection on which
-                                          nothing comes back is replaced (PEER_SILENCE_MS)
+                                          nothing comes back is replaced (cluster/config/peer_network.py)
     clients            ROUTER tcp         reports a full queue or a missing client instead of dropping messages. The
                                           queue is short, and very short for responses, which can be large: a client
                                           that never reads costs little memory (cluster/serving/outbox.py)
@@ -48,6 +48,7 @@ import zmq
 
 from cluster.config import listeners
 from cluster.config.curve import KeyFile
+from cluster.config.peer_network import PeerNetwork
 from cluster.config.peer_tls import PeerTls
 from cluster.runtime import log
 from cluster.runtime.cells import Counter
@@ -56,10 +57,6 @@ from native.poller import Dealer, Router, TlsConfig
 
 PEER_BYTES_MAX = 64 << 20
 """The size of a WAL segment. Another member might allow larger requests than this one."""
-PEER_SILENCE_MS = 3000
-"""A connection to a peer is stuck after this time without a byte from it. A working peer responds twice a second, also
-while a large message arrives slowly (native/src/zmtp/zmtp_heartbeat.c). If only one direction stops, one end may notice
-that only after the other has given up. So twice this time and an election must fit into the 10 s that are promised."""
 RESPONSES_MAX = 2
 """Messages with responses queued for each client, in addition to the buffer of its connection."""
 BROADCAST_MAX = 256
@@ -74,6 +71,7 @@ FILES_RESERVED = 2048
 """Descriptors for the store, for local sockets and for connections in their handshake."""
 BACKLOG = 1024
 """Connections that wait to be accepted."""
+_DEFAULT_NETWORK = PeerNetwork()
 
 
 def connection_limit(limit: int) -> int:
@@ -119,7 +117,9 @@ def _tls(url: str, tls: PeerTls, certificate: str, key: str) -> TlsConfig | None
     return TlsConfig(certificate, key, *checks)
 
 
-def peer_listener(urls: str | Sequence[str], tls: PeerTls, *, reuse_port: bool = False) -> Router:
+def peer_listener(
+    urls: str | Sequence[str], tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, reuse_port: bool = False
+) -> Router:
     """One socket for one or several addresses, with or without TLS. Raises OSError if an address is in use."""
     urls = sorted([urls] if isinstance(urls, str) else urls, key=listeners.encrypted)
     own = _tls(urls[-1], tls, tls.certificate, tls.key)
@@ -129,29 +129,39 @@ def peer_listener(urls: str | Sequence[str], tls: PeerTls, *, reuse_port: bool =
         connections_max=connection_limit(PEERS_MAX),
         tls=own._replace(check_origin=tls.check_origin) if own else None,
         plain_listeners=sum(not listeners.encrypted(url) for url in urls),
+        round_trip_ms=network.round_trip_ms,
     )
 
 
-def peer_dealer(url: str, tls: PeerTls, *, notify: bool = False) -> Dealer:
-    """`notify`: report lost connections and refused attempts, which come 5, 15, 35, 75 ms and so on after a loss
-    (cluster/replica/crash_detector.py)."""
-    return peer_request_socket(url, tls)._replace(
+def peer_dealer(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, notify: bool = False) -> Dealer:
+    """`notify`: report new and lost connections, and refused attempts, which come 5, 15, 35, 75 ms and so on after a
+    loss (cluster/replica/crash_detector.py)."""
+    return peer_request_socket(url, tls, network)._replace(
         queue_max=256,
         discard_input=True,
         retry_ms=(5, 500),
         notify_disconnect=notify,
         notify_closed_port=notify,
-        ttl_ms=PEER_SILENCE_MS,
+        notify_open=notify,
+        ttl_ms=network.silence_ms,
     )
 
 
-def peer_request_socket(url: str, tls: PeerTls) -> Dealer:
+def peer_request_socket(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK) -> Dealer:
     """A socket for occasional requests to a peer: joining a cluster, and fetching a snapshot. Sends
     fail while it is not connected. It sets no time to live, because its owner may wait for the disk."""
     host, port = _address(url)
     own = _tls(url, tls, tls.client_certificate, tls.client_key)
     return Dealer(
-        host, port, message_max=PEER_BYTES_MAX, queue_max=4, retry_ms=(50, 500), tls=own, silence_ms_max=PEER_SILENCE_MS
+        host,
+        port,
+        message_max=PEER_BYTES_MAX,
+        queue_max=4,
+        retry_ms=(50, 500),
+        tls=own,
+        silence_ms_max=network.silence_ms,
+        round_trip_ms=network.round_trip_ms,
+        source_address=network.source,
     )
 
 

@@ -243,11 +243,11 @@ def main(argv: Sequence[str]) -> int:
         return process.fatal(exit_for_setting(error), str(error))
     opened = time.monotonic()
     link.is_applying = may_apply
-    calls = PeerCalls(node.peer_tls) if may_apply else None
+    calls = PeerCalls(node.peer_tls, node.peer_network) if may_apply else None
     applicant = None
     if calls is not None:
         applicant = Applicant(node, calls, own_log, logger, new_id=wal.log_id or 1, is_barred=own_log.is_refused)
-    inquiries = PeerCalls(node.peer_tls)
+    inquiries = PeerCalls(node.peer_tls, node.peer_network)
     try:
         lookout = _lookout(node, found, inquiries, peer_logs, is_provisional=is_provisional)
         attach = _first_attach(process, link)

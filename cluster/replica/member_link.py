@@ -29,16 +29,11 @@ from cluster.ipc.message_types import PeerLost
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.ipc.transport import Sockets
 from cluster.replica.peer_codec import Encoded, encode_control
-from cluster.replica.peer_connections import UNCONFIRMED_SECONDS, PeerConnections, is_suspect
+from cluster.replica.peer_connections import PeerConnections, is_suspect
 from cluster.replica.peer_failures import PeerFailures
 from cluster.replica.peer_route import PeerRoute
 from cluster.replica.return_path import ReturnPath
 
-REDIAL_SECONDS: Final = 2.0
-"""How long an open connection may stay unconfirmed while the member is silent, or is reached on the return path.
-Otherwise the probe or its response may only be queued behind entries, and UNCONFIRMED_SECONDS apply."""
-AVOID_SECONDS: Final = 60.0
-"""How long the return path is preferred after the dialled connection has got stuck twice within twice this time."""
 _IDS: Final = slice(2, HEAD.size)
 
 
@@ -48,7 +43,8 @@ class MemberLink:
 
     def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str, raft_type: int) -> None:
         self._node, self._sockets, self._listener, self._id = node, own, listener, id
-        self.route = PeerRoute(urls)
+        self._network = node.peer_network
+        self.route = PeerRoute(urls, self._network.redial_seconds)
         self._failures = PeerFailures(id)
         self._return = ReturnPath(own, listener)
         self._incoming_ids = HEAD.pack(VERSION, 0, node.history_id, id, node.member_id)[_IDS]
@@ -76,9 +72,9 @@ class MemberLink:
         return {encrypted(url) for url in self._node.listen_peers} == {encrypted(self.route.address)}
 
     def _dial(self) -> PeerConnections:
-        dealer = sockets.peer_dealer(self.route.address, self._node.peer_tls, notify=True)
+        dealer = sockets.peer_dealer(self.route.address, self._node.peer_tls, self._network, notify=True)
         dealer = dealer._replace(discard_input=not self._is_two_way())
-        return PeerConnections(self._sockets, dealer, self.head(protocol.PING))
+        return PeerConnections(self._sockets, dealer, self.head(protocol.PING), self._network)
 
     def _wants_return(self) -> bool:
         return self._avoids_dialled or not self.connections.probe.confirmed
@@ -123,8 +119,8 @@ class MemberLink:
         return PeerLost(self._id, refusals)
 
     def _on_stuck(self, now: float) -> None:
-        if self._stuck_at is not None and now - self._stuck_at < 2 * AVOID_SECONDS:
-            self._avoid_until = now + AVOID_SECONDS
+        if self._stuck_at is not None and now - self._stuck_at < 2 * self._network.avoid_seconds:
+            self._avoid_until = now + self._network.avoid_seconds
         self._stuck_at = now
         self._was_suspect = False
 
@@ -190,8 +186,8 @@ class MemberLink:
         self._check_silence(now)
 
     def _check_silence(self, now: float) -> None:
-        self._was_suspect = is_suspect(self._sockets, self.connections.main)
-        is_return_suspect = self._return.is_suspect()
+        self._was_suspect = is_suspect(self._network, self._sockets, self.connections.main)
+        is_return_suspect = self._return.is_suspect(self._network)
         uses_return = self._uses_return()
         if is_return_suspect or (self._was_suspect and not uses_return):
             self.is_stuck = True
@@ -201,8 +197,10 @@ class MemberLink:
 
     def _give_up_address(self, now: float) -> bool:
         """Move on to the next URL, which may be the same, if the open connection has been unconfirmed for too long."""
-        is_idle = self._return.is_proven or now - self._heard_at >= REDIAL_SECONDS
-        if self.connections.probe.unanswered_seconds(now) < (REDIAL_SECONDS if is_idle else UNCONFIRMED_SECONDS):
+        network = self._network
+        is_idle = self._return.is_proven or now - self._heard_at >= network.redial_seconds
+        seconds_max = network.redial_seconds if is_idle else network.unconfirmed_seconds
+        if self.connections.probe.unanswered_seconds(now) < seconds_max:
             return False
         if self._return.is_proven:
             self._failures.failed(for_clients(self.route.address), "the member is no longer at that address")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from cluster.config.peer_network import PeerNetwork
 from cluster.config.peer_tls import PeerTls
 from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import APPLICATION_HEAD, JOIN_REQUEST
@@ -16,7 +17,8 @@ from native.poller import Poller
 class PeerCalls:
     """Implements the `Calls` of an applicant or the `Inquiries` of a lookout. It never blocks."""
 
-    def __init__(self, tls: PeerTls) -> None:
+    def __init__(self, tls: PeerTls, network: PeerNetwork) -> None:
+        self._network = network
         self._tls, self._poller, self._refusals = tls, Poller(), sockets.Refusals()
         self._sockets: dict[str, int] = {}
 
@@ -42,7 +44,9 @@ class PeerCalls:
             self._poller.remove(self._sockets.pop(address))
         for address in wanted:
             if address not in self._sockets:
-                self._sockets[address] = self._poller.add(sockets.peer_request_socket(address, self._tls))
+                self._sockets[address] = self._poller.add(
+                    sockets.peer_request_socket(address, self._tls, self._network)
+                )
             socket = self._sockets[address]
             self._poller.send(socket, request)  # fails while it is not connected
             if reason := self._poller.refusal(socket):

@@ -7,7 +7,7 @@ Both lead to the same port, where members of all releases accept any message on 
 reordering, and no message is sent on both. A message that the express connection refuses takes the main one.
 
 The express connection is closed when the connection that carries the entries is lost, and is opened again once the main
-one has worked for PROBATION_SECONDS. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
+one has worked for a probation time. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
 example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that has not
 joined a cluster yet sees one connection of each member, as cluster/replica/listening.py expects.
 
@@ -19,19 +19,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.config.peer_network import PeerNetwork
 from cluster.ipc.peer_protocol import OFFERS_RETURN
-from cluster.ipc.sockets import PEER_SILENCE_MS
 from cluster.ipc.transport import Sockets
 from cluster.raft.message import MessageType
 from cluster.replica.peer_probe import Probe
 from native.poller import Dealer
 
-SUSPECT_MS: Final = PEER_SILENCE_MS // 2
-"""After this much silence, a connection counts as stuck, although it is not given up yet."""
-PROBATION_SECONDS: Final = 2.5
-"""Long enough for a new connection to carry entries, and to become suspect if they do not arrive."""
-UNCONFIRMED_SECONDS: Final = 20.0
-"""A connection whose probes get no response is replaced after this time. A slow link can delay one by many seconds."""
 EXPRESS_TYPES: Final = frozenset(
     {
         MessageType.HEARTBEAT,
@@ -44,16 +38,17 @@ EXPRESS_TYPES: Final = frozenset(
 _NONE: Final = -1
 
 
-def is_suspect(sockets: Sockets, socket: int, identity: bytes = b"") -> bool:
+def is_suspect(network: PeerNetwork, sockets: Sockets, socket: int, identity: bytes = b"") -> bool:
     """Whether this connection is open, and has been silent for longer than a working one."""
-    return (sockets.poller.silence_ms(socket, identity) or 0) >= SUSPECT_MS
+    return (sockets.poller.silence_ms(socket, identity) or 0) >= network.suspect_ms
 
 
 class PeerConnections:
     """`dealer` describes the main connection, which is offered as a return path unless it discards its input.
     `ping_head` is the header of a PING to the member. Times are seconds of a monotonic clock."""
 
-    def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes) -> None:
+    def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes, network: PeerNetwork) -> None:
+        self._network = network
         self._sockets, self._dealer = sockets, dealer
         self.probe = Probe(sockets, ping_head, 0 if dealer.discard_input else OFFERS_RETURN)
         """The probe of the main connection. The owner sends it."""
@@ -86,7 +81,7 @@ class PeerConnections:
     def tick(self, now: float, *, is_stuck: bool) -> None:
         """`is_stuck`: whether the connection that carries the entries is suspect."""
         if self._has_failed or is_stuck:
-            self._probation_until = now + PROBATION_SECONDS
+            self._probation_until = now + self._network.probation_seconds
         if self.probe.confirmed:
             self._has_failed = False
         if not self.wants_express:
@@ -95,7 +90,7 @@ class PeerConnections:
             if self.probe.confirmed and now >= self._probation_until:
                 quiet = self._dealer._replace(discard_input=True, notify_disconnect=False, notify_closed_port=False)
                 self._express = self._sockets.add(quiet)
-        elif self._express_probe.unanswered_seconds(now) >= UNCONFIRMED_SECONDS:
+        elif self._express_probe.unanswered_seconds(now) >= self._network.unconfirmed_seconds:
             self.suspend_express()
         elif self._sockets.poller.disconnected(self._express):
             self._express_probe.reset()

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+from cluster.config.peer_network import REDIAL_SECONDS
 from cluster.config.urls import peer_address
 
-SWITCH_SECONDS = 2.0
-"""The connect timeout for one address. It doubles after each pass over all addresses, to allow for slow networks."""
-SWITCH_SECONDS_MAX = 8.0
+DOUBLINGS_MAX = 2
 
 
 class PeerRoute:
-    """`urls`: the member's peer URLs, separated by commas. Raises ConfigError."""
+    """`urls`: the member's peer URLs, separated by commas. `switch_seconds`: the connect timeout for one address. It
+    doubles after a pass over all addresses, to allow for slow networks. Raises ConfigError."""
 
-    def __init__(self, urls: str) -> None:
+    def __init__(self, urls: str, switch_seconds: float = REDIAL_SECONDS) -> None:
+        self._switch_seconds = switch_seconds
         self.urls = urls
         self._addresses = [peer_address(url) for url in urls.split(",")]
         self._index = self._switches = 0
@@ -40,5 +41,5 @@ class PeerRoute:
         self._index = (self._index + 1) % len(self._addresses)
 
     def _patience_seconds(self) -> float:
-        rounds = min(self._switches // len(self._addresses), 8)
-        return min(SWITCH_SECONDS * (1 << rounds), SWITCH_SECONDS_MAX)
+        rounds = min(self._switches // len(self._addresses), DOUBLINGS_MAX)
+        return self._switch_seconds * (1 << rounds)

@@ -94,7 +94,7 @@ class RaftLink:
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
         self._listener = own.add(
-            sockets.peer_listener(node.listen_peers, node.peer_tls, reuse_port=node.reuse_port)
+            sockets.peer_listener(node.listen_peers, node.peer_tls, node.peer_network, reuse_port=node.reuse_port)
             if node.listen_peers
             else sockets.local_listener(node.ipc("no-peers"))  # a placeholder that nothing connects to
         )
@@ -437,7 +437,8 @@ class RaftLink:
         if socket is None:  # this first notice is lost, but the member's next message causes another
             if len(self._removed_sockets) == REMOVED_LINKS_MAX:
                 self._sockets.remove(self._removed_sockets.pop(next(iter(self._removed_sockets))))
-            socket = self._sockets.add(sockets.peer_dealer(self._removed[to], self._node.peer_tls))
+            dealer = sockets.peer_dealer(self._removed[to], self._node.peer_tls, self._node.peer_network)
+            socket = self._sockets.add(dealer)
         self._removed_sockets[to] = socket
         self._sockets.send(socket, notice)
 

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.config.peer_network import PeerNetwork
 from cluster.ipc.transport import Sockets
 from cluster.replica.peer_connections import is_suspect
 
@@ -50,9 +51,9 @@ class ReturnPath:
         self._identity, self._claimed_log = identity, None
         self._has_verdict = self.is_proven = False
 
-    def is_suspect(self) -> bool:
+    def is_suspect(self, network: PeerNetwork) -> bool:
         """Whether the member's messages have stopped on the connection that it has offered."""
-        return is_suspect(self._sockets, self._listener, self._identity)
+        return is_suspect(network, self._sockets, self._listener, self._identity)
 
     def ask(self, head: bytes) -> None:
         """Send this request for an introduction, if the offer still lacks one."""

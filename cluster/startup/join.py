@@ -19,20 +19,18 @@ from google.protobuf.message import DecodeError
 
 from cluster.config.initial_cluster import Member, Unresolved, same_addresses
 from cluster.config.node import NodeConfig
-from cluster.config.peer_tls import PeerTls
 from cluster.config.urls import peer_address
 from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import HEAD, JOIN, JOIN_REQUEST, VERSION
 from cluster.ipc.sighting import Relation, Sighting, from_roster, is_own_cluster, relation
 from kvorum import etcd_pb2 as pb
-from native.poller import Poller
+from native.poller import Dealer, Poller
 
 TIMEOUT_SECONDS = 10.0
 MISMATCH_SECONDS = 3.0
 """A member may not have applied this node's MemberAdd yet. A mismatch is therefore an error only if it persists this
-long."""
+long, and for an election timeout."""
 RETRY_SECONDS = 0.2
-PRESENCE_SECONDS = 2.0
 POLL_MS = 20
 ADDRESSES_MAX = 60
 """Maximum number of addresses that are queried at once. Their sockets must fit into a Poller."""
@@ -65,14 +63,14 @@ def join(config: NodeConfig) -> NodeConfig:
     if not others:
         raise CannotJoin("--initial-cluster-state existing: --initial-cluster must name the cluster's members, too")
     difference: CannotJoin | NoResponse | None = None
-    deadline = time.monotonic() + TIMEOUT_SECONDS
-    for response in _responses(others, config.peer_tls):
+    deadline = time.monotonic() + max(TIMEOUT_SECONDS, config.election_ms / 1000)
+    for response in _responses(others, config):
         if response is not None:
             try:
                 return _joined(config, response)
             except (CannotJoin, NoResponse) as found:
                 if difference is None:
-                    deadline = time.monotonic() + MISMATCH_SECONDS
+                    deadline = time.monotonic() + max(MISMATCH_SECONDS, config.election_ms / 1000)
                 difference = found
         if time.monotonic() > deadline:
             break
@@ -82,10 +80,10 @@ def join(config: NodeConfig) -> NodeConfig:
     )
 
 
-def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
-    """Whether a member of this cluster responds at one of these addresses, within PRESENCE_SECONDS."""
-    deadline = time.monotonic() + PRESENCE_SECONDS
-    for response in _responses(addresses, tls):
+def is_running(cluster_id: int, addresses: Sequence[str], config: NodeConfig) -> bool:
+    """Whether a member of this cluster responds at one of these addresses, in `presence_seconds`."""
+    deadline = time.monotonic() + config.peer_network.presence_seconds
+    for response in _responses(addresses, config):
         if response is not None and response.cluster_id == cluster_id:
             return True
         if time.monotonic() > deadline:
@@ -94,12 +92,12 @@ def is_running(cluster_id: int, addresses: Sequence[str], tls: PeerTls) -> bool:
 
 
 def running_cluster(config: NodeConfig) -> JoinResponse | None:
-    """The first response of a member in --initial-cluster that runs this node's cluster, within PRESENCE_SECONDS. A
+    """The first response of a member in --initial-cluster that runs this node's cluster, in `presence_seconds`. A
     member responds only after it has bootstrapped."""
     if not config.peers:
         return None
-    deadline = time.monotonic() + PRESENCE_SECONDS
-    for response in _responses(_peer_addresses(config), config.peer_tls):
+    deadline = time.monotonic() + config.peer_network.presence_seconds
+    for response in _responses(_peer_addresses(config), config):
         if response is not None and is_own_cluster(config, response.sighting):
             return response
         if time.monotonic() > deadline:
@@ -120,9 +118,9 @@ def lists_members(config: NodeConfig, response: JoinResponse) -> bool:
 
 def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
     """The ID and the response of each member with this cluster's ID and snapshot ID at these addresses. It ends when
-    each address has responded or refused the connection, or after PRESENCE_SECONDS."""
-    poller, deadline = Poller(), time.monotonic() + PRESENCE_SECONDS
-    dealers = [sockets.peer_request_socket(address, config.peer_tls) for address in addresses[:ADDRESSES_MAX]]
+    each address has responded or refused the connection, or after `presence_seconds`."""
+    poller, deadline = Poller(), time.monotonic() + config.peer_network.presence_seconds
+    dealers = [_dealer(address, config) for address in addresses[:ADDRESSES_MAX]]
     pending = {poller.add(dealer._replace(notify_closed_port=True)) for dealer in dealers}
     try:
         while pending and time.monotonic() < deadline:
@@ -148,7 +146,7 @@ def restore_conflict(config: NodeConfig) -> str:
     Blocks until a peer responds, which a peer does only after it has bootstrapped. A peer with another token belongs to
     the cluster that is being replaced, and is ignored.
     """
-    responses = filter(None, _responses(_peer_addresses(config), config.peer_tls))
+    responses = filter(None, _responses(_peer_addresses(config), config))
     response = next(response for response in responses if relation(config, response.sighting) is Relation.OWN)
     members = response.sighting.urls
     if response.cluster_id == config.cluster_id and config.member_id in members:
@@ -218,10 +216,14 @@ def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
     )
 
 
-def _responses(addresses: Sequence[str], tls: PeerTls) -> Iterator[JoinResponse | None]:
+def _dealer(address: str, config: NodeConfig) -> Dealer:
+    return sockets.peer_request_socket(address, config.peer_tls, config.peer_network)
+
+
+def _responses(addresses: Sequence[str], config: NodeConfig) -> Iterator[JoinResponse | None]:
     """Query these members repeatedly. Yields their responses, and None after each round."""
     poller, refusals = Poller(), sockets.Refusals()
-    open = {poller.add(sockets.peer_request_socket(address, tls)): address for address in addresses[:ADDRESSES_MAX]}
+    open = {poller.add(_dealer(address, config)): address for address in addresses[:ADDRESSES_MAX]}
     every = sum(1 << socket for socket in open)
     while True:
         for socket, address in open.items():

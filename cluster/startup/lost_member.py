@@ -90,10 +90,11 @@ def _adopt(config: NodeConfig, quorum: LastQuorum, led_ms: int) -> None:
 
 def _ask(config: NodeConfig, quorum: LastQuorum) -> dict[int, pb.Membership]:
     rosters = {}
+    age_ms_max = max(LEADER_AGE_MS, 2 * config.heartbeat_ms)
     addresses = [peer_address(url) for urls in quorum.urls.values() for url in urls.split(",")]
     for sender, roster in join.rosters(config, addresses):
         rosters[sender] = roster
-        if _lists(roster, config.member_id) and roster.led_ms and roster.now_ms - roster.led_ms < LEADER_AGE_MS:
+        if _lists(roster, config.member_id) and roster.led_ms and roster.now_ms - roster.led_ms < age_ms_max:
             break
     return rosters
 

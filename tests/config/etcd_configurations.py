@@ -382,7 +382,7 @@ VALUES = {
     ),
     "gates without an effect": Row(
         """--feature-gates=LeaseCheckpoint=true,LeaseCheckpointPersist=true,StopGRPCServiceOnDefrag=true
-        --feature-gates=SetMemberLocalAddr=true,PriorityRequest=true,FastLeaseKeepAlive=false
+        --feature-gates=PriorityRequest=true,FastLeaseKeepAlive=false
         --feature-gates=TxnModeWriteWithSharedBuffer=false""",
         says="PriorityRequest has no effect",
     ),

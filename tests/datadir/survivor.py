@@ -33,7 +33,7 @@ class Survivor:
         monkeypatch.setattr(last_quorum, "now_ms", lambda: NOW_MS)
         monkeypatch.setattr(force_new_cluster, "is_running", self._is_running)
 
-    def _is_running(self, cluster_id: int, addresses: Sequence[str], tls: object) -> bool:
+    def _is_running(self, cluster_id: int, addresses: Sequence[str], config: object) -> bool:
         return any(f"tcp://m{id}:2380" in addresses for id in self.running)
 
     def open_log(self) -> tuple[WriteAheadLog, Recovered]:

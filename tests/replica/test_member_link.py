@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import zmq
 
+from cluster.config import peer_network
 from cluster.config.node import resolve
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc import sockets
 from cluster.ipc.message_types import FromRemoved, Introduced, Introduction, PeerLost, PeerRequest, Removed, Tick
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.raft.bootstrap import Verdict
-from cluster.replica import member_link, peer_connections, peer_probe, return_path
+from cluster.replica import peer_probe, return_path
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from tests.conftest import PortBlock
@@ -145,7 +145,7 @@ class Caller:
 
 @pytest.fixture
 def world(tmp_path: Path, ports: PortBlock, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    monkeypatch.setattr(member_link, "REDIAL_SECONDS", 0.3)
+    monkeypatch.setattr(peer_network, "REDIAL_SECONDS", 0.3)
     monkeypatch.setattr(peer_probe, "RETRY_SECONDS", 0.02)
     with ExitStack() as stack:
         reader, writer = os.pipe()
@@ -187,8 +187,7 @@ def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(
 
 @pytest.fixture
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sockets, "PEER_SILENCE_MS", 1000)
-    monkeypatch.setattr(peer_connections, "SUSPECT_MS", 500)
+    monkeypatch.setattr(peer_network, "SILENCE_MS", 1000)
 
 
 @pytest.mark.integration
@@ -214,7 +213,7 @@ def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: st
 @pytest.mark.integration
 @pytest.mark.usefixtures("impatient")
 def test_a_path_that_passes_only_probes_is_avoided_for_a_while(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(member_link, "AVOID_SECONDS", 2.0)
+    monkeypatch.setattr(peer_network, "AVOID_SECONDS", 2.0)
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
     world.until(lambda: world.deliver(stayer, mover) in relay.seen)

@@ -7,20 +7,23 @@ from collections.abc import Iterator
 import pytest
 import zmq
 
+from cluster.config.peer_network import UNCONFIRMED_SECONDS, PeerNetwork
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.transport import Sockets, Ticker
-from cluster.replica.peer_connections import PROBATION_SECONDS, UNCONFIRMED_SECONDS, PeerConnections
+from cluster.replica.peer_connections import PeerConnections
 from cluster.replica.peer_probe import RETRY_SECONDS
 from native.poller import Dealer
 from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS
+
+PROBATION_SECONDS = PeerNetwork().probation_seconds
 
 
 class Link:
     def __init__(self, peer: zmq.Socket[bytes]) -> None:
         self.peer, self.sockets = peer, Sockets(Ticker(0.01))
         dealer = Dealer("127.0.0.1", str(peer.bind_to_random_port("tcp://127.0.0.1")), discard_input=True)
-        self.connections = PeerConnections(self.sockets, dealer, bytes(HEAD.size))
+        self.connections = PeerConnections(self.sockets, dealer, bytes(HEAD.size), PeerNetwork())
         self.main = b""
         self.express_leads_elsewhere = False
         self.probed: set[bytes] = set()

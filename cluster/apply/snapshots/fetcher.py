@@ -134,7 +134,7 @@ class PeerLink:
 
     def __init__(self, config: NodeConfig, source: Source) -> None:
         self._poller = Poller()
-        dealer = sockets.peer_request_socket(source.url, config.peer_tls)
+        dealer = sockets.peer_request_socket(source.url, config.peer_tls, config.peer_network)
         self._socket = self._poller.add(dealer._replace(notify_disconnect=True))
         head = HEAD.pack(VERSION, FETCH, config.history_id, config.member_id, source.member)
         self._head = head + make_ticket(config.node_token)

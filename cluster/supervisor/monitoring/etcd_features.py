@@ -22,7 +22,7 @@ def feature_gates(config: NodeConfig) -> GaugeMetricFamily:
         ("LeaseCheckpoint", "ALPHA", True),
         ("LeaseCheckpointPersist", "ALPHA", True),
         ("PriorityRequest", "ALPHA", False),
-        ("SetMemberLocalAddr", "ALPHA", False),
+        ("SetMemberLocalAddr", "ALPHA", bool(config.peer_source)),
         ("StopGRPCServiceOnDefrag", "ALPHA", False),
         ("TxnModeWriteWithSharedBuffer", "BETA", True),
     ):

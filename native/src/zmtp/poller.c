@@ -134,8 +134,9 @@ int poller_add_router(struct poller *p, const struct zmtp_limits *limits, const 
     return add_zmtp(p, z);
 }
 
-int poller_add_dealer(struct poller *p, const struct zmtp_limits *limits, const char *host, const char *port) {
-    return add_zmtp(p, zmtp_dealer(limits, host, port));
+int poller_add_dealer(struct poller *p, const struct zmtp_limits *limits, const char *host, const char *port,
+                      const char *source) {
+    return add_zmtp(p, zmtp_dealer(limits, host, port, source));
 }
 
 int poller_encrypt(struct poller *p, int source, const struct tls_config *config, const char *host) {

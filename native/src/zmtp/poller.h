@@ -49,7 +49,8 @@ int poller_add_socket(struct poller *p, uintptr_t socket);
 int poller_add_fd(struct poller *p, int fd);
 /* Sockets of zmtp.h. A ROUTER takes over `count` file descriptors that listen. `port` NULL: `host` is a path. */
 int poller_add_router(struct poller *p, const struct zmtp_limits *limits, const int *fds, int count);
-int poller_add_dealer(struct poller *p, const struct zmtp_limits *limits, const char *host, const char *port);
+int poller_add_dealer(struct poller *p, const struct zmtp_limits *limits, const char *host, const char *port,
+                      const char *source);
 
 /* See the functions of zmtp.h with these names. */
 int poller_encrypt(struct poller *p, int source, const struct tls_config *config, const char *host);

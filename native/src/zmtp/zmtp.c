@@ -29,10 +29,20 @@ int64_t zmtp_milliseconds(void) {
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-static void tune(int fd) {
+/* A time limit of at least `ms` that allows for the round trips of TLS and ZMTP. */
+static int extended_ms(const struct zmtp *z, int ms) {
+    int needed = 4 * (int)z->limits.round_trip_ms;
+    return needed > ms ? needed : ms;
+}
+
+static int64_t handshake_deadline(const struct zmtp *z, const struct connection *c) {
+    return c->since + extended_ms(z, ZMTP_HANDSHAKE_MS);
+}
+
+static void tune(int fd, int dead_ms) {
     const struct {
         int option, value;
-    } wanted[] = {{TCP_KEEPIDLE, 5}, {TCP_KEEPINTVL, 5}, {TCP_KEEPCNT, 3}, {TCP_USER_TIMEOUT, ZMTP_DEAD_MS}};
+    } wanted[] = {{TCP_KEEPIDLE, 5}, {TCP_KEEPINTVL, 5}, {TCP_KEEPCNT, 3}, {TCP_USER_TIMEOUT, dead_ms}};
     int yes = 1;
     if (setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes)) return; /* not TCP: a local socket */
     setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &yes, sizeof yes);
@@ -147,7 +157,7 @@ struct connection *zmtp_add(struct zmtp *z, int fd) {
 static bool begin(struct zmtp *z, int fd, bool plain) {
     struct connection *c = zmtp_add(z, fd);
     if (!c) return false;
-    tune(fd);
+    tune(fd, extended_ms(z, ZMTP_DEAD_MS));
     c->plain = plain;
     zmtp_list(c, &z->handshaking);
     if (z->handshaking.count > handshakes_max(z)) {
@@ -205,7 +215,7 @@ static void check_deadlines(struct zmtp *z) {
     struct connection *first = TAILQ_FIRST(&z->handshaking.all);
     if (!first && !z->accept_paused_until) return;
     int64_t now = zmtp_milliseconds();
-    for (; first && first->since + ZMTP_HANDSHAKE_MS <= now; first = TAILQ_FIRST(&z->handshaking.all)) {
+    for (; first && handshake_deadline(z, first) <= now; first = TAILQ_FIRST(&z->handshaking.all)) {
         if (z->dial) zmtp_refuse(z, first, "it did not finish the handshake in time");
         zmtp_end(z, first);
     }
@@ -221,6 +231,7 @@ bool zmtp_serve(struct zmtp *z) {
     zmtp_release_taken(z);
     int count = epoll_wait(z->epoll, events, EVENTS_MAX, 0), steps = 0;
     bool has_room = false;
+    bool awaits_open = z->limits.notify_open && !z->peer;
     for (int i = 0; i < count; i++) {
         uint32_t index = (uint32_t)events[i].data.u64;
         switch ((enum kind)(events[i].data.u64 >> 32)) {
@@ -262,7 +273,7 @@ bool zmtp_serve(struct zmtp *z) {
     check_deadlines(z);
     zmtp_check_heartbeats(z);
     pthread_mutex_unlock(&z->lock);
-    return has_room || zmtp_has_something(z);
+    return has_room || (awaits_open && z->peer) || zmtp_has_something(z);
 }
 
 bool zmtp_has_something(const struct zmtp *z) {
@@ -292,7 +303,7 @@ static int64_t earlier(int64_t one, int64_t other) {
 
 int zmtp_timeout_ms(const struct zmtp *z) {
     struct connection *first = TAILQ_FIRST(&z->handshaking.all);
-    int64_t due = earlier(first ? first->since + ZMTP_HANDSHAKE_MS : 0, earlier(z->accept_paused_until, z->heartbeats_at));
+    int64_t due = earlier(first ? handshake_deadline(z, first) : 0, earlier(z->accept_paused_until, z->heartbeats_at));
     if (!due) return -1;
     int64_t left = due - zmtp_milliseconds();
     return left > 0 ? (int)left : 0;
@@ -327,11 +338,11 @@ int zmtp_listen(struct zmtp *z, int fd) {
     return 0;
 }
 
-struct zmtp *zmtp_dealer(const struct zmtp_limits *limits, const char *host, const char *port) {
+struct zmtp *zmtp_dealer(const struct zmtp_limits *limits, const char *host, const char *port, const char *source) {
     struct zmtp *z = zmtp_router(limits);
     if (!z) return NULL;
     struct epoll_event event = {.events = EPOLLIN, .data.u64 = (uint64_t)DIALLED << 32};
-    z->dial = dial_new(host, port, limits->retry_ms, limits->retry_ms_max);
+    z->dial = dial_new(host, port, source, limits);
     if (z->dial && !epoll_ctl(z->epoll, EPOLL_CTL_ADD, dial_fd(z->dial), &event)) return z;
     int error = errno;
     zmtp_free(z);

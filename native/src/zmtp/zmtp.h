@@ -59,6 +59,8 @@ struct zmtp_limits {
     uint32_t notify_closed_port; /* DEALER: so does an attempt to connect that finds nobody listening at the TCP port */
     uint32_t silence_ms_max; /* DEALER: send PINGs, and reconnect if the peer sends nothing for so long. 0: neither */
     uint32_t ttl_ms; /* DEALER: the time to live in those PINGs, after which the peer ends a silent connection. 0: none */
+    uint32_t notify_open; /* DEALER: zmtp_serve reports once that a connection has opened */
+    uint32_t round_trip_ms; /* extends ZMTP_CONNECT_MS to this time, and ZMTP_HANDSHAKE_MS and ZMTP_DEAD_MS to four times it */
 };
 
 /* cdef: end */
@@ -72,8 +74,8 @@ struct zmtp *zmtp_router(const struct zmtp_limits *limits);
 int zmtp_listen(struct zmtp *z, int fd);
 
 /* Create a DEALER, which connects to a host and a port, or to a path if `port` is NULL, and reconnects when the
- * connection is lost. NULL with errno. */
-struct zmtp *zmtp_dealer(const struct zmtp_limits *limits, const char *host, const char *port);
+ * connection is lost. `source` is the IP address that it connects from; NULL: any. NULL with errno. */
+struct zmtp *zmtp_dealer(const struct zmtp_limits *limits, const char *host, const char *port, const char *source);
 void zmtp_free(struct zmtp *z);
 
 /* Encrypt all connections; call it before the first zmtp_serve. A DEALER accepts only a certificate for `host`; of a ROUTER

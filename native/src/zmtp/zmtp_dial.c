@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netdb.h>
+#include <netinet/in.h>
 #include <poll.h>
 #include <pthread.h>
 #include <signal.h>
@@ -27,7 +28,9 @@ enum {
 
 struct dial {
     char *host, *port;
+    char *source; /* NULL: the kernel chooses the address */
     uint32_t pause_ms, pause_ms_max;
+    int connect_ms;
     int wanted, ending; /* eventfds */
     int found[2];       /* a pipe of file descriptors; -1 only wakes the owner */
     atomic_uint closed_ports; /* see dial_closed_ports */
@@ -77,17 +80,30 @@ static bool is_connected(int fd) {
 static int await_connect(const struct dial *d, int fd) {
     int error = 0;
     socklen_t size = sizeof error;
-    if (!await(d, fd, POLLOUT, ZMTP_CONNECT_MS)) return ECANCELED;
+    if (!await(d, fd, POLLOUT, d->connect_ms)) return ECANCELED;
     struct pollfd finished = {.fd = fd, .events = POLLOUT};
     if (poll(&finished, 1, 0) <= 0) return ETIMEDOUT;
     return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size) ? errno : error;
+}
+
+/* Bind the socket to the source address, if there is one. Returns 0 or an errno. */
+static int bind_source(const struct dial *d, int fd, int family) {
+    if (!d->source) return 0;
+    struct addrinfo wish = {.ai_flags = AI_NUMERICHOST, .ai_family = family, .ai_socktype = SOCK_STREAM}, *found = NULL;
+    if (getaddrinfo(d->source, NULL, &wish, &found)) return EAFNOSUPPORT;
+    int yes = 1; /* connect() chooses the port, as it does without a source address */
+    setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes);
+    int error = bind(fd, found->ai_addr, found->ai_addrlen) ? errno : 0;
+    freeaddrinfo(found);
+    return error;
 }
 
 /* Returns a connected socket, or -1 with errno. */
 static int connect_to(const struct dial *d, const struct sockaddr *address, socklen_t size) {
     int fd = socket(address->sa_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) return -1;
-    int error = connect(fd, address, size) ? errno : 0;
+    int error = bind_source(d, fd, address->sa_family);
+    if (!error && connect(fd, address, size)) error = errno;
     if (error == EINPROGRESS) error = await_connect(d, fd);
     if (!error && is_connected(fd)) return fd;
     close(fd);
@@ -139,6 +155,8 @@ static int attempt(struct dial *d, char failure[FAILURE_BYTES]) {
         if (fd < 0) describe(d, a, errno, failure);
     }
     freeaddrinfo(found);
+    size_t used = strlen(failure);
+    if (fd < 0 && d->source) snprintf(failure + used, FAILURE_BYTES - used, " (from the source address %.64s)", d->source);
     if (fd < 0 && closed) count_closed_port(d);
     return fd;
 }
@@ -152,6 +170,7 @@ static void leave(struct dial *d) {
     pthread_mutex_destroy(&d->lock);
     free(d->host);
     free(d->port);
+    free(d->source);
     free(d);
 }
 
@@ -180,17 +199,21 @@ static void *run(void *argument) {
     return NULL;
 }
 
-struct dial *dial_new(const char *host, const char *port, uint32_t pause_ms, uint32_t pause_ms_max) {
+struct dial *dial_new(const char *host, const char *port, const char *source, const struct zmtp_limits *limits) {
     struct dial *d = calloc(1, sizeof *d);
     if (!d) return NULL;
-    *d = (struct dial){.pause_ms = pause_ms, .pause_ms_max = pause_ms_max, .wanted = -1, .ending = -1, .found = {-1, -1}};
+    *d = (struct dial){.wanted = -1, .ending = -1, .found = {-1, -1}};
+    d->pause_ms = limits->retry_ms;
+    d->pause_ms_max = limits->retry_ms_max;
+    d->connect_ms = limits->round_trip_ms > ZMTP_CONNECT_MS ? (int)limits->round_trip_ms : ZMTP_CONNECT_MS;
     pthread_mutex_init(&d->lock, NULL);
     int error = !port && strlen(host) >= sizeof((struct sockaddr_un *)NULL)->sun_path ? ENAMETOOLONG : 0;
     d->host = strdup(host);
     d->port = port ? strdup(port) : NULL;
+    d->source = source ? strdup(source) : NULL;
     d->wanted = eventfd(1, EFD_CLOEXEC | EFD_NONBLOCK);
     d->ending = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    if (!error && (!d->host || (port && !d->port))) error = ENOMEM;
+    if (!error && (!d->host || (port && !d->port) || (source && !d->source))) error = ENOMEM;
     if (!error && (d->wanted < 0 || d->ending < 0 || pipe2(d->found, O_CLOEXEC | O_NONBLOCK))) error = errno;
     if (!error) {
         sigset_t all, before; /* the owner's thread handles signals */

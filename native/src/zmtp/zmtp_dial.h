@@ -8,10 +8,10 @@
 #include <stdint.h>
 
 struct dial;
+struct zmtp_limits;
 
-/* Begin to connect. `port` NULL: `host` is a path. Pauses between attempts begin with pause_ms and double up to
- * pause_ms_max. NULL with errno. */
-struct dial *dial_new(const char *host, const char *port, uint32_t pause_ms, uint32_t pause_ms_max);
+/* Begin to connect. See zmtp_dealer for the arguments. NULL with errno. */
+struct dial *dial_new(const char *host, const char *port, const char *source, const struct zmtp_limits *limits);
 /* End the thread. A lookup cannot be interrupted, so a thread that is in one is not waited for: it frees the rest later. */
 void dial_free(struct dial *d);
 

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.cli import local
 from cluster.cli.main import main
+from cluster.config.peer_network import PRESENCE_SECONDS
 from cluster.runtime.exits import Exit
-from cluster.startup.join import PRESENCE_SECONDS
 from kvorum import etcd_pb2 as pb
 from storage.snapshot import export
 from storage.state import membership
