@@ -124,6 +124,7 @@ class MemberOptions(NamedTuple):
 
     limits: Limits
     lease_seconds_min: int
+    tick_seconds: float
     strict_reconfig: bool
     learners_max: int
     promotes_itself: bool
@@ -169,7 +170,7 @@ class Applyd:
         reads = build_reads(session, calls, auth.guard.check_read, health)
         space = build_space(options.space, session, calls, health, self._on_sweep_step)
         snapshots, catch_up = build_snapshots(options.snapshots, session, calls, space.flushes)
-        lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min)
+        lessor = Lessor(session, reads, calls.replies, member.lease_seconds_min, member.tick_seconds)
 
         self.raft = raft = session.raft
         raft.update_epoch()

@@ -175,6 +175,7 @@ def _options(
         MemberOptions(
             limits=Limits(config.max_txn_ops, config.max_request_bytes),
             lease_seconds_min=-(-3 * config.election_ms // 2000),
+            tick_seconds=config.heartbeat_ms / 1000,
             strict_reconfig=config.strict_reconfig_check,
             learners_max=config.max_learners,
             promotes_itself=config.auto_join,

@@ -104,6 +104,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "health": StoreHealth(str),
         "limits": Limits(),
         "lease_seconds_min": 2,
+        "tick_seconds": 0.1,
         "strict_reconfig": True,
         "learners_max": 1,
         "promotes_itself": False,

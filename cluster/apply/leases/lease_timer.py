@@ -77,9 +77,11 @@ class LeaseTimer:
     Args:
       leases: the leases of the store. After each commit that changes them, `changed` must be called.
       retry_seconds: seconds after which an expiry that has not been applied is retried.
+      tick_seconds: the usual gap between two calls of `advance`. A stall lasts at least twice as long.
     """
 
-    def __init__(self, leases: Leases, *, retry_seconds: float) -> None:
+    def __init__(self, leases: Leases, *, retry_seconds: float, tick_seconds: float = 0.1) -> None:
+        self._stall_seconds = max(STALL_SECONDS, 2 * tick_seconds)
         self._leases = leases
         self._retry_seconds = retry_seconds
         self.leading = False
@@ -194,8 +196,8 @@ class LeaseTimer:
         expiring."""
         if not self.leading:
             return []
-        if now - self._last > STALL_SECONDS:
-            self._stalled_until = now + STALL_SECONDS
+        if now - self._last > self._stall_seconds:
+            self._stalled_until = now + self._stall_seconds
         self._last = now
         self._take_over(now)
         if now < self._stalled_until:

@@ -52,12 +52,12 @@ class Lessor:
       seconds_min: the smallest TTL. Shorter ones are raised to it (etcd: one and a half election timeouts).
     """
 
-    def __init__(self, session: Session, reads: Reads, replies: Replies, seconds_min: int) -> None:
+    def __init__(self, session: Session, reads: Reads, replies: Replies, seconds_min: int, tick_seconds: float) -> None:
         self._keyspace, self._metrics, self._raft = session.keyspace, session.metrics, session.raft
         self._pending, self._reader, self._replies = reads.pending, reads.reader, replies
         self._seconds_min, self._clock, self._rng = seconds_min, session.clock, session.rng
         self._leases = session.keyspace.leases
-        self._timer = LeaseTimer(self._leases, retry_seconds=PATIENCE_SECONDS)
+        self._timer = LeaseTimer(self._leases, retry_seconds=PATIENCE_SECONDS, tick_seconds=tick_seconds)
         self.calls = KeepAlives(
             self._timer,
             self._send_request,

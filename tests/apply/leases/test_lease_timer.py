@@ -369,3 +369,11 @@ def test_an_unanswered_renewal_neither_shortens_a_lease_nor_revives_one(bench: B
     bench.lessor.extend(8, bench.now)
     assert bench.lessor.renew(7, bench.now) is None
     assert bench.pass_time(6, done=False) == {}
+
+
+def test_a_long_heartbeat_interval_is_no_stall() -> None:
+    bench = Bench()
+    bench.grant(7, ttl=5)
+    timer = LeaseTimer(bench.leases, retry_seconds=PATIENCE, tick_seconds=2.0)
+    timer.lead(0.0)
+    assert [id for now in (2.0, 4.0, 6.0, 8.0) for id in timer.advance(now)] == [7]
