@@ -72,6 +72,7 @@ from cluster.ipc.message_types import (
     ReadIndex,
     ReadReady,
     Rejected,
+    Resend,
     RevisionRequest,
     SnapshotWanted,
     Status,
@@ -158,6 +159,7 @@ class Applyd:
         member, clock = options.member, options.session.clock
         self._timeout_ticks, self._clock, self._audit = options.session.timeout_ticks, clock, options.calls.audit
         self._cost_clock = options.session.cost_clock
+        self._must_resend = False
         self._unreported = 0  # bytes applied since the last report to raft
         self._backlog: list[Committed] = []  # entries that did not fit into the last turn
         self._apply_until, self._apply_through = 0.0, 0  # the time and the index that end this turn's applying
@@ -250,6 +252,8 @@ class Applyd:
             if not frames:
                 self._calls.outbox.flush()  # no other responses will join these
             self.feed.changed(changes)
+        if self._must_resend:  # once in a turn, and before new batches could overtake the lost ones
+            self._resend()
         if self._reads.recovery.active:
             frames = self._reads.recovery.admit(frames)
         self._admission.now = self._reads.reader.now = self._clock()
@@ -334,6 +338,9 @@ class Applyd:
             case ForwardedResponse():
                 if item.session == session:
                     self._lessor.calls.on_response(item.number, item.body)
+            case Resend():
+                if item.session == session:
+                    self._must_resend = True
             case Upcoming():
                 self._lessor.lookahead.add(item.entries)
             case Attached():
@@ -364,6 +371,13 @@ class Applyd:
         self.raft.attached(session)
         self._reads.pending.retry_request()
         self._lessor.calls.tick(None)
+
+    def _resend(self) -> None:
+        """Repeat what may have been lost with a connection to the leader. Raft repeats the read indexes itself."""
+        self._must_resend = False
+        self.raft.proposals.resend_lost(self.raft.ticks)
+        self._lessor.calls.tick(self.raft.ticks)
+        self._membership.resend()
 
     def _rejected(self, number: int, reason: str) -> None:
         refusal = {"no space": errors.NoSpace, "too many requests": errors.TooManyRequests}.get(reason)

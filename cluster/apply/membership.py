@@ -165,6 +165,11 @@ class MembershipChanges:
         while self._waiting and self._waiting[0][2] <= limit:
             self._replies.fail(self._waiting.popleft()[0], errors.TimedOut())
 
+    def resend(self) -> None:
+        """Repeat the change in flight, if there is one."""
+        if self._in_flight is not None:
+            self._send()
+
     def _send(self) -> None:
         assert self._in_flight is not None
         self._sent = self._raft.ticks

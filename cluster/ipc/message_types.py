@@ -3,7 +3,7 @@
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, RelayRequest, ForwardResponse,
                       MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
-                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming
+                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming, Resend
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, RevisionRequest, Identify, AuditLines
     apply ──▶ watch   WatchAttached, WatchLost, Changes, Progress, History, RevisionPart, Rules, Identified
 
@@ -35,6 +35,13 @@ class PeerLost(NamedTuple):
 
     member: int
     refusals: int
+
+
+class PeerReconnected(NamedTuple):
+    """Messages to or from `member` may have been lost with a connection, and another one has replaced it. A link
+    creates it; it is never sent."""
+
+    member: int
 
 
 class DurableIndex(NamedTuple):
@@ -393,6 +400,13 @@ class Upcoming(NamedTuple):
     entries: list[Entry]
 
 
+class Resend(NamedTuple):
+    """Proposals, membership changes and forwarded requests, or their responses, may have been lost with a connection.
+    The apply process sends the pending ones again."""
+
+    session: int
+
+
 class ReadReady(NamedTuple):
     """The response to ReadIndex: the reads can be served when entry `upto` is applied."""
 
@@ -622,7 +636,7 @@ class RevisionPart(NamedTuple):
 
 Message = (
     Attach | Propose | ReadIndex | Applied | MoveLeader | ForwardRequest | ForwardResponse | MembershipApplied
-    | RelayRequest
+    | RelayRequest | Resend
     | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost

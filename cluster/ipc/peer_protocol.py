@@ -56,6 +56,9 @@ OFFERS_RETURN: Final = 1 << 61
 """The sender of this PING reads the connection that carries it (cluster/replica/return_path.py)."""
 ASKS_INTRODUCTION: Final = 1 << 60
 """This PING responds to such an offer, and asks for an INTRODUCTION instead of a PONG."""
+RECONNECTED: Final = PROBE | 1 << 59
+"""The whole number of a PING which says that earlier messages of its sender may be lost
+(cluster/replica/member_link.py). Releases up to 0.6.0 take it for a probe."""
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

@@ -27,7 +27,8 @@ others, and check-quorum makes a partitioned leader step down. Reads are always 
   it knows to be replaced. A removed leader commits its own removal, sends the commit index to the others, asks the most
   up-to-date one to take over, and steps down.
 
-The core never retries. A forwarded proposal, a read or any message may be lost, and the caller retries.
+A forwarded proposal, a read or any message may be lost, and the caller retries. If it knows of a loss, `resend` repeats
+the pending requests except proposals, which the core does not keep.
 
 Every decision that safety depends on is a small method, so that tests can replace it with a wrong one. Pure.
 """
@@ -243,6 +244,17 @@ class Raft(Elections):
         """
         if not self.leader or not self._reads.add(self.id, context):
             self._out.failed_reads.append(context)
+
+    def resend(self, member: int) -> None:
+        """Repeat the requests for which `member` owes a response, because messages to or from it may have been lost.
+        Each is a heartbeat or a copy of an earlier message, so this is safe at any time."""
+        if self._leading:
+            self._leading.resend(member, self._reads.round)
+        elif member == self.leader:
+            for request in self._reads.requests():
+                self._send(Message(MessageType.READ_INDEX, member, self.id, self.term, context=request))
+        else:
+            self._repeat_vote_request(member)
 
     def transfer_leadership(self, to: int) -> None:
         """Transfer the leadership to the voter `to`, as soon as its log is complete.

@@ -70,6 +70,7 @@ class Elections:
         self._timeout = 0
         self._hurry = 0  # ticks left; they count down while this member does not lead
         self._votes: dict[int, bool] = {}
+        self._is_forced = False  # the last candidacy was requested by the leader
         self._out = Ready()
 
     @property
@@ -143,7 +144,6 @@ class Elections:
         if not self.eligible or self.id not in self.voters:
             self._become_follower(self.term)
             return
-        index, term = self.log.last_index, self.log.last_term
         others = [voter for voter in self.voters if voter != self.id]
         if pre:
             self._reset(self.term)
@@ -155,8 +155,23 @@ class Elections:
             self._reset(self.term + 1)
             self.role = Role.CANDIDATE
             self.vote = self.id
+            self._is_forced = force
             for voter in others:
-                self._hold(Message(MessageType.VOTE, voter, self.id, self.term, index, term, force=force))
+                self._request_vote(voter)
+
+    def _request_vote(self, voter: int) -> None:
+        log = self.log
+        self._hold(
+            Message(MessageType.VOTE, voter, self.id, self.term, log.last_index, log.last_term, force=self._is_forced)
+        )
+
+    def _repeat_vote_request(self, member: int) -> None:
+        if member not in self.voters or member in self._votes:
+            return
+        if self.role is Role.PRE_CANDIDATE:
+            self._request_pre_vote(member)
+        elif self.role is Role.CANDIDATE and not self.own_vote_pending:
+            self._request_vote(member)
 
     def _request_pre_vote(self, voter: int) -> None:
         log = self.log

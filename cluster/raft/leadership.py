@@ -264,6 +264,16 @@ class Leadership:
             progress.heartbeat_acknowledged = False
             self._send_heartbeat(peer, progress, round)
 
+    def resend(self, peer: int, round: int) -> None:
+        """Send this member its periodic heartbeat now, and repeat a request to take over."""
+        progress = self._progress.get(peer)
+        if progress is None:
+            return
+        progress.heartbeat_acknowledged = False
+        self._send_heartbeat(peer, progress, round)
+        if peer == self.transferee:
+            self.finish_transfer()
+
     def request_confirmation(self, round: int) -> None:
         """Send the heartbeats of a new round of reads, to just enough voters for a majority. Recently active voters
         come first, then those that have confirmed the newest round. If one of them does not respond, the reads wait for

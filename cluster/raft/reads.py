@@ -101,6 +101,10 @@ class Reads:
         self._waiting = []
         return self._request
 
+    def requests(self) -> list[int]:
+        """The numbers of the requests that await the leader's response."""
+        return list(self._forwarded)
+
     def complete(self, request: int) -> list[int]:
         """Remove a request and return its contexts. Unknown and ended requests have none."""
         forwarded = self._forwarded.pop(request, None)

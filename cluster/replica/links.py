@@ -18,6 +18,7 @@ from cluster.ipc.message_types import (
     Message,
     PeerChange,
     PeerLost,
+    PeerReconnected,
     PeerRefusal,
     PeerRequest,
     PeerResponse,
@@ -48,7 +49,7 @@ FromPeer = (
     | Sighting
     | SnapshotNeeded
 )
-Input = Tick | PeerLost | FromPeer | peer.Message | Message | JoinRequest | ApplicationRequest
+Input = Tick | PeerLost | PeerReconnected | FromPeer | peer.Message | Message | JoinRequest | ApplicationRequest
 
 
 class Link(Protocol):

@@ -12,6 +12,11 @@ Only responses show that a connection works. The sockets end one that stays sile
 member has dialled it, and then the rules above apply. A path can also pass probes and stop at the first large message.
 So if the dialled connection gets stuck repeatedly, the return path is preferred for a while.
 
+A connection that ends can lose requests of this member, and responses for which the other one waits. So as soon as
+another connection takes messages, this member sends a RECONNECTED notice on it, and both members repeat what is pending
+(`Raftd._resend`). Releases up to 0.6.0 send no notice, but their probes show that a connection is new. A full queue
+causes no notice, because copies would only fill it further.
+
 A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
 of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
 """
@@ -63,6 +68,9 @@ class MemberLink:
         self._stuck_at: float | None = None  # when it was last lost in that state
         self._avoid_until = 0.0
         self._avoids_dialled = False
+        self._used_return = False  # at the last call of `resume`
+        self._probed_on: dict[int, bytes] = {}  # the connections of the member's last probes, by their OFFERS_RETURN
+        self._peer_has_reconnected = False
         self.connections = self._dial()
 
     def head(self, kind: int) -> bytes:
@@ -91,12 +99,39 @@ class MemberLink:
                 return True
             if self._return.is_proven:
                 return False
-            self.connections.suspend_express()
+            self._on_return_ended()
         if self.connections.send(head, body):
             self._dialled_sent = True
             return True
         self._dialled_failed = True
+        if not self.connections.is_open():
+            self.connections.has_lost_messages = True
         return False
+
+    def resume(self, now: float) -> bool:
+        """Call this when a connection may have changed. Returns whether pending messages must be sent again now."""
+        connections = self.connections
+        if not connections.probe.confirmed and connections.probe.tick(connections.main, now):
+            self._dialled_sent = True
+        if self._uses_return() != self._used_return:  # the connection that was left may be dead
+            connections.has_lost_messages = True
+        must_resend = self._peer_has_reconnected
+        self._peer_has_reconnected = False
+        if connections.has_lost_messages:
+            must_resend = self.send(self._ping(protocol.RECONNECTED), b"", express=False)
+            connections.has_lost_messages = not must_resend
+        self._used_return = self._uses_return()
+        return must_resend
+
+    def on_probe(self, identity: bytes, number: int) -> None:
+        """Note whether this PING shows that the member has replaced a connection."""
+        if number == protocol.RECONNECTED:
+            self._peer_has_reconnected = True
+            return
+        kind = number & protocol.OFFERS_RETURN
+        if self._probed_on.get(kind, identity) != identity:
+            self._peer_has_reconnected = True
+        self._probed_on[kind] = identity
 
     def receive(self) -> list[list[bytes]]:
         """The member's messages on the dialled connection, with an empty identity as their first frame. Whoever is at
@@ -115,6 +150,8 @@ class MemberLink:
         if self._was_suspect:
             self._on_stuck(now)
         self.connections.lost()
+        if has_ended and not self._used_return:
+            self.connections.has_lost_messages = True
         self._has_used_return = False
         return PeerLost(self._id, refusals)
 
@@ -138,7 +175,19 @@ class MemberLink:
         if self._is_two_way() and self._return.on_offer(identity):
             self.connections.doubt()
             if used_return:
-                self.connections.suspend_express()
+                self._on_return_ended()
+            if not self.connections.is_open():
+                self._ask_for_introduction()
+
+    def _on_return_ended(self) -> None:
+        self.connections.suspend_express()
+        self.connections.has_lost_messages = True
+
+    def _ask_for_introduction(self) -> None:
+        self._return.ask(self._ping(protocol.ASKS_INTRODUCTION))
+
+    def _ping(self, number: int) -> bytes:
+        return self.head(protocol.PING) + encode_control(protocol.PING, number)[1]
 
     def introduce(self, log_id: int) -> None:
         """Respond to the member's request on the dialled connection, because only there does the response count."""
@@ -175,12 +224,14 @@ class MemberLink:
         probed = probe.tick(self.connections.main, now)
         is_first_probe = bool(probed) and not probe.unanswered_seconds(now)
         if self._wants_return() and not is_first_probe:
-            self._return.ask(self.head(protocol.PING) + encode_control(protocol.PING, protocol.ASKS_INTRODUCTION)[1])
+            self._ask_for_introduction()
         sent, failed = self._dialled_sent or bool(probed), self._dialled_failed or probed is False
         self._dialled_sent = self._dialled_failed = False
         if self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now):
             self.connections.close()
+            has_lost_messages = self.connections.has_lost_messages or not self._used_return
             self.connections = self._dial()
+            self.connections.has_lost_messages = has_lost_messages
             if not self._is_two_way():
                 self._return = ReturnPath(self._sockets, self._listener)
         self._check_silence(now)

@@ -57,7 +57,10 @@ class PeerConnections:
         """The socket that reports failures."""
         self.wants_express = False
         """Set this at each message of the peer's core."""
+        self.has_lost_messages = False
+        """A connection has ended with messages that may not have arrived. The owner clears it."""
         self._express = _NONE
+        self._has_used_express = False
         self._has_failed = False  # until the main connection is confirmed again
         self._probation_until = 0.0
 
@@ -67,7 +70,27 @@ class PeerConnections:
 
     def send_express(self, head: bytes, body: bytes) -> bool:
         """Returns False if the message must take another connection."""
-        return self._express_probe.confirmed and self._sockets.send(self._express, head, body)
+        is_sent = self._express_probe.confirmed and self._sockets.send(self._express, head, body)
+        if is_sent:
+            self._has_used_express = True
+        return is_sent
+
+    def is_open(self) -> bool:
+        """Whether the main connection is open."""
+        return self._sockets.poller.silence_ms(self.main) is not None
+
+    def check_express(self) -> bool:
+        """Call this after each wait. Returns whether the express connection has just ended."""
+        if self._express == _NONE or not self._sockets.disconnected(self._express):
+            return False
+        self._on_express_ended()
+        return True
+
+    def _on_express_ended(self) -> None:
+        self._express_probe.reset()
+        if self._has_used_express:
+            self.has_lost_messages = True
+        self._has_used_express = False
 
     def on_pong(self, number: int) -> None:
         self.probe.on_pong(number)
@@ -88,12 +111,10 @@ class PeerConnections:
             return
         if self._express == _NONE:
             if self.probe.confirmed and now >= self._probation_until:
-                quiet = self._dealer._replace(discard_input=True, notify_disconnect=False, notify_closed_port=False)
+                quiet = self._dealer._replace(discard_input=True, notify_open=False, notify_closed_port=False)
                 self._express = self._sockets.add(quiet)
         elif self._express_probe.unanswered_seconds(now) >= self._network.unconfirmed_seconds:
             self.suspend_express()
-        elif self._sockets.poller.disconnected(self._express):
-            self._express_probe.reset()
         elif not self._express_probe.confirmed:
             self._express_probe.tick(self._express, now)
 
@@ -109,7 +130,7 @@ class PeerConnections:
     def close_express(self) -> None:
         if self._express != _NONE:
             self._sockets.remove(self._express)
-            self._express_probe.reset()
+            self._on_express_ended()
         self._express, self.wants_express = _NONE, False
 
     def close(self) -> None:

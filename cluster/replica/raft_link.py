@@ -20,6 +20,7 @@ from cluster.ipc.message_types import (
     Members,
     Message,
     PeerLost,
+    PeerReconnected,
     Removed,
     Status,
     Tick,
@@ -131,6 +132,7 @@ class RaftLink:
         """Link to these members, whose peer URLs are separated by commas. A removed member is notified of its removal
         whenever it sends a message."""
         self._has_express = len(urls) <= EXPRESS_PEERS_MAX
+        known = set(self._peers)
         for id, other in list(self._peers.items()):
             if urls.get(id) != other.route.urls:
                 self._peers.pop(id).connections.close()
@@ -139,6 +141,7 @@ class RaftLink:
         for id, text in urls.items():
             if id not in self._peers:
                 self._peers[id] = MemberLink(self._node, self._sockets, self._listener, id, text, self._raft_type)
+                self._peers[id].connections.has_lost_messages = id in known
         self._removed = {id: PeerRoute(text).address for id, text in removed.items()}
         self._clock.set_peers(urls)
 
@@ -163,8 +166,12 @@ class RaftLink:
     def receive(self) -> Iterator[Input]:
         arrived = self._sockets.receive(self._listener)
         losses: list[PeerLost] = []
+        links_may_have_changed = False
         for other in self._peers.values():
+            if other.connections.check_express():
+                links_may_have_changed = True
             if self._sockets.readable(other.connections.main):
+                links_may_have_changed = True
                 arrived += other.receive()
                 if loss := other.loss(time.monotonic()):
                     losses.append(loss)
@@ -191,13 +198,17 @@ class RaftLink:
                 self._count(item.sender, frames)
                 if isinstance(item, LinkMessage):
                     self._handle_link_message(item, frames[0])
+                    links_may_have_changed = True
                 else:
                     if isinstance(item, Introduction):
                         self._peers[item.sender].on_introduction(frames[0], item.log_id)
+                        links_may_have_changed = True
                     yield item
         for lost in losses:
             if lost.member in self._peers:  # a closed port does not count while the member is connected: it has moved
                 yield lost._replace(refusals=0) if self._peers[lost.member].is_at_port() else lost
+        if links_may_have_changed:
+            yield from self._reconnections()
         for frames in self._sockets.receive(self._apply):
             self._sender = frames[0]
             yield message_of(frames, 1)
@@ -219,7 +230,12 @@ class RaftLink:
             self._snapshots.forget_closed(lambda identity: self._sockets.address(self._listener, identity) is None)
             for challenge in self._snapshots.challenges():
                 self._send_challenge(challenge)
+            yield from self._reconnections()
             yield Tick()
+
+    def _reconnections(self) -> list[PeerReconnected]:
+        now = time.monotonic()
+        return [PeerReconnected(id) for id, other in self._peers.items() if other.resume(now)]
 
     def connections(self) -> int:
         """The number of connections at the peer port, and of members that are heard without one."""
@@ -327,6 +343,8 @@ class RaftLink:
             if self._log_id is not None:
                 self._peers[ping.sender].introduce(self._log_id)
             return
+        if ping.number & protocol.PROBE:
+            self._peers[ping.sender].on_probe(identity, ping.number)
         if ping.number & protocol.OFFERS_RETURN and identity:
             self._peers[ping.sender].on_offer(identity)
         now, chosen = time.monotonic_ns(), self._clock.chosen

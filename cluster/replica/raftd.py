@@ -61,6 +61,7 @@ from cluster.ipc.message_types import (
     MoveLeader,
     PeerChange,
     PeerLost,
+    PeerReconnected,
     PeerRefusal,
     PeerRequest,
     PeerResponse,
@@ -73,6 +74,7 @@ from cluster.ipc.message_types import (
     RelayRequest,
     Removed,
     Replay,
+    Resend,
     SnapshotNeeded,
     SnapshotOffer,
     SnapshotReady,
@@ -330,7 +332,9 @@ class Raftd:
 
     # ---- inputs
 
-    def handle(self, item: Tick | PeerLost | FromPeer | Message | JoinRequest | ApplicationRequest) -> None:
+    def handle(
+        self, item: Tick | PeerLost | PeerReconnected | FromPeer | Message | JoinRequest | ApplicationRequest
+    ) -> None:
         match item:
             case Propose():
                 if self._check_session(item.session):
@@ -355,6 +359,8 @@ class Raftd:
                 self._on_durable_index(sender, index)
             case PeerLost():
                 self._crashes.on_lost(item)
+            case PeerReconnected(member):
+                self._resend(member)
             case QuorumSilence(sender, ticks):
                 self._contact.on_quorum_silence(sender, ticks)
             case Introduction(sender, log_id):
@@ -438,6 +444,16 @@ class Raftd:
                     self.core.transfer_leadership(target)
             case _:
                 raise AssertionError(f"not for raft: {item!r}")
+
+    def _resend(self, member: int) -> None:
+        """Repeat the requests to this member that have no response yet. Their timers would do the same, but only after
+        an election timeout."""
+        if not self._participation.participates:
+            return
+        self.core.resend(member)
+        self._snapshots.resend(member)
+        if self._attached and self.core.leader in (0, member):  # without a leader, any member relays lease calls
+            self.link.to_apply(Resend(self._session))
 
     def _check_session(self, session: int) -> bool:
         if self._attached and session == self._session:

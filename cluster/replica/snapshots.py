@@ -126,6 +126,11 @@ class Snapshots:
         if session:
             self._link.to_apply(SnapshotWanted(session, member, index, core.id if source in (0, member) else source))
 
+    def resend(self, member: int) -> None:
+        """The offer to `member` may be lost, so let the core request another one."""
+        if self._requested.pop(member, None) is not None:
+            self._host.core.snapshot_ended(member)
+
     # ---- the member that needs it
 
     def on_needed(self, message: SnapshotNeeded) -> None:

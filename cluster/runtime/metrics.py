@@ -100,7 +100,7 @@ class RaftMetrics(MemberMetricSet):
         self.peer_active = self.per_member(
             self.gauge,
             "etcd_network_active_peers",
-            "1 if a message from the peer arrived in the last 3 seconds and no connection with entries is stuck.",
+            "1 if a message from the peer arrived within 30 heartbeats and no connection with entries is stuck.",
             between,
         )
         self.peer_disconnected = self.per_member(

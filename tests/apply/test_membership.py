@@ -9,7 +9,7 @@ import pytest
 from cluster.apply import membership as rules
 from cluster.apply.membership import Plan
 from cluster.ipc.change_request import Refusal, unpack
-from cluster.ipc.message_types import ChangeMembership, ChangeRefused, Committed, MembershipApplied, Tick
+from cluster.ipc.message_types import ChangeMembership, ChangeRefused, Committed, MembershipApplied, Resend, Tick
 from cluster.ipc.transport import ClientFrame
 from cluster.raft.membership import ChangeKind
 from kvorum import errors, wire
@@ -268,6 +268,13 @@ def test_a_second_change_waits_for_the_first_and_names_its_outcome() -> None:
     assert isinstance(second, ChangeMembership)
     assert unpack(second.request).base == harness.index
     assert {*harness.answers()} == {1}
+
+
+def test_a_change_is_repeated_once_on_a_new_connection() -> None:
+    harness = attached()
+    change = begin(harness, call(Method.MEMBER_REMOVE, pb.MemberRemoveRequest(ID=3)))
+    harness.turn(Resend(harness.session), Resend(harness.session))
+    assert harness.sent_to_raft(ChangeMembership) == [change]
 
 
 def test_a_busy_leader_is_asked_again_and_a_final_refusal_is_told() -> None:

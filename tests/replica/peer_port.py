@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 from cluster.config.node import NodeConfig, resolve
-from cluster.ipc.message_types import JoinRequest, PeerLost, Tick
+from cluster.ipc.message_types import JoinRequest, PeerLost, PeerReconnected, Tick
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
@@ -32,7 +32,7 @@ class Port:
 
     def poll(self) -> list[object]:
         self.link.wait(idle=False, disk=False)
-        return [item for item in self.link.receive() if not isinstance(item, Tick | PeerLost)]
+        return [item for item in self.link.receive() if not isinstance(item, Tick | PeerLost | PeerReconnected)]
 
     def next_loss(self) -> PeerLost:
         def losses() -> list[PeerLost]:

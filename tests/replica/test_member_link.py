@@ -14,7 +14,16 @@ import zmq
 from cluster.config import peer_network
 from cluster.config.node import resolve
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc.message_types import FromRemoved, Introduced, Introduction, PeerLost, PeerRequest, Removed, Tick
+from cluster.ipc.message_types import (
+    FromRemoved,
+    Introduced,
+    Introduction,
+    PeerLost,
+    PeerReconnected,
+    PeerRequest,
+    Removed,
+    Tick,
+)
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.raft.bootstrap import Verdict
 from cluster.replica import peer_probe, return_path
@@ -344,3 +353,40 @@ def test_the_queue_for_a_member_that_does_not_read_is_bounded(world: World, monk
         stayer.link.send_request(MOVER, 1, bytes(1 << 20))
     assert stayer.metrics.peer_send_failures[MOVER].value - failures > 16
     world.deliver(stayer, mover)
+
+
+def _has_reconnected(member: Member) -> bool:
+    return any(isinstance(item, PeerReconnected) for item in member.inputs)
+
+
+@pytest.mark.parametrize("connection", ["main", "express", "return path"])
+def test_both_members_learn_that_a_connection_was_replaced(world: World, connection: str) -> None:
+    stayer = world.start(STAYER, {MOVER: MOVER})
+    mover = world.start(MOVER, {STAYER: NOWHERE if connection == "return path" else STAYER})
+    world.confirm(*([stayer] if connection == "return path" else [stayer, mover]))
+    connections = stayer.link._peers[MOVER].connections
+
+    def has_express() -> bool:
+        connections.wants_express = True
+        return connections._express_probe.confirmed
+
+    if connection == "express":
+        world.until(has_express)
+    world.deliver(stayer, mover)
+    world.deliver(mover, stayer)
+    stayer.inputs.clear()
+    mover.inputs.clear()
+    identity = mover.link._peers[STAYER]._probed_on[0 if connection == "express" else protocol.OFFERS_RETURN]
+    mover.link._sockets.poller.disconnect(mover.link._listener, identity)
+    world.until(lambda: _has_reconnected(stayer) and _has_reconnected(mover))
+
+
+def test_a_probe_on_a_new_connection_stands_for_the_notice_of_an_earlier_release(world: World) -> None:
+    stayer, mover = world.start(STAYER, {MOVER: MOVER}), world.start(MOVER, {STAYER: STAYER})
+    world.confirm(stayer, mover)
+    world.deliver(mover, stayer)
+    world.members.remove(mover)
+    stayer.inputs.clear()
+    world.caller(stayer).send(protocol.PING, protocol.PROBE | protocol.OFFERS_RETURN)
+    world.until(lambda: _has_reconnected(stayer))
+    world.members.append(mover)

@@ -41,6 +41,8 @@ class Connections:
         self.proxies: dict[Pair, Proxy] = {}
         self.interrupted: set[Pair] = set()
         """The connections that were reset and are not open yet."""
+        self.reports_reconnections = False
+        """Whether both members learn of a new connection. Otherwise only their timers repeat what was lost."""
         self._dialing: set[Pair] = set()
 
     def reset(self, pairs: Iterable[Pair]) -> None:
@@ -78,6 +80,13 @@ class Connections:
             self.nodes[caller].raft.receive("lost", b"%d" % called, b"%d" % (0 if is_heard else refusals))
         self._dial(pair, pause)
 
+    def _opened(self, pair: Pair) -> None:
+        ends = (pair, (pair[1], pair[0]))
+        if self.reports_reconnections and self._blocked.isdisjoint(ends):
+            for member, other in ends:
+                if other in self.nodes[member].members:
+                    self.nodes[member].raft.receive("reconnected", b"%d" % other, b"")
+
     def _dial(self, pair: Pair, pause: int) -> None:
         self._world.after(pause, partial(self._attempt, pair, min(2 * pause, PAUSE_MAX)))
 
@@ -86,6 +95,7 @@ class Connections:
         if proxy is None and self.node_at(pair[1]).raft.alive:
             self._dialing.discard(pair)
             self.interrupted.discard(pair)
+            self._opened(pair)
         elif proxy is Proxy.DROPS:  # a connection that ends in its handshake is not reported
             self._dial(pair, pause)
         else:

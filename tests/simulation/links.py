@@ -18,6 +18,7 @@ from cluster.ipc.message_types import (
     Members,
     Message,
     PeerLost,
+    PeerReconnected,
     Removed,
     Status,
     Tick,
@@ -63,6 +64,9 @@ class RaftLink:
                 continue
             if port == "lost":
                 yield PeerLost(int(source), int(frame))
+                continue
+            if port == "reconnected":
+                yield PeerReconnected(int(source))
                 continue
             if port == "applications":
                 yield ApplicationRequest(source, frame)

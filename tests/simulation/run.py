@@ -100,6 +100,7 @@ class Run:
             self.plan.vary(Focus.of(seed), random.Random(f"kvorum simulation {seed}, mix"))
         self.safety = Safety(self.world)
         self.network = Network(self.world, self._deliver)
+        self.network.connections.reports_reconnections = seed >= FIRST_NEW_SEED
         self.hub = Hub(self.world, self._from_client)
         self.history: list[Operation] = []
         self.healing = False

@@ -1,12 +1,15 @@
-"""Renewals get through slow and broken links between members (cluster/apply/leases/keepalives.py)."""
+"""Renewals and other calls get through slow and broken links between members (cluster/apply/leases/keepalives.py)."""
 
 from __future__ import annotations
 
+import pytest
+
 from kvorum import etcd_pb2 as pb
+from tests.simulation.connections import Proxy
 from tests.simulation.lease_call import Call
 from tests.simulation.network import Conditions
 from tests.simulation.quiet import quiet_cluster, roles
-from tests.simulation.run import ELECTION, Run
+from tests.simulation.run import ELECTION, Probe, Run
 from tests.simulation.world import MILLISECOND, SECOND
 
 
@@ -60,3 +63,21 @@ def test_a_follower_that_is_cut_off_from_the_leader_renews_through_another() -> 
             run.let(ELECTION * 5 // 4)
             assert _ttls([call]) == [3]
         assert run.leader is leader
+
+
+@pytest.mark.parametrize("lost", ["requests", "responses"])
+def test_calls_that_a_connection_has_lost_are_repeated_at_once(lost: str) -> None:
+    with quiet_cluster(0, 3) as run:
+        leader, (follower, _) = roles(run)
+        Call(run, leader.id, pb.LeaseGrantRequest(ID=7, TTL=1000))
+        run.let(SECOND)
+        run.network.connections.reports_reconnections = True
+        pair = (follower.id, leader.id) if lost == "requests" else (leader.id, follower.id)
+        run.network.connections.fail([pair], Proxy.DROPS, 50 * MILLISECOND)
+        probes = [Probe(run, follower.id), Probe(run, follower.id, pb.RangeRequest(key=b"probe"))]
+        for probe in probes:
+            probe.ask()
+        renewal = _renew(run, follower.id)
+        run.let(ELECTION // 4)
+        assert all(probe.answered for probe in probes)
+        assert _ttls([renewal]) == [1000]

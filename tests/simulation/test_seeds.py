@@ -198,7 +198,7 @@ def test_a_short_run_of_each_focus_keeps_the_promises(focus: Focus) -> None:
 @pytest.mark.parametrize("first", [*range(100, 140, 10), 199, *range(FIRST_NEW_SEED, FIRST_NEW_SEED + 60, 10)])
 def test_further_fixed_seeds_keep_the_promises(first: int) -> None:
     """In seed 199, the majority needs a snapshot while no store is intact. From FIRST_NEW_SEED on, the stores also
-    record the clocks' steps back."""
+    record the clocks' steps back, and members resend on new connections."""
     for seed in range(first, first + 10):
         keeps_its_promises(seed)
 

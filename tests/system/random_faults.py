@@ -36,7 +36,8 @@ from tests.system.harness.undisturbed import rss_bytes
 from tests.system.harness.verdict import Judge
 from tests.system.harness.watchers import Watcher
 
-SETTINGS = {"heartbeat-interval": "50", "election-timeout": "500"}
+TIMINGS = ((50, 500), (20, 600), (100, 500))
+"""Heartbeat intervals and election timeouts, in milliseconds. tests/system/faults/test_pauses.py has long ones."""
 CHILDREN = ("raft", "apply", "watch")
 ROUND_SECONDS = 25.0
 ROUNDS = 5
@@ -156,7 +157,9 @@ class RandomFaults:
         """Raises the first error, after a report of the faults before it."""
         with tempfile.TemporaryDirectory(prefix="kvorum.faults-") as directory:
             if nodes := SHAPES[shape]:
-                with FailpointCluster(Path(directory) / "cluster", nodes=nodes, settings=SETTINGS) as cluster:
+                heartbeat_ms, election_ms = TIMINGS[(self.seed + nodes) % len(TIMINGS)]
+                settings = {"heartbeat-interval": str(heartbeat_ms), "election-timeout": str(election_ms)}
+                with FailpointCluster(Path(directory) / "cluster", nodes=nodes, settings=settings) as cluster:
                     self._cluster(cluster, rounds)
             else:
                 self._many_watchers(Path(directory) / "cluster", rounds)

@@ -2,7 +2,7 @@
 
     add ──▶ pending ──complete──▶ its callers get the results
               │  ▲
-              │  └── sent again: there is a new leader or raft process, or the retry time has passed
+              │  └── sent again: there is a new leader, connection or raft process, or the retry time has passed
               ├── a higher number was applied first: the batch can never be applied, and gets a new number
               ├── only its first records were applied (storage/mvcc/limits.py): the rest becomes a new batch
               ├── its only attempt was refused: certainly not applied
@@ -54,14 +54,16 @@ _NO_LOAD: Final = Load(0, SHORT, {})
 
 
 class Pending:
-    """A batch whose result is not known yet. Times are ticks. `attempts` counts the sends that may have succeeded."""
+    """A batch whose result is not known yet. Times are ticks. `attempts` counts the sends that may have succeeded,
+    and `lost` those of them whose connection was replaced."""
 
-    __slots__ = ("arrived", "attempts", "callers", "data", "load", "number", "once", "sent")
+    __slots__ = ("arrived", "attempts", "callers", "data", "load", "lost", "number", "once", "sent")
 
     def __init__(self, number: int, data: bytes, callers: list[Caller], arrived: int, once: bool, load: Load) -> None:
         self.number, self.data, self.callers, self.arrived, self.once = number, data, callers, arrived, once
         self.load, self.sent = load, arrived
         self.attempts = 0
+        self.lost = 0
 
     @property
     def timed(self) -> bool:
@@ -208,11 +210,18 @@ class Proposals:
         """Send all batches again, or only the overdue ones. If a later batch is applied before an earlier one, the
         earlier one gets a new number."""
         for pending in self._pending.values():
-            if all or now - pending.sent >= self._retry_ticks << min(pending.attempts, 6):
+            if all or now - pending.sent >= self._retry_ticks << min(pending.attempts - pending.lost, 6):
                 if pending.timed and (time_ms := self._time_ms()):
                     record = time_record(time_ms, self._level())
                     pending.data = b"".join([pending.data[:_TIME_AT], record, pending.records()])
                 self._send(pending, now)
+
+    def resend_lost(self, now: int) -> None:
+        """Send all batches again on a new connection. Their retry time starts over, because the earlier attempts do not
+        show that the leader is slow."""
+        self.resend(now, all=True)
+        for pending in self._pending.values():
+            pending.lost = max(0, pending.attempts - 1)
 
     def expire(self, limit: int) -> Iterable[Pending]:
         """Remove the batches that arrived at or before tick `limit`, oldest first."""
