@@ -23,7 +23,8 @@ ROOT = HERE.parent
 C_FILES = {path.name: path.relative_to(ROOT) for path in sorted(HERE.glob("src/*/*.[ch]"))}
 """The path of each C file below ROOT, by its name. Names are unique, so an #include needs no folder."""
 INCLUDE_DIRS = sorted({str(path.parent) for path in C_FILES.values()})
-TLS_SOURCES = ("tls_files.c", "tls_periods.c", "tls_trust.c")
+TLS_SOURCES = ("tls_files.c", "tls_paths.c", "tls_periods.c", "tls_profile.c", "tls_trust.c")
+TLS_INSIDE = ("tls_paths.h", "tls_periods.h", "tls_profile.h", "tls_trust.h")
 ZMTP_SOURCES = (
     *TLS_SOURCES,
     *("zmtp.c", "zmtp_chunks.c", "zmtp_curve.c", "zmtp_dial.c", "zmtp_handshake.c", "zmtp_heartbeat.c"),
@@ -102,7 +103,7 @@ def poller_ffi() -> FFI:
         ["tls_files.h", "zmtp.h", "poller.h"],
         ["poller.c", "poller_python.c", *ZMTP_SOURCES],
         inside=[
-            *("tls_periods.h", "tls_trust.h"),
+            *TLS_INSIDE,
             *(f"zmtp_{part}.h" for part in ("curve", "dial", "inside", "names", "origin", "queue", "tls")),
         ],
         libraries=["ssl", "crypto", "resolv"],
@@ -117,7 +118,7 @@ def edge_ffi() -> FFI:
         "edge",
         ["tls_files.h", "edge.h", "relay.h", "tls_socket.h"],
         [*EDGE_SOURCES, "relay.c", "tls_socket.c", "zmtp_names.c", "zmtp_origin.c"],
-        inside=["edge_inside.h", "poller.h", "tls_periods.h", "tls_trust.h", "zmtp_names.h", "zmtp_origin.h"],
+        inside=["edge_inside.h", "poller.h", *TLS_INSIDE, "zmtp_names.h", "zmtp_origin.h"],
         libraries=libraries,
     )
 

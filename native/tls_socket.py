@@ -23,6 +23,14 @@ def survey() -> list[tls_survey.State]:
         return tls_survey.survey(ffi, lib)
 
 
+def own_refusal(config: Mapping[str, str | int], *, as_server: bool) -> str:
+    """Why another process with this tls_config would refuse its certificate; "" if it would not."""
+    fields = tls_survey.fields(ffi, config)
+    with _LOCK:
+        reason = lib.tls_own_refusal(ffi.new("struct tls_config *", fields), as_server)
+    return str(ffi.string(reason).decode())
+
+
 def _free(server: Any) -> None:
     with _LOCK:
         lib.tls_server_free(server)

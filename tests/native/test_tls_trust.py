@@ -14,9 +14,10 @@ from cryptography.hazmat.primitives.serialization import BestAvailableEncryption
 
 from cluster.config import etcd_file, peer_tls
 from native.poller import Dealer, Router, TlsConfig
-from native.tls_socket import TlsServer
+from native.tls_socket import TlsServer, own_refusal, survey
 from tests.conftest import PortBlock
 from tests.native.tls_cases import Case, cases, issue, revocations
+from tests.native.tls_chains import GUIDE, OPENSSL, Style, situations
 from tests.support.talks import Lone, Place, until
 
 SECONDS = 60
@@ -53,6 +54,75 @@ def test_the_verdict_is_etcds(name: str, tmp_path: Path) -> None:
     case = cases()[name]
     reason = refusal(TlsServer(case.write(tmp_path)), case.context(tmp_path))
     assert (not reason) == case.accepted, reason
+
+
+@pytest.mark.parametrize(
+    ("name", "style"),
+    [
+        pytest.param(name, style, id=f"{name}, {style}", marks=() if style in (GUIDE, OPENSSL) else pytest.mark.soak)
+        for name, chains in situations().items()
+        for style in chains
+    ],
+)
+def test_the_verdict_on_a_chain_is_etcds(name: str, style: Style, tmp_path: Path) -> None:
+    chain = situations()[name][style]
+    server = TlsServer(cases()["plain"]._replace(ca=chain.ca).write(tmp_path))
+    reason = refusal(server, chain.context(tmp_path))
+    assert (not reason) == chain.accepted, reason
+    assert own_refusal(chain.write(tmp_path), as_server=True) == reason
+
+
+@pytest.mark.parametrize(
+    ("name", "reason"),
+    [
+        ("expired CA", "certificate has expired"),
+        ("new key", "unable to get local issuer certificate"),
+        ("self-signed", "self-signed certificate"),
+        ("path length 0", "path length constraint exceeded"),
+        ("other name", "permitted subtree violation"),
+        ("SHA-224", "unsupported type of key or signature"),
+        ("required policy", "policy constraints"),
+        ("many namesakes", "certificate chain too long"),
+    ],
+)
+def test_a_refusal_names_its_cause(name: str, reason: str, tmp_path: Path) -> None:
+    for style, chain in situations()[name].items():
+        assert reason in own_refusal(chain.write(tmp_path), as_server=False), style
+
+
+def test_the_expiry_of_a_renewed_ca_is_reported(tmp_path: Path) -> None:
+    chain = situations()["expired and renewed CA"][OPENSSL]
+    files = chain.write(tmp_path)
+    server = TlsServer(files)
+    assert not refusal(server, chain.context(tmp_path))
+    (anchor,) = (state.anchor for state in survey() if state.ca == files["ca"])
+    assert anchor is not None
+    assert anchor[1] == chain.trusted[1].certificate.not_valid_after_utc.timestamp()
+
+
+def test_lists_and_names_apply_to_a_certificate_with_the_subject_of_its_ca(tmp_path: Path) -> None:
+    chain = situations()["intermediate"][GUIDE]
+    leaf, middle = (one.certificate.serial_number for one in chain.presented)
+    case = cases()["plain"]._replace(ca=chain.ca)
+    for changed, reason in (
+        (case._replace(crl=revocations(chain.trusted[0], 1), name="store"), ""),
+        (case._replace(crl=revocations(chain.trusted[0], leaf)), "certificate revoked"),
+        (case._replace(crl=revocations(chain.trusted[0], middle)), "certificate revoked"),
+        (case._replace(name="other"), "its common name is not the one that is allowed"),
+        (case._replace(hosts="other"), "hostname mismatch"),
+    ):
+        assert refusal(TlsServer(changed.write(tmp_path)), chain.context(tmp_path)) == reason
+
+
+@pytest.mark.parametrize("name", ["one CA", "new and old key", "cross-signed root"])
+def test_members_with_the_subject_of_their_ca_connect(name: str, ports: PortBlock, tmp_path: Path) -> None:
+    files = situations()[name][GUIDE].write(tmp_path)
+    tls = TlsConfig(files["certificate"], files["key"], files["ca"])
+    place = Place("127.0.0.1", str(ports.base))
+    server = Lone(Router([place.listen().detach()], tls=tls))
+    client = Lone(Dealer(*place, tls=tls))
+    until(lambda: client.send(b"hello") == 0, client, server)
+    assert server.take(1, client)[0][1] == b"hello"
 
 
 @pytest.mark.parametrize(

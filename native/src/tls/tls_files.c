@@ -36,9 +36,7 @@ const char *tls_reason(const SSL *tls, unsigned long error) {
     long verdict = SSL_get_verify_result(tls);
     const char *reason = ERR_reason_error_string(error);
     if (ERR_GET_REASON(error) == SSL_R_CERTIFICATE_VERIFY_FAILED && verdict != X509_V_OK)
-        reason = verdict == TLS_ERR_COMMON_NAME ? "its common name is not the one that is allowed"
-                 : verdict == TLS_ERR_NO_LIST   ? "the revocation list is unusable"
-                                                : X509_verify_cert_error_string(verdict);
+        reason = tls_verdict_text(verdict);
     return reason ? reason : "it does not speak TLS";
 }
 
@@ -280,6 +278,14 @@ void tls_files_free(struct tls_files *f) {
     use_lists(f, NULL);
     SSL_CTX_free(f->context);
     f->context = NULL;
+}
+
+const char *tls_own_refusal(const struct tls_config *config, bool as_server) {
+    struct tls_files other = {.host = as_server ? "" : NULL};
+    if (!config->certificate || tls_files_read(&other, config)) return "the files are unusable";
+    int error = tls_verify_own(&other);
+    tls_files_free(&other);
+    return error ? tls_verdict_text(error) : "";
 }
 
 /* ---- all sets of the process */

@@ -65,6 +65,9 @@ bool tls_survey(int index, struct tls_state *state);
 /* A set that no connection uses, so that tls_survey covers its files. The config is copied. NULL: no memory. */
 struct tls_files *tls_spare_new(const struct tls_config *config);
 void tls_spare_free(struct tls_files *f);
+/* Why another process with the same config would refuse this certificate as a server's, or else as a client's: a static
+ * text; "" if it would not. The host that it connects to, or is connected from, is not compared. */
+const char *tls_own_refusal(const struct tls_config *config, bool as_server);
 
 /* cdef: end */
 

@@ -20,7 +20,8 @@ static X509 *signer(X509 *x, STACK_OF(X509) *candidates) {
     X509 *best = NULL;
     for (int i = 0; i < sk_X509_num(candidates); i++) {
         X509 *one = sk_X509_value(candidates, i);
-        if (X509_check_issued(one, x) != X509_V_OK || X509_verify(x, X509_get0_pubkey(one)) != 1) continue;
+        if (X509_NAME_cmp(X509_get_subject_name(one), X509_get_issuer_name(x))) continue;
+        if (!(X509_get_key_usage(one) & KU_KEY_CERT_SIGN) || X509_verify(x, X509_get0_pubkey(one)) != 1) continue;
         if (!best || period(one).ends > period(best).ends) best = one;
     }
     return best;

@@ -10,12 +10,10 @@
 #include <strings.h>
 
 #include "tls_files.h"
+#include "tls_paths.h"
+#include "tls_profile.h"
 
-enum {
-    HOST_BYTES = 256,
-    RSA_BITS_MIN = 1024,     /* OpenSSL's security level alone admits somewhat shorter keys */
-    SECURITY_BITS_MIN = 112, /* of keys other than RSA: P-224, the smallest curve of Go */
-};
+enum { HOST_BYTES = 256 };
 
 /* ---- names */
 
@@ -85,9 +83,9 @@ static bool is_for_any(X509 *certificate, const char *list) {
     return false;
 }
 
-static int check_names(const struct tls_files *f, X509 *leaf) {
-    if (f->host && !is_for(leaf, f->host, strlen(f->host)))
-        return is_address(f->host) ? X509_V_ERR_IP_ADDRESS_MISMATCH : X509_V_ERR_HOSTNAME_MISMATCH;
+static int check_names(const struct tls_files *f, const char *host, X509 *leaf) {
+    if (host && !is_for(leaf, host, strlen(host)))
+        return is_address(host) ? X509_V_ERR_IP_ADDRESS_MISMATCH : X509_V_ERR_HOSTNAME_MISMATCH;
     if (f->config.hosts && !is_for_any(leaf, f->config.hosts)) return X509_V_ERR_HOSTNAME_MISMATCH;
     if (f->config.name && !is_named(leaf, f->config.name)) return TLS_ERR_COMMON_NAME;
     return X509_V_OK;
@@ -156,38 +154,44 @@ static int check_revocations(const struct tls_files *f, STACK_OF(X509) *presente
 
 /* ---- the chain */
 
-/* OpenSSL's check of the purpose is replaced by check_usage. */
-static int ignore_purpose(int ok, X509_STORE_CTX *chain) {
-    if (ok || X509_STORE_CTX_get_error(chain) != X509_V_ERR_INVALID_PURPOSE) return ok;
-    X509_STORE_CTX_set_error(chain, X509_V_OK);
-    return 1;
-}
-
-static bool is_strong(const EVP_PKEY *key) {
-    if (EVP_PKEY_is_a(key, "RSA")) return EVP_PKEY_get_bits(key) >= RSA_BITS_MIN;
-    return EVP_PKEY_get_security_bits(key) >= SECURITY_BITS_MIN;
-}
-
-static int check_usage(const struct tls_files *f, STACK_OF(X509) *verified) {
-    uint32_t usages = XKU_ANYEKU | (f->host ? XKU_SSL_SERVER : XKU_SSL_CLIENT);
-    for (int depth = 0; depth < sk_X509_num(verified); depth++) {
-        X509 *certificate = sk_X509_value(verified, depth);
-        const EVP_PKEY *key = X509_get0_pubkey(certificate);
-        if (!(X509_get_extended_key_usage(certificate) & usages)) return X509_V_ERR_INVALID_PURPOSE; /* all, if absent */
-        if (depth && !(X509_get_extension_flags(certificate) & (EXFLAG_CA | EXFLAG_V1))) return X509_V_ERR_INVALID_CA;
-        if (!key || !is_strong(key)) return depth ? X509_V_ERR_CA_KEY_TOO_SMALL : X509_V_ERR_EE_KEY_TOO_SMALL;
-    }
-    return X509_V_OK;
+static int check_chain(const struct tls_files *f, const char *host, X509_STORE_CTX *chain) {
+    int error = tls_verify_paths(chain, f->host ? XKU_SSL_SERVER : XKU_SSL_CLIENT);
+    if (!error) error = check_revocations(f, X509_STORE_CTX_get0_untrusted(chain)); /* it includes the leaf */
+    if (!error) error = check_names(f, host, X509_STORE_CTX_get0_cert(chain));
+    return error;
 }
 
 int tls_verify(X509_STORE_CTX *chain, void *files) {
     const struct tls_files *f = files;
-    X509_STORE_CTX_set_flags(chain, X509_V_FLAG_PARTIAL_CHAIN);
-    X509_STORE_CTX_set_verify_cb(chain, ignore_purpose);
-    if (X509_verify_cert(chain) != 1) return 0;
-    int error = check_usage(f, X509_STORE_CTX_get0_chain(chain));
-    if (!error) error = check_revocations(f, X509_STORE_CTX_get0_untrusted(chain)); /* it includes the leaf */
-    if (!error) error = check_names(f, X509_STORE_CTX_get0_cert(chain));
+    int error = check_chain(f, f->host, chain);
     X509_STORE_CTX_set_error(chain, error);
     return !error;
+}
+
+int tls_verify_own(const struct tls_files *f) {
+    X509 *leaf = SSL_CTX_get0_certificate(f->context);
+    STACK_OF(X509) *issuers = NULL;
+    SSL_CTX_get0_chain_certs(f->context, &issuers);
+    STACK_OF(X509) *presented = issuers ? sk_X509_dup(issuers) : sk_X509_new_null();
+    X509_STORE_CTX *chain = X509_STORE_CTX_new();
+    int error = X509_V_ERR_OUT_OF_MEM;
+    if (chain && presented && sk_X509_unshift(presented, leaf) &&
+        X509_STORE_CTX_init(chain, SSL_CTX_get_cert_store(f->context), leaf, presented)) {
+        X509_VERIFY_PARAM_set_auth_level(X509_STORE_CTX_get0_param(chain), SSL_CTX_get_security_level(f->context));
+        error = check_chain(f, NULL, chain);
+    }
+    X509_STORE_CTX_free(chain);
+    sk_X509_free(presented);
+    return error;
+}
+
+const char *tls_verdict_text(long error) {
+    switch (error) {
+    case TLS_ERR_COMMON_NAME: return "its common name is not the one that is allowed";
+    case TLS_ERR_NO_LIST: return "the revocation list is unusable";
+    case TLS_ERR_ALGORITHM: return "a certificate of its chain has an unsupported type of key or signature";
+    case TLS_ERR_SERIAL: return "a certificate of its chain has a negative serial number";
+    case TLS_ERR_POLICY: return "a certificate of its chain has policy constraints or mappings, which are unsupported";
+    default: return X509_verify_cert_error_string(error);
+    }
 }

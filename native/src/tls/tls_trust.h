@@ -1,6 +1,7 @@
 /* Which certificates are accepted. The rules are those of etcd, that is of Go's crypto/x509, where OpenSSL's differ:
  *
  *   - Every certificate of the CA file is a trust anchor, also an intermediate CA whose root is not in the file.
+ *   - An issuer is found by its name and signature, and one valid path is enough (tls_paths.h).
  *   - The extended key usages of the whole chain count, and "any" is one. A leaf's key usage does not.
  *   - An issuer of version 3 must be marked as a CA.
  *   - RSA keys have at least 1024 bits. SHA-1 and MD5 are refused, except in the signature of the trust anchor.
@@ -18,6 +19,13 @@ enum { TLS_ERR_COMMON_NAME = X509_V_ERR_APPLICATION_VERIFICATION, TLS_ERR_NO_LIS
 
 /* Verify the other side's chain by the rules of `files`, a struct tls_files. For SSL_CTX_set_cert_verify_callback. */
 int tls_verify(X509_STORE_CTX *chain, void *files);
+
+struct tls_files;
+/* Verify the certificate that `f` has loaded as if the other side presented it, for whichever host. Returns X509_V_OK or
+ * a verification error. */
+int tls_verify_own(const struct tls_files *f);
+/* A static text for a verification error. */
+const char *tls_verdict_text(long error);
 
 /* The revocation lists of a file: one in DER, or any number in PEM. NULL with errno; EBADMSG: the file is damaged, or
  * has no list. */
