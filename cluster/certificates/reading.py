@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import base64
 import ipaddress
+import itertools
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -21,6 +22,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 RENEWAL_SHARE = 1 / 3
 """Renewal is due when less than this share of a certificate's lifetime is left."""
+PATHS_MAX = 100
+"""CAs that have signed each other form very many paths."""
 
 BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----", re.DOTALL)
 _KEY = re.compile(rb"-----BEGIN ([A-Z0-9 ]*)PRIVATE KEY-----(.*?)-----END", re.DOTALL)
@@ -111,16 +114,22 @@ def key_matches(chain: bytes, key: bytes) -> bool:
     return certificates(chain)[0].has_key(private_key(key))
 
 
-def path(chain: Sequence[Certificate], trusted: Sequence[Certificate]) -> list[Certificate]:
-    """The first certificate and its signers, up to a trusted one if there is any. Of two signers, the one that lasts
-    longer is taken. Dates are not checked."""
-    found = [chain[0]]
-    while found[-1] not in trusted:
-        signers = [one for one in (*trusted, *chain) if one not in found and one.is_ca and one.signed(found[-1])]
+def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: float | None = None) -> list[Certificate]:
+    """The first certificate and its signers, up to a trusted one if there is any. Of several such paths, one that is
+    valid at `now` is preferred, and then the signer that lasts longer."""
+
+    def extensions(found: list[Certificate]) -> Iterator[list[Certificate]]:
+        candidates = () if found[-1] in trusted else dict.fromkeys((*trusted, *chain))
+        signers = [one for one in candidates if one not in found and one.is_ca and one.signed(found[-1])]
         if not signers:
-            break
-        found.append(max(signers, key=lambda one: (one in trusted, one.ends)))
-    return found
+            yield found
+        for signer in sorted(signers, key=lambda one: (one in trusted, one.ends), reverse=True):
+            yield from extensions([*found, signer])
+
+    def rank(found: list[Certificate]) -> tuple[bool, bool]:
+        return found[-1] in trusted, now is None or all(one.starts <= now <= one.ends for one in found)
+
+    return max(itertools.islice(extensions([chain[0]]), PATHS_MAX), key=rank)
 
 
 def anchor(chain: bytes, trusted: bytes) -> Certificate | None:

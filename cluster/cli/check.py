@@ -39,6 +39,7 @@ from cluster.startup import certificates, service, setting_warnings
 from kvorum._shared.filesystem import exists
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
+from native.tls_socket import own_refusal
 
 
 def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
@@ -183,6 +184,7 @@ class _Check:
             for host in _hosts(config.advertise_client_urls):
                 if not _covers(chain, host):
                     self.warnings.append(f"{config.tls.certificate} is not valid for {host}, which clients are told")
+        errors_before = len(self.errors)
         if peers.certificate and self._loads(peers) and not peers.unchecked:
             own = [url for member in config.members if member.id == config.member_id for url in member.peer_urls]
             hosts = _hosts([*config.initial_peer_urls_text.split(","), *own, *config.listen_peers])
@@ -192,6 +194,19 @@ class _Check:
         outgoing = peers._replace(certificate=peers.client_certificate, key=peers.client_key)
         if outgoing.certificate and outgoing != peers:
             self._loads(outgoing)
+        if peers.unchecked or len(self.errors) > errors_before:
+            return
+        if any(map(listeners.encrypted, config.listen_peers)):
+            self._verify(peers, as_server=True)
+        if outgoing.certificate and peers.ca:
+            self._verify(outgoing, as_server=False)
+
+    def _verify(self, tls: PeerTls, *, as_server: bool) -> None:
+        """Apply the peer port's own verification. A refusal is only a warning: the others may have other settings."""
+        crl = tls.crl if os.path.exists(tls.crl) else ""  # a missing one has its own warning
+        paths = {"certificate": tls.certificate, "key": tls.key, "ca": tls.ca, "crl": crl}
+        if reason := own_refusal(paths | {"hosts": tls.hosts, "name": tls.name}, as_server=as_server):
+            self.warnings.append(f"members with these TLS settings would refuse {tls.certificate}: {reason}")
 
     def _loads(self, tls: Tls | PeerTls) -> bool:
         """Check one set of files. Returns whether its certificate can be examined further."""
@@ -215,7 +230,7 @@ class _Check:
     def _examine(self, tls: Tls | PeerTls) -> None:
         now, chain = time.time(), reading.certificates(Path(tls.certificate).read_bytes())
         trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
-        path = reading.path(chain, trusted)
+        path = reading.path(chain, trusted, now)
         is_for_peers = isinstance(tls, PeerTls)
         is_unchecked = isinstance(tls, PeerTls) and tls.unchecked
         if not tls.make_years and not is_unchecked:  # a start renews the certificates that the node makes

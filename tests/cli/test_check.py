@@ -14,6 +14,8 @@ from cluster.cli.main import main
 from cluster.config import curve, node
 from cluster.datadir.data_dir import DataDir
 from cluster.runtime import memory_limit
+from tests.native.tls_cases import revocations
+from tests.native.tls_chains import GUIDE, situations
 
 NOW = time.time()
 CA = issuing.make_ca("ca", NOW - 100 * issuing.DAY)
@@ -109,6 +111,35 @@ def test_a_locked_directory_and_a_port_in_use_are_no_errors(capsys):
 def test_a_fault_is_named(changes, reason, capsys):
     assert checked(changes) == 64
     assert reason in capsys.readouterr().err
+
+
+def peer_chain(name):
+    files = situations()[name][GUIDE].write(Path())
+    return {"peer-cert-file": files["certificate"], "peer-key-file": files["key"], "peer-trusted-ca-file": files["ca"]}
+
+
+@pytest.mark.parametrize("name", [name for name, chains in situations().items() if chains[GUIDE].accepted])
+def test_a_chain_that_members_accept_is_valid(name, capsys):
+    assert checked(peer_chain(name)) == 0
+    assert "refuse" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("name", "changes", "reason"),
+    [
+        ("path length 0", {}, "path length constraint exceeded"),
+        ("CA for mail", {}, "certificate purpose"),
+        ("one CA", {"peer-cert-allowed-cn": "other"}, "common name"),
+        ("one CA", {"peer-crl-file": "crl"}, "certificate revoked"),
+        ("one CA", {"peer-trusted-ca-file": ""}, "unable to get local issuer certificate"),
+    ],
+)
+def test_a_peer_certificate_that_members_would_refuse_is_a_warning(name, changes, reason, capsys):
+    chain = situations()[name][GUIDE]
+    Path("crl").write_bytes(revocations(chain.trusted[0], chain.presented[0].certificate.serial_number))
+    assert checked(peer_chain(name) | changes) == 0
+    (warning,) = (line for line in capsys.readouterr().err.splitlines() if "would refuse" in line)
+    assert reason in warning
 
 
 def test_the_next_key_of_a_rotation_is_checked(capsys):
