@@ -25,7 +25,8 @@ CLIENT_LAYERS = {
     "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
     "shared libraries": "_shared backup overview",
     "client core": (
-        "_deprecation _callbacks _iterators results txn core _waiting _resolver _tls _grpc _sockets transport _etcd3 "
+        "_deprecation _callbacks _iterators results txn core _waiting _resolver _tls _tls_causes _grpc _sockets "
+        "transport _etcd3 "
         "_lookup _fallback"
     ),
     "clients and recipes": (

@@ -15,7 +15,7 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from kvorum import _tls
+from kvorum import _tls, _tls_causes
 from kvorum._grpc.http2 import Http2, NotHttp2
 from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
 
@@ -25,8 +25,6 @@ NEXT_ADDRESS_SECONDS = 0.25
 """After this time, the next address of a host name is dialed too (RFC 8305)."""
 
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")
-_WRONG_NAME = (62, 64)  # OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH
-_WRONG_TIME = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED
 _CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHttp2)
 
 
@@ -66,7 +64,7 @@ async def dial(url: ClientUrl) -> Http2:
     try:
         return await _handshake(url, context)
     except ssl.SSLCertVerificationError as error:
-        raise Misconfigured(_unverified(error, tls)) from None
+        raise Misconfigured(await _unverified(error, url, context)) from None
     except _CLOSED as error:
         alert = (getattr(error, "reason", None) or "").partition("_ALERT_")[2].lower().replace("_", " ")
         if "certificate" in alert or alert == "unknown ca":
@@ -138,13 +136,20 @@ async def _speaks_plain_grpc(url: ClientUrl) -> bool:
     return True
 
 
-def _unverified(error: ssl.SSLCertVerificationError, tls: Tls) -> str:
-    if error.verify_code in _WRONG_NAME:
-        remedy = "use a name or address that it lists as a subject alternative name"
-    elif error.verify_code in _WRONG_TIME:
-        remedy = "renew it, or correct this machine's clock"
-    else:
-        remedy = f"its CA is not in {tls.ca_file} (--cacert)" if tls.ca_file else "name its CA with --cacert"
+async def _server_certificate(url: ClientUrl) -> bytes:
+    """In DER, and not verified. Empty if the server does not show it to a client without a certificate."""
+    try:
+        connection = await asyncio.wait_for(_connect(url, _tls.from_files(verify=False)), DIAGNOSIS_SECONDS)
+    except OSError:
+        return b""
+    connection.close()
+    return connection.server_certificate
+
+
+async def _unverified(error: ssl.SSLCertVerificationError, url: ClientUrl, context: ssl.SSLContext | None) -> str:
+    assert context is not None
+    certificate = await _server_certificate(url) if error.verify_code in _tls_causes.NO_ISSUER else b""
+    remedy = _tls_causes.explain(error, url.options.tls.ca_file, context, certificate)
     return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}): {remedy}"
 
 

@@ -74,7 +74,9 @@ class Http2:
         self._options = options
         self._reader, self._writer = reader, writer
         self._pid = os.getpid()
-        scheme = b"https" if writer.get_extra_info("ssl_object") else b"http"
+        tls = writer.get_extra_info("ssl_object")
+        self.server_certificate: bytes = tls.getpeercert(binary_form=True) if tls else b""
+        scheme = b"https" if tls else b"http"
         self._target = ((b":method", b"POST"), (b":scheme", scheme), (b":authority", authority.encode()))
         configuration = H2Configuration(
             validate_outbound_headers=False,
