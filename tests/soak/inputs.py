@@ -35,6 +35,15 @@ def checksums(parts: Sequence[Part], root: Path) -> dict[Part, str]:
     return {part: checksum(part) for part in parts}
 
 
+def of_packages(root: Path) -> str:
+    """The checksum of all that can change a package: the interpreter, the compiler's flags, and all but the tests."""
+    paths = sorted(path for path in results.sources(root) if not path.is_relative_to(root / "tests"))
+    if not paths:
+        return results.version(root)
+    files = [(path.relative_to(root), _fingerprint(path)) for path in paths]
+    return hashlib.sha256(repr((sys.version, os.environ.get("CFLAGS"), files)).encode()).hexdigest()
+
+
 def _is_input(name: str, owner: Part | None, part: Part) -> bool:
     if owner is not None:
         return owner == part or name.removeprefix("tests/").startswith(part.also_runs)

@@ -149,6 +149,15 @@ def test_no_result_is_valid_for_another_interpreter_or_without_git(project: Proj
     assert inputs.checksums(BOTH, project.root)[SECOND] != inputs.checksums(BOTH, project.root)[SECOND]
 
 
+def test_the_packages_outlast_a_change_of_the_tests_but_no_other(project: Project) -> None:
+    before = inputs.of_packages(project.root)
+    project.write("helpers", "")
+    project.commit()
+    assert inputs.of_packages(project.root) == before
+    (project.root / "README.md").touch()
+    assert inputs.of_packages(project.root) != before
+
+
 def test_an_overrun_is_marked_and_fails_nothing(project: Project, capsys) -> None:
     project.has_passed(FIRST, seconds=61)
     project.has_passed(SECOND, seconds=120)

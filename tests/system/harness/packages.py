@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 
 from tests.releases.trees import PACKAGED
-from tests.soak import results
+from tests.soak import inputs
 from tests.support.installs import kept
 from tests.system.harness.cluster import ROOT
 
@@ -25,7 +25,9 @@ def built(kind):
         for path in (ROOT / "build/packages").glob("*.whl" if kind == "wheel" else FILES[kind]):
             shutil.copy(path, home / "packages")
 
-    home = os.environ.get("KVORUM_TEST_PACKAGES") or kept(f"tested-{kind}", results.version(ROOT), build) / "packages"
+    home = os.environ.get("KVORUM_TEST_PACKAGES")
+    if not home:
+        home = kept(f"tested-{kind}", inputs.of_packages(ROOT), build) / "packages"
     (found,) = Path(home).resolve().glob(FILES[kind])
     return found
 
