@@ -18,7 +18,8 @@ unexport PYTHONDONTWRITEBYTECODE
 export PATH := $(CURDIR)/.venv/go/bin:$(PATH)
 
 .PHONY: help up compile down dashboards dashboards-down check test tests integration coverage lint bindings binding-tools soak fuzz bench lock proto docs pictures site dist deb image wheel deploy clean
-.PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools lint-python lint-ansible
+.PHONY: quick-build available-bindings collect-test collect-integration test-tools integration-tools soak-tools
+.PHONY: run-test run-integration lint-python lint-style lint-types lint-ansible
 
 help:
 	@echo "make up      install, start a local three-node cluster, and show that it works; BASE_PORT=... selects ports"
@@ -68,14 +69,18 @@ down: dashboards-down
 
 check tests: test
 
-test: test-tools
-	@$(MAKE) --no-print-directory -j lint-python collect-test
-	$(PYTEST) --tier=test $(TESTS)
+# The slow linters use one core each, so they run beside the tests.
+test: lint-style
+	@$(MAKE) --no-print-directory -j lint-types run-test
 
 # These tools come first, because only one apt-get can run at a time.
 integration: binding-tools
-	@$(MAKE) --no-print-directory -j quick-build lint-ansible available-bindings collect-integration
-	$(PYTEST) --tier=integration $(TESTS)
+	@$(MAKE) --no-print-directory -j lint-ansible run-integration
+
+run-integration: quick-build available-bindings
+
+run-test run-integration: run-%: collect-%
+	$(PYTEST) --tier=$* $(TESTS)
 
 # Nodes run interpreted, and the tests that need another build are omitted. A failure still gets its report.
 coverage: binding-tools
@@ -101,9 +106,13 @@ lint: lint-python lint-ansible
 lint-ansible: integration-tools
 	ops/deploy.sh --lint
 
-lint-python: test-tools
+lint-python: lint-style lint-types
+
+lint-style: test-tools
 	$(PYTHON) -m ruff check $(SOURCES)
 	$(PYTHON) -m ruff format --check $(SOURCES)
+
+lint-types: test-tools
 	$(PYTHON) -m mypy
 
 test-tools integration-tools: %-tools:

@@ -54,7 +54,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """For `-n auto`: more than cores, because tests also wait, most of all those of real processes. At most 18, so that
     the port blocks suffice."""
     cores = len(os.sched_getaffinity(0))
-    return min(cores + 1 if config.getoption("tier") == "test" else 3 * cores, 18)
+    return min(2 * cores if config.getoption("tier") == "test" else 3 * cores, 18)
 
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads the groups

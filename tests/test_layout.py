@@ -329,7 +329,9 @@ def test_only_the_fork_server_forks() -> None:
 
 def test_no_file_imports_a_test_file() -> None:
     """So a test file can be changed, moved or deleted alone. Shared code has a module of its own."""
-    assert not faulty(modules("tests", "ops"), lambda path: imported_tests(tree(path)))
+    mention = re.compile(r"(?<!def )\btest_")  # parsing all files takes seconds
+    paths = [path for path in modules("tests", "ops") if mention.search(path.read_text(encoding="utf-8"))]
+    assert not faulty(paths, lambda path: imported_tests(tree(path)))
 
 
 def test_no_program_in_a_string_imports_another_test_file() -> None:
