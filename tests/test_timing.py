@@ -11,7 +11,7 @@ from tests import timing
 from tests.timing import eventually
 
 
-@pytest.mark.parametrize(("limit", "seconds"), [({}, 120), ({"timeout": 300}, 300), ({"promised": 5}, 20)])
+@pytest.mark.parametrize(("limit", "seconds"), [({}, 120), ({"timeout": 300}, 300)])
 def test_a_wait_fails_at_its_limit(monkeypatch, limit, seconds):
     step = Mock()
     monkeypatch.setattr(timing, "time", SimpleNamespace(monotonic=lambda: step.call_count))

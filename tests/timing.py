@@ -59,7 +59,6 @@ def eventually(
     *,
     what: object = "it",
     timeout: float = HANG_SECONDS,
-    promised: float | None = None,
     step: Callable[[], object] | None = None,
     tolerated: tuple[type[Exception], ...] = (OSError,),
 ) -> T:
@@ -67,12 +66,10 @@ def eventually(
 
     Args:
       what: describes the condition. It is formatted when the wait fails.
-      promised: replaces `timeout` if a late result would be a fault. These seconds are checked in every tier, beside
-        other tests, and so are multiplied by SLOWNESS_MAX.
+      timeout: is shorter only where one of kvorum's own timers could otherwise end the wait, and hide a fault.
       step: runs between two attempts, instead of a pause. It drives code that has no thread of its own.
       tolerated: the errors of `attempt` that count as false. A TimeoutError is an OSError.
     """
-    limit = timeout if promised is None else promised * SLOWNESS_MAX
     began = time.monotonic()
     last = "false"
     while True:
@@ -82,7 +79,7 @@ def eventually(
         except tolerated as error:
             last = repr(error)
         waited = time.monotonic() - began
-        assert waited < limit, f"{what} never happened in {waited:.0f} s; last: {last}"
+        assert waited < timeout, f"{what} never happened in {waited:.0f} s; last: {last}"
         if step:
             step()
         else:

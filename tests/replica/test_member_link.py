@@ -100,7 +100,7 @@ class World:
                 member.turn()
             return condition()
 
-        eventually(attempt, promised=10.0)
+        eventually(attempt, timeout=40)
 
     def run(self, ticks: int, step: Callable[[], object] = lambda: None) -> None:
         end = self.members[0].ticks + ticks
@@ -180,7 +180,7 @@ def test_a_member_is_reached_at_its_new_address_and_later_at_its_url(world: Worl
     relay = relay or world.relay(MOVER)
     world.redirect(relay, MOVER)
     relay.seen.clear()
-    eventually(lambda: world.deliver(stayer, mover) in relay.seen, promised=10.0)
+    eventually(lambda: world.deliver(stayer, mover) in relay.seen, timeout=40)
 
 
 def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(world: World) -> None:

@@ -226,7 +226,7 @@ class RandomFaults:
     def _watched(self, watcher: Watcher, truth: object, before: object) -> None:
         expected = watcher.expected(truth, before)  # type: ignore[arg-type]
         last = expected[-1].kv.mod_revision if expected else 0
-        eventually(lambda: watcher.revision >= last, promised=COMPLETE_SECONDS, what=f"revision {last} for a watcher")
+        eventually(lambda: watcher.revision >= last, timeout=COMPLETE_SECONDS, what=f"revision {last} for a watcher")
         watcher.stop()
         assert watcher.wrong == []
         assert watcher.received()[: len(expected)] == expected, "a watcher received other events"

@@ -47,7 +47,7 @@ def test_a_stopped_write_ends_with_the_flush(tmp_path: Path, full: bool) -> None
                 writer.wait(0.5)
             (tmp_path / "next").write_text("full .sst" if full else "")
             (tmp_path / "next").rename(control)
-            eventually(lambda: writer.poll() is not None, promised=20.0, what="the end of the write")
+            eventually(lambda: writer.poll() is not None, timeout=80, what="the end of the write")
             assert writer.returncode == (errno.ENOSPC if full else 0)
         finally:
             writer.kill()

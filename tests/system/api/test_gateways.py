@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.json_api import WAIT, Asker, b64, get, port_of, put
+from tests.system.harness.json_api import Asker, b64, get, port_of, put
+from tests.timing import HANG_SECONDS
 
 NAMES = ("gateway", "gateway-2", "gateway-3")
 
@@ -56,7 +57,7 @@ def test_each_serves_and_counts(cluster: Cluster) -> None:
 def watchers(port: int, count: int, key: str) -> list[tuple[http.client.HTTPConnection, http.client.HTTPResponse]]:
     opened = []
     for _ in range(count):
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
         connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64(key)}}))
         answer = connection.getresponse()
         assert json.loads(answer.readline())["result"]["created"]

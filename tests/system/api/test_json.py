@@ -20,7 +20,8 @@ import pytest
 from tests import skips
 from tests.support.children import Child
 from tests.system.harness.cluster import Cluster, eventually
-from tests.system.harness.json_api import WAIT, Asker, b64, bare, both, get, port_of, put, ready
+from tests.system.harness.json_api import Asker, b64, bare, both, get, port_of, put, ready
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture(scope="module")
@@ -146,7 +147,7 @@ def observed(port: int) -> list[Any]:
     """The events of an observer, and of a client that gets the lock after another one has disconnected."""
     asker = Asker(port)
     asker.post("election/campaign", {"name": b64("e"), "lease": "8", "value": b64("one")})
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
     connection.request("POST", "/v3/election/observe", json.dumps({"name": b64("e")}))
     answer = connection.getresponse()
     lines = [bare(json.loads(answer.readline()))]
@@ -182,7 +183,7 @@ def watched(port: int) -> list[Any]:
         {"cancel_request": {"watch_id": 0}},
         {"create_request": {"key": b64("w"), "start_revision": 2}},
     ]
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
     connection.request("POST", "/v3/watch", "\n".join(json.dumps(one) for one in requests))
     answer = connection.getresponse()
     assert answer.status == 200
@@ -206,7 +207,7 @@ def watched(port: int) -> list[Any]:
 
 def tutorial(port: int) -> list[Any]:
     """The examples in the README of etcd3gw."""
-    client = etcd3gw.client(host="127.0.0.1", port=port, api_path=None, timeout=WAIT)
+    client = etcd3gw.client(host="127.0.0.1", port=port, api_path=None, timeout=HANG_SECONDS)
     assert client.api_path == "/v3/", "it asks /version first"
     reported: list[Any] = [client.put("bar", "doot"), client.get("bar"), client.get("nothing")]
     client.put("bar1", "d1")
@@ -288,7 +289,7 @@ def test_many_watchers_of_one_range(cluster: Cluster) -> None:
     """Over JSON each watcher gets its own copy, also beside watchers over gRPC."""
     port, asker, watchers = port_of(cluster), Asker(port_of(cluster)), []
     for _ in range(20):
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
         connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("all")}}))
         watchers.append((connection, connection.getresponse()))
     for _, watcher in watchers:
@@ -308,7 +309,7 @@ def test_waiting_clients_get_an_error_when_a_process_dies(cluster: Cluster) -> N
     """No client hangs: a stream ends with an error, a call gets an answer or an error, and soon everything works
     again."""
     port = port_of(cluster)
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
     connection.request("POST", "/v3/watch", json.dumps({"create_request": {"key": b64("k")}}))
     watching = connection.getresponse()
     assert json.loads(watching.readline())["result"]["created"]
@@ -351,7 +352,7 @@ def test_bad_clients_do_not_disturb_others(cluster: Cluster) -> None:
             one.encode() * 200,  # 270 MB of answers for each, which it never reads
         ):
             for _ in range(10):
-                connection = socket.create_connection(("127.0.0.1", port), timeout=WAIT)
+                connection = socket.create_connection(("127.0.0.1", port), timeout=HANG_SECONDS)
                 connection.setblocking(False)
                 try:
                     connection.send(reported)

@@ -7,7 +7,8 @@ import json
 from pathlib import Path
 from typing import Any
 
-from tests.system.harness.json_api import WAIT, b64, bare, both
+from tests.system.harness.json_api import b64, bare, both
+from tests.timing import HANG_SECONDS
 
 LINES = ("Access-Control-Allow-Headers", "Access-Control-Allow-Methods", "Access-Control-Allow-Origin", "Content-Type")
 RANGE = json.dumps({"key": b64("k")})
@@ -48,7 +49,7 @@ def asked(port: int, method: str, path: str, body: str, headers: dict[str, str])
     In etcd the gateway ends a late call with DeadlineExceeded, or the server with Unknown, whoever is first. Both
     count as the same.
     """
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
     try:
         connection.request(method, path, body or None, headers)
         answer = connection.getresponse()

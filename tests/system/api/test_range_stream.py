@@ -243,9 +243,9 @@ def test_the_node_drops_the_stream_of_a_reader_that_stops(cluster: Cluster) -> N
         one.close()  # type: ignore[attr-defined]
         del other, each
         gc.collect()
-        eventually(lambda: cluster.metric(0, STREAMS) == 1, promised=20.0)
+        eventually(lambda: cluster.metric(0, STREAMS) == 1, timeout=80)
         assert len(list(slow)) == KEYS - 1
-        eventually(lambda: cluster.metric(0, STREAMS) == 0, promised=20.0)
+        eventually(lambda: cluster.metric(0, STREAMS) == 0, timeout=80)
 
 
 def test_the_asyncio_client_reads_it_too(cluster: Cluster) -> None:
@@ -284,7 +284,7 @@ def test_the_stream_of_a_disconnected_client_ends(cluster: Cluster, channel: grp
     next(call)
     call.cancel()
     eventually(
-        lambda: cluster.metric(0, 'kvorum_gateway_streams{process="gateway"}') == 0, promised=20.0, what="forgotten"
+        lambda: cluster.metric(0, 'kvorum_gateway_streams{process="gateway"}') == 0, timeout=80, what="forgotten"
     )
 
 

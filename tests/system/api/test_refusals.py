@@ -392,5 +392,5 @@ def test_without_a_quorum_every_write_gets_an_error(pair: Cluster) -> None:
     status, payload = at.ask(Method.RANGE, Range(key=b"a", serializable=True).SerializeToString())
     assert (status, pb.RangeResponse.FromString(payload).kvs[0].value) == (0, b"before")
     pair.resume()
-    eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, promised=20.0, what="service")
+    eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, timeout=80, what="service")
     at.close()

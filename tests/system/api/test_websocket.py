@@ -10,12 +10,13 @@ from typing import Any
 from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Ping, Pong, Request, TextMessage
 
-from tests.system.harness.json_api import WAIT, Asker, b64, bare, both, put
+from tests.system.harness.json_api import Asker, b64, bare, both, put
+from tests.timing import HANG_SECONDS
 
 
 class Socket:
     def __init__(self, port: int, path: str, *headers: tuple[str, str]) -> None:
-        self._socket = socket.create_connection(("127.0.0.1", port), timeout=WAIT)
+        self._socket = socket.create_connection(("127.0.0.1", port), timeout=HANG_SECONDS)
         self._frames = WSConnection(ConnectionType.CLIENT)
         more = [(name.encode(), text.encode()) for name, text in headers]
         self._socket.sendall(self._frames.send(Request(host="127.0.0.1", target=path, extra_headers=more)))
@@ -111,7 +112,7 @@ def subprotocol(port: int) -> list[Any]:
         "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
         "Sec-WebSocket-Protocol: Bearer, t.1\r\n\r\n"
     )
-    with socket.create_connection(("127.0.0.1", port), timeout=WAIT) as plain:
+    with socket.create_connection(("127.0.0.1", port), timeout=HANG_SECONDS) as plain:
         plain.sendall(asking.encode())
         head = b""
         while b"\r\n\r\n" not in head:

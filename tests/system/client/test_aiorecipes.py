@@ -25,8 +25,8 @@ from kvorum.recipes.aio import (
     View,
 )
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
-WAIT = 60.0
 Clients = list[kvorum.aio.Client]
 
 
@@ -53,7 +53,7 @@ async def connected(cluster: Cluster) -> AsyncIterator[Clients]:
 
 def play(cluster: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
     async def main() -> None:
-        async with connected(cluster) as clients, asyncio.timeout(WAIT * 2):
+        async with connected(cluster) as clients, asyncio.timeout(HANG_SECONDS):
             await scene(clients)
 
     cluster.await_ready()
@@ -61,7 +61,7 @@ def play(cluster: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
 
 
 async def in_line(client: kvorum.aio.Client, prefix: str, count: int) -> None:
-    async with asyncio.timeout(WAIT):
+    async with asyncio.timeout(HANG_SECONDS):
         while len(await client.get_prefix(prefix)) != count:
             await asyncio.sleep(0.02)
 
@@ -125,7 +125,7 @@ def test_a_timeout_removes_the_waiter_from_the_queue(cluster: Cluster, sync: kvo
             with pytest.raises(RuntimeError, match="held already"):
                 await held.acquire()
         free = recipes.Lock(sync, "locks/busy", ttl=10)
-        assert free.acquire(timeout=WAIT)
+        assert free.acquire(timeout=HANG_SECONDS)
         free.check()
         assert free.release()
 
@@ -188,7 +188,7 @@ def test_a_lock_is_lost_with_its_lease(cluster: Cluster) -> None:
         async with Lock(clients[0], "locks/late", ttl=10):
             waiting.let_go()
             with pytest.raises(LockLost):
-                await Lock(clients[1], "locks/late", lease=waiting).acquire(timeout=WAIT)
+                await Lock(clients[1], "locks/late", lease=waiting).acquire(timeout=HANG_SECONDS)
             await waiting.revoke()
         lost = await clients[0].lease(60)
         paused = Lock(clients[0], "locks/late", lease=lost)
@@ -248,13 +248,13 @@ def test_candidates_of_both_clients(cluster: Cluster, sync: kvorum.Client) -> No
             await was_seen(b"bob!")
             await second.resign()
             assert not second.leads
-            await asyncio.to_thread(third.join, WAIT)
+            await asyncio.to_thread(third.join, HANG_SECONDS)
             assert first.leads
             with pytest.raises(NotLeading):
                 await second.proclaim("still me")
             await was_seen(b"cyd")
             await asyncio.to_thread(first.proclaim, "last")
-            await asyncio.wait_for(observer, WAIT)
+            await asyncio.wait_for(observer, HANG_SECONDS)
             await asyncio.to_thread(first.close)
             assert await second.leader() is None
         assert seen == [b"ada", b"bob", b"bob!", b"cyd", b"last"]
@@ -277,7 +277,7 @@ def test_a_cancelled_campaign_leaves_nothing(cluster: Cluster, times: int) -> No
             await in_line(clients[0], "elections/cancelled/", 1)
             assert len(await clients[0].leases()) == 2
             await leading.resign()
-            assert await own.campaign("bob", timeout=WAIT), "it may stand again"
+            assert await own.campaign("bob", timeout=HANG_SECONDS), "it may stand again"
             await own.close()
         assert not await clients[0].leases()
 
@@ -291,7 +291,7 @@ def test_a_lease_lost_in_a_campaign_or_as_leader(cluster: Cluster) -> None:
             await leading.campaign("ada")
             lease.let_go()
             with pytest.raises(NotLeading):
-                await Election(clients[1], "elections/lost", lease=lease).campaign("bob", timeout=WAIT)
+                await Election(clients[1], "elections/lost", lease=lease).campaign("bob", timeout=HANG_SECONDS)
         lease = await clients[1].lease(60)
         second = Election(clients[1], "elections/lost", lease=lease)
         await second.campaign("bob")
@@ -313,12 +313,12 @@ def test_a_lease_lost_in_a_campaign_or_as_leader(cluster: Cluster) -> None:
 def test_a_barrier_lets_both_clients_go_at_once(cluster: Cluster, sync: kvorum.Client) -> None:
     async def scene(clients: Clients) -> None:
         barrier = Barrier(clients[0], "barriers/one")
-        assert await barrier.wait(timeout=WAIT), "the barrier is free"
+        assert await barrier.wait(timeout=HANG_SECONDS), "the barrier is free"
         assert await barrier.hold()
         assert not await barrier.hold()
         assert not await Barrier(clients[1], "barriers/one").wait(timeout=0.2)
-        waiting = [asyncio.create_task(Barrier(client, "barriers/one").wait(WAIT)) for client in clients]
-        thread = asyncio.create_task(asyncio.to_thread(recipes.Barrier(sync, "barriers/one").wait, WAIT))
+        waiting = [asyncio.create_task(Barrier(client, "barriers/one").wait(HANG_SECONDS)) for client in clients]
+        thread = asyncio.create_task(asyncio.to_thread(recipes.Barrier(sync, "barriers/one").wait, HANG_SECONDS))
         done, _ = await asyncio.wait([*waiting, thread], timeout=0.1)
         assert not done
         await barrier.release()
@@ -337,11 +337,11 @@ def test_a_double_barrier_begins_and_ends_together_and_is_left_when_cancelled(cl
                 barrier = DoubleBarrier(client, "barriers/two", 3, lease)
                 await asyncio.sleep(0.1 * number)
                 entered.append(number)
-                assert await barrier.enter(WAIT)
+                assert await barrier.enter(HANG_SECONDS)
                 assert len(entered) == 3
                 await asyncio.sleep(0.1 * number)
                 left.append(number)
-                assert await barrier.leave(WAIT)
+                assert await barrier.leave(HANG_SECONDS)
                 assert len(left) == 3
 
         async with await clients[0].lease(60) as lease:
@@ -387,8 +387,8 @@ def test_a_view_is_what_the_cluster_has(cluster: Cluster, sync: kvorum.Client) -
                 assert heard == sync_heard == []
                 await clients[0].transaction([], [txn.put("config/color", "red"), txn.put("config/size", "4")])
                 last = await clients[0].delete("config/size", return_response=True)
-                assert await view.wait(last.header.revision, WAIT)
-                assert sync_view.wait(last.header.revision, WAIT)
+                assert await view.wait(last.header.revision, HANG_SECONDS)
+                assert sync_view.wait(last.header.revision, HANG_SECONDS)
                 for each, changes in ((view, heard), (sync_view, sync_heard)):
                     assert dict(each) == {b"color": b"red"}
                     assert each.meta("color").version == 2
@@ -416,8 +416,8 @@ def test_a_view_reads_everything_again_after_a_compaction(cluster: Cluster, sync
                 await clients[0].compact(last.header.revision)
                 await clients[0].put("view/b", "after")
                 expected = {b"a": b"19", b"b": b"after"}
-                assert await view.wait_for(lambda now: dict(now) == expected, WAIT)
-                assert sync_view.wait_for(lambda now: dict(now) == expected, WAIT)
+                assert await view.wait_for(lambda now: dict(now) == expected, HANG_SECONDS)
+                assert sync_view.wait_for(lambda now: dict(now) == expected, HANG_SECONDS)
 
     play(cluster, scene)
 
@@ -429,12 +429,12 @@ def test_an_instance_is_listed_while_it_lives(cluster: Cluster, sync: kvorum.Cli
         async with mail.view() as view, await mail.register("10.0.0.7:25", metadata="eu", ttl=2) as first:
             with sync_mail.view() as sync_view, sync_mail.register("10.0.0.8:25", metadata="us", ttl=2) as second:
                 assert await mail.instances() == sync_mail.instances() == both
-                assert await view.wait_for(lambda now: len(now) == 2, WAIT)
-                assert await asyncio.to_thread(sync_view.wait_for, lambda now: len(now) == 2, WAIT)
+                assert await view.wait_for(lambda now: len(now) == 2, HANG_SECONDS)
+                assert await asyncio.to_thread(sync_view.wait_for, lambda now: len(now) == 2, HANG_SECONDS)
                 for instance in (first, second):
                     _, meta = await clients[0].get(instance.key)
                     gone = await clients[0].revoke_lease(meta.lease_id)  # as after a long interruption of the network
-                    assert await view.wait(gone.header.revision, WAIT)
+                    assert await view.wait(gone.header.revision, HANG_SECONDS)
                 await asyncio.to_thread(eventually, lambda: sync_mail.instances() == both, what="registered again")
         assert not await mail.instances()
         assert not await clients[0].leases()

@@ -83,7 +83,7 @@ class Writer:
     def more(self, count: int = 20) -> None:
         """Wait until `count` more writes are acknowledged."""
         enough = len(self.acknowledged) + count
-        eventually(lambda: len(self.acknowledged) >= enough, promised=20, what="the next acknowledged put")
+        eventually(lambda: len(self.acknowledged) >= enough, timeout=80, what="the next acknowledged put")
 
     def judge(self, client: kvorum.Client, seen: list[Event]) -> None:
         """Compare the results with the store and with a watch from the beginning."""
@@ -91,7 +91,7 @@ class Writer:
         assert self.acknowledged <= stored
         assert stored.isdisjoint(self.refuted)
         assert stored <= self.acknowledged | self.ambiguous
-        eventually(lambda: {int(event.value) for event in seen} >= stored, promised=10, what="the watch at the head")
+        eventually(lambda: {int(event.value) for event in seen} >= stored, timeout=40, what="the watch at the head")
         numbers = [int(event.value) for event in seen]
         assert sorted(numbers) == sorted(stored), "an event came twice, or one that never was"
         revisions = [event.mod_revision for event in seen]

@@ -18,8 +18,9 @@ from kvorum import errors, txn
 from kvorum.recipes import DoubleBarrier, Election, Lock, Service, View
 from kvorum.recipes import aio as aio_recipes
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
-WAIT, TTL = 60.0, 600
+TTL = 600
 OWN_FILES = ("/kvorum/recipes/", "/lease.py", "/renewer.py", "/ending.py")
 
 
@@ -31,7 +32,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def client(cluster: Cluster) -> Iterator[kvorum.Client]:
-    with kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+    with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
         yield client
 
 
@@ -106,7 +107,7 @@ def test_a_holder_is_told_of_a_deletion_after_a_compaction(client: kvorum.Client
     assert lock.acquire()
     client.delete(lock.key)
     client.compact([client.put("other", "").header.revision for _ in range(2)][-1])
-    assert lock.wait_lost(WAIT)
+    assert lock.wait_lost(HANG_SECONDS)
     eventually(lambda: told == [lock])
     assert not lock.release()
     assert lock.acquire(0)
@@ -119,7 +120,7 @@ def test_a_waiter_wakes_when_its_lease_ends_and_holders_when_the_client_closes(c
     assert holder.acquire()
     threading.Timer(0.05, lease.let_go).start()
     with pytest.raises(kvorum.recipes.LockLost):
-        Lock(client, "woken", lease=lease).acquire(WAIT)
+        Lock(client, "woken", lease=lease).acquire(HANG_SECONDS)
     client.close()
     assert holder.wait_lost(0)
 
@@ -127,9 +128,9 @@ def test_a_waiter_wakes_when_its_lease_ends_and_holders_when_the_client_closes(c
 def test_participants_that_share_a_lease_count_separately(client: kvorum.Client) -> None:
     lease = client.lease(TTL)
     first, second = (DoubleBarrier(client, "double", 2, lease) for _ in range(2))
-    thread = threading.Thread(target=first.enter, args=(WAIT,))
+    thread = threading.Thread(target=first.enter, args=(HANG_SECONDS,))
     thread.start()
-    assert second.enter(WAIT)
+    assert second.enter(HANG_SECONDS)
     thread.join()
     assert not first.leave(0)
     assert second.leave(0)
@@ -163,12 +164,12 @@ def test_every_method_of_a_nested_namespace_translates_keys(client: kvorum.Clien
         revision = view.put("dir/k", "1").header.revision
         with view.pipeline() as pipe:
             assert pipe.get("dir/k").result()[1].key == b"dir/k"
-        assert view.watch_prefix_once("", WAIT, start_revision=revision).key == b"dir/k"
+        assert view.watch_prefix_once("", HANG_SECONDS, start_revision=revision).key == b"dir/k"
         assert list(view.ls()) == [b"dir/"]
         assert [usage.name for usage in view.du().children] == [b"dir/"]
         assert view.history("dir/k").versions[0].value == b"1"
         with View(view, "dir/") as mapping:
-            mapping.wait(view.put("dir/k", "2").header.revision, WAIT)
+            mapping.wait(view.put("dir/k", "2").header.revision, HANG_SECONDS)
             assert dict(mapping) == {b"k": b"2"}
         assert view.undo("", to_revision=revision) == {"update": 1}
         with pytest.raises(errors.EmptyKey):
@@ -176,13 +177,13 @@ def test_every_method_of_a_nested_namespace_translates_keys(client: kvorum.Clien
         lock = Lock(view, "lock", lease=client.lease(TTL))
         assert lock.acquire()
         assert client.delete(b"n/b/" + lock.key)
-        assert lock.wait_lost(WAIT)
+        assert lock.wait_lost(HANG_SECONDS)
     assert [value for value, _ in client.get_prefix("n/")] == [b"1", b"outside"]
 
 
 def test_an_asyncio_holder_in_a_namespace_can_await_its_loss(cluster: Cluster) -> None:
     async def main() -> None:
-        async with kvorum.aio.client(cluster.endpoints) as client, asyncio.timeout(WAIT):
+        async with kvorum.aio.client(cluster.endpoints) as client, asyncio.timeout(HANG_SECONDS):
             election = aio_recipes.Election(client.namespace("a/"), "e")
             await election.campaign("ada")
             assert await client.delete(b"a/" + election.mandate.key)
@@ -209,8 +210,8 @@ def test_a_thread_that_lost_a_shared_lock_does_not_release_the_next_holder(clien
         with lock:
             waiting = other.submit(lock.acquire)
             client.delete(lock.key)
-            assert waiting.result(WAIT)
-            assert lock.wait_lost(WAIT)
+            assert waiting.result(HANG_SECONDS)
+            assert lock.wait_lost(HANG_SECONDS)
             assert not lock.is_acquired()
             assert not client.transaction([lock.held])[0]
         assert not client.lock("shared").acquire(0)
@@ -229,7 +230,7 @@ def test_a_failed_repeat_of_a_campaign_keeps_the_leadership(client: kvorum.Clien
 
 def test_a_cancelled_campaign_does_not_end_the_next(cluster: Cluster) -> None:
     async def main() -> None:
-        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client:
+        async with kvorum.aio.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
             leader, election = (aio_recipes.Election(client, "again", TTL) for _ in range(2))
             await leader.campaign("leader")
             first = asyncio.create_task(election.campaign("first"))
@@ -248,7 +249,7 @@ def test_a_cancelled_campaign_does_not_end_the_next(cluster: Cluster) -> None:
 def test_async_callbacks_are_awaited(cluster: Cluster) -> None:
     async def main() -> None:
         told: asyncio.Queue[Any] = asyncio.Queue()
-        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client, asyncio.timeout(WAIT):
+        async with kvorum.aio.client(cluster.endpoints, timeout=HANG_SECONDS) as client, asyncio.timeout(HANG_SECONDS):
             async with aio_recipes.Lock(client, "awaited", TTL, on_lost=told.put) as lock:
                 await client.delete(lock.key)
                 assert await told.get() is lock
@@ -285,5 +286,5 @@ def test_the_renewer_ends_when_idle_and_starts_again(client: kvorum.Client, monk
     for _ in range(3):
         with client.lock("idle") as lock:
             client.delete(lock.key)
-            assert lock.wait_lost(WAIT)
+            assert lock.wait_lost(HANG_SECONDS)
         eventually(lambda: not client._keeper.renewer.running)

@@ -175,4 +175,4 @@ def test_the_leadership_moves_to_the_member_that_is_named(cluster: Cluster) -> N
     old, new = members[f"node{now + 1}"], members[f"node{(now + 1) % 3 + 1}"]
     moved = kvorumctl(cluster.endpoint((now + 2) % 3), "move-leader", new)
     assert moved == (0, f"Leadership transferred from {old} to {new}\n", "")
-    eventually(lambda: cluster.leader() == (now + 1) % 3, promised=10, what="the new leader")
+    eventually(lambda: cluster.leader() == (now + 1) % 3, timeout=40, what="the new leader")

@@ -16,8 +16,9 @@ from kvorum.recipes import Lock, LockLost
 from kvorum.recipes import aio as aio_recipes
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
-WAIT, TTL = 60.0, 600
+TTL = 600
 
 
 @pytest.fixture(scope="module")
@@ -28,7 +29,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def client(cluster, request):
-    with kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+    with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
         yield client.namespace(request.node.name)
 
 
@@ -36,12 +37,12 @@ def client(cluster, request):
 def other():
     """Runs a function in a second thread, always the same."""
     with ThreadPoolExecutor(1) as thread:
-        yield lambda function, *args: thread.submit(function, *args).result(WAIT)
+        yield lambda function, *args: thread.submit(function, *args).result(HANG_SECONDS)
 
 
 def in_loop(cluster, name, program):
     async def main():
-        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client, asyncio.timeout(WAIT):
+        async with kvorum.aio.client(cluster.endpoints, timeout=HANG_SECONDS) as client, asyncio.timeout(HANG_SECONDS):
             await program(client, aio_recipes.Lock(client, name, TTL))
 
     asyncio.run(main())
@@ -59,7 +60,7 @@ def test_each_hold_has_its_own_guard_and_release(client, other):
         lock.take(0.05)
     client.delete(first.key)
     with other(lock.take) as second:
-        assert first.wait_lost(WAIT)
+        assert first.wait_lost(HANG_SECONDS)
         eventually(lambda: told == [first])
         assert [client.transaction([hold.held])[0] for hold in (first, second)] == [False, True]
         assert [first.release(), first.release(), lock.is_acquired()] == [False] * 3
@@ -89,7 +90,7 @@ def test_a_thread_whose_own_attempt_has_ended_cannot_use_the_next_holders(client
 
 def in_thread(function, *args):
     with ThreadPoolExecutor(1) as thread:
-        return thread.submit(function, *args).result(WAIT)
+        return thread.submit(function, *args).result(HANG_SECONDS)
 
 
 def test_anyone_else_uses_the_only_acquisition(client, other):
@@ -110,9 +111,9 @@ def test_a_thread_that_never_asked_does_not_see_a_contested_lock_as_acquired(cli
             waiting = second.submit(lock.acquire)
             eventually(lambda: len(client.get_prefix("lock/")) == 2)
             assert (lock.is_acquired(), in_thread(lock.is_acquired)) == (True, False)
-        assert waiting.result(WAIT)
-        assert (second.submit(lock.is_acquired).result(WAIT), in_thread(lock.is_acquired)) == (True, False)
-        assert second.submit(lock.release).result(WAIT)
+        assert waiting.result(HANG_SECONDS)
+        assert (second.submit(lock.is_acquired).result(HANG_SECONDS), in_thread(lock.is_acquired)) == (True, False)
+        assert second.submit(lock.release).result(HANG_SECONDS)
     with lock:
         assert in_thread(lock.is_acquired), "this acquisition has no rival"
     assert not is_taken(client)
@@ -165,7 +166,7 @@ def test_a_holder_uses_what_its_on_lost_has_acquired_again(client):
     lock.acquire()
     for _ in range(3):
         client.delete(lock.key)
-        assert again.acquire(timeout=WAIT)
+        assert again.acquire(timeout=HANG_SECONDS)
         assert lock.is_acquired()
     assert lock.release()
 
@@ -175,7 +176,7 @@ def test_a_holder_whose_on_lost_has_released_cannot_use_the_next_holders(client)
     lock = Lock(client, "lock", TTL, on_lost=lambda lock: (lock.release(), released.set()))
     lock.acquire()
     client.delete(lock.key)
-    assert released.wait(WAIT)
+    assert released.wait(HANG_SECONDS)
     assert in_thread(lock.acquire)
     with pytest.raises(RuntimeError, match="not held"):
         lock.release()
@@ -184,7 +185,7 @@ def test_a_holder_whose_on_lost_has_released_cannot_use_the_next_holders(client)
 def test_an_on_lost_that_close_has_caused_finds_the_client_closed(cluster, client, monkeypatch):
     """Otherwise its release is sent, and can fail with ConnectionLost when close() goes on."""
     outcomes = []
-    with kvorum.client(cluster.endpoints, timeout=WAIT) as closing:
+    with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as closing:
         lock = Lock(closing, client._keeper.prefix + b"lock", TTL, on_lost=lambda lock: outcomes.append(lock.release()))
         assert lock.acquire()
         monkeypatch.setattr(closing._keeper.renewer, "join", lambda: eventually(lambda: outcomes))
@@ -196,7 +197,7 @@ def test_pool_workers_that_have_once_held_the_lock_can_use_anothers(client):
     lock, both = Lock(client, "lock", TTL), threading.Barrier(2)
 
     def hold(_):
-        both.wait(WAIT)
+        both.wait(HANG_SECONDS)
         with lock:
             pass
 
@@ -256,7 +257,7 @@ def test_a_former_holder_cannot_use_what_an_ended_thread_has_acquired(client):
     lock = Lock(client, "lock", TTL)
     with lock:
         client.delete(lock.key)
-        assert lock.wait_lost(WAIT)
+        assert lock.wait_lost(HANG_SECONDS)
     thread = threading.Thread(target=lock.acquire)
     thread.start()
     thread.join()
@@ -279,22 +280,22 @@ def test_jobs_of_one_pool_pass_a_lock_on_whichever_threads_run_them(client):
         with lock:
             pass
         released.set()
-        resume.wait(WAIT)
+        resume.wait(HANG_SECONDS)
         return lock.is_acquired()
 
     def holder():
         with lock:
             resume.set()
-            return former.result(WAIT)
+            return former.result(HANG_SECONDS)
 
     with ThreadPoolExecutor(2) as pool:
         released = threading.Event()
         former = pool.submit(former_holder)
-        released.wait(WAIT)
-        assert not pool.submit(holder).result(WAIT), "the holder's job is still running"
+        released.wait(HANG_SECONDS)
+        assert not pool.submit(holder).result(HANG_SECONDS), "the holder's job is still running"
         for calls in range(20):
             for call in (lock.acquire, *[lock.is_acquired] * (calls % 3), lock.release):
-                assert pool.submit(call).result(WAIT)
+                assert pool.submit(call).result(HANG_SECONDS)
 
 
 def test_on_lost_acts_for_the_holder_of_a_shared_lock(client, other):
@@ -347,13 +348,13 @@ def test_a_task_owns_what_it_acquires_through_wait_for(cluster):
             return lock.is_acquired()
 
         async def successor():
-            await asyncio.wait_for(lock.acquire(), WAIT)
+            await asyncio.wait_for(lock.acquire(), HANG_SECONDS)
             entered.set()
             await done.wait()
             return await asyncio.shield(lock.release())
 
         entered, done = asyncio.Event(), asyncio.Event()
-        await asyncio.wait_for(lock.acquire(), WAIT)
+        await asyncio.wait_for(lock.acquire(), HANG_SECONDS)
         assert not await asyncio.create_task(impatient())
         task = asyncio.create_task(successor())
         await client.delete(lock.key)
@@ -409,12 +410,15 @@ def test_a_join_in_doubt_deletes_neither_its_retry_nor_another_holder_with_its_l
 
 
 def test_a_release_that_has_failed_can_be_repeated(cluster):
-    with Relay(cluster.endpoint(0)) as relay, kvorum.client(relay.address, discover=False, timeout=WAIT) as client:
+    with (
+        Relay(cluster.endpoint(0)) as relay,
+        kvorum.client(relay.address, discover=False, timeout=HANG_SECONDS) as client,
+    ):
         lock = client.lock("repeated")
         assert lock.acquire()
         client.timeout = 0.05
         with relay.outage(), pytest.raises(errors.KvorumError):
             lock.release()
-        client.timeout = WAIT
+        client.timeout = HANG_SECONDS
         lock.release()
         assert not client.get_prefix("repeated/")

@@ -21,9 +21,9 @@ from kvorum.recipes import aio as aio_recipes
 from tests.conftest import environment
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
-from tests.timing import upper_bound
+from tests.timing import HANG_SECONDS, upper_bound
 
-WAIT, TTL = 60.0, 600
+TTL = 600
 
 
 @pytest.fixture(scope="module")
@@ -34,7 +34,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def client(cluster):
-    with kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+    with kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
         yield client
 
 
@@ -46,7 +46,7 @@ def awaited():
     thread.start()
 
     def run(coroutine):
-        return asyncio.run_coroutine_threadsafe(coroutine, loop).result(WAIT)
+        return asyncio.run_coroutine_threadsafe(coroutine, loop).result(HANG_SECONDS)
 
     run.loop = loop
     yield run
@@ -92,7 +92,10 @@ def test_views_and_instances_repair_themselves_after_a_restore_and_raise_in_anot
         shutil.rmtree(cluster.data_dir(0))
         cluster.start(0, settings=settings)
 
-    with Cluster(tmp_path, nodes=1) as cluster, both_clients(awaited, cluster.endpoints, timeout=WAIT) as clients:
+    with (
+        Cluster(tmp_path, nodes=1) as cluster,
+        both_clients(awaited, cluster.endpoints, timeout=HANG_SECONDS) as clients,
+    ):
         client = clients[0]
         views = both_views(awaited, clients, "services/s/")
         client.put("services/s/k", "before")
@@ -107,10 +110,10 @@ def test_views_and_instances_repair_themselves_after_a_restore_and_raise_in_anot
             new.put("services/s/k", "after")
         eventually(lambda: all(dict(view) == {b"k": b"after", b"sync": b"", b"asyncio": b""} for view in views))
         assert not views[0].wait(revision, 0)
-        assert hold.wait_lost(WAIT)
+        assert hold.wait_lost(HANG_SECONDS)
 
         replace(**{"initial-cluster-token": "another"})
-        for wait in (lambda: views[0].wait(revision, WAIT), lambda: awaited(views[1].wait(revision))):
+        for wait in (lambda: views[0].wait(revision, HANG_SECONDS), lambda: awaited(views[1].wait(revision))):
             with pytest.raises(errors.Refused, match="belongs to"):
                 wait()
         for view in views:
@@ -140,7 +143,7 @@ def test_a_copy_of_a_view_has_one_revision(client):
                 number = str(state.revision)
                 writes = [txn.put("copy/a", number), txn.put("copy/b", number), txn.put("copy/x" + number, number)]
                 writes += [txn.delete(b"copy/" + key) for key in state if key.startswith(b"x")]
-                assert self.wait(client.transaction([], writes).responses.revision, WAIT)
+                assert self.wait(client.transaction([], writes).responses.revision, HANG_SECONDS)
                 changing.clear()
             return state
 
@@ -179,13 +182,13 @@ def test_a_participant_enters_again_after_its_key_is_deleted_and_fails_without_i
     lease = client.lease(TTL)
     with ThreadPoolExecutor(1) as thread:
         first, second = DoubleBarrier(client, "double", 2, lease), DoubleBarrier(client, "double", 2, client.lease(TTL))
-        waiting = thread.submit(first.enter, WAIT)
+        waiting = thread.submit(first.enter, HANG_SECONDS)
         client.delete(entered()[0][1].key)
         entered()
-        assert second.enter(WAIT)
+        assert second.enter(HANG_SECONDS)
         assert waiting.result()
         assert [first.leave(0), second.leave(0)] == [False, True]
-        waiting = thread.submit(first.enter, WAIT)
+        waiting = thread.submit(first.enter, HANG_SECONDS)
         entered()
         assert second.leave(0), "the key belongs to the next round"
         client.revoke_lease(lease.id)
@@ -198,7 +201,7 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
     monkeypatch.setattr("kvorum.recipes.steps.with_grace", lambda timeout: timeout + 0.2)
     with (
         Relay(cluster.endpoint(0)) as relay,
-        both_clients(awaited, relay.address, discover=False, timeout=WAIT) as (client, other),
+        both_clients(awaited, relay.address, discover=False, timeout=HANG_SECONDS) as (client, other),
     ):
         lease, other_lease = client.lease(TTL), awaited(other.lease(TTL))
         leader = Election(client, f"led-{silent}")
@@ -224,7 +227,7 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
                 assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
             assert isinstance(attempt.exception(), errors.KvorumError)
             assert time.monotonic() - began < upper_bound(3, busy=True)
-        with client.lock("late").take(WAIT):
+        with client.lock("late").take(HANG_SECONDS):
             eventually(lambda: len(client.get_prefix("late/")) == 1)
 
 
@@ -286,5 +289,5 @@ holds.append(client.lock("exit/lock").take())
 view = kvorum.recipes.View(client, "exit/")
 """
     command = [sys.executable, "-c", program, str(cluster.places[0].port)]
-    ended = subprocess.run(command, capture_output=True, text=True, env=environment(), timeout=WAIT, check=True)
+    ended = subprocess.run(command, capture_output=True, text=True, env=environment(), timeout=HANG_SECONDS, check=True)
     assert (ended.stderr, client.get_prefix("exit/")) == ("", [])

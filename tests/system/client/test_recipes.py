@@ -21,8 +21,7 @@ from kvorum.recipes import (
     NotLeading,
 )
 from tests.system.harness.cluster import Cluster, eventually
-
-WAIT = 60.0
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture(scope="module", params=[1, pytest.param(3, marks=pytest.mark.soak)])
@@ -55,7 +54,7 @@ def together(*works: object) -> None:
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(WAIT * 2)
+        thread.join(HANG_SECONDS)
         assert not thread.is_alive(), "a thread hangs"
     if wrong:
         raise wrong[0]
@@ -118,7 +117,7 @@ def test_a_waiter_whose_lease_ends_does_not_get_the_lock(clients: list[kvorum.Cl
     with Lock(clients[0], "locks/late", ttl=10):
         lease.let_go()
         with pytest.raises(LockLost):
-            Lock(clients[1], "locks/late", lease=lease).acquire(timeout=WAIT)
+            Lock(clients[1], "locks/late", lease=lease).acquire(timeout=HANG_SECONDS)
 
 
 # ---- election
@@ -142,7 +141,7 @@ def test_there_is_one_leader_at_a_time_and_all_observers_see_it(clients: list[kv
         Election(clients[1], "elections/one", ttl=10) as second,
     ):
         assert first.campaign("ada")
-        assert watched.wait(WAIT)
+        assert watched.wait(HANG_SECONDS)
         assert not second.campaign("bob", timeout=0.3)
         leader = second.leader()
         assert leader is not None
@@ -151,7 +150,7 @@ def test_there_is_one_leader_at_a_time_and_all_observers_see_it(clients: list[kv
         winner = threading.Thread(target=second.campaign, args=("bob",))
         winner.start()
         first.resign()
-        winner.join(WAIT)
+        winner.join(HANG_SECONDS)
         assert second.leads
         assert not first.leads
         with pytest.raises(NotLeading):
@@ -160,7 +159,7 @@ def test_there_is_one_leader_at_a_time_and_all_observers_see_it(clients: list[kv
         assert done
         eventually(lambda: b"bob" in seen, what="bob was seen to lead")
         second.proclaim("last")
-        observer.join(WAIT)
+        observer.join(HANG_SECONDS)
     assert seen[0] == b"ada"
     assert seen[-1] == b"last"
     assert Election(clients[0], "elections/one").leader() is None
@@ -171,7 +170,7 @@ def test_the_next_candidate_follows_a_dead_leader(clients: list[kvorum.Client], 
     Election(dying, "elections/dead", ttl=2).campaign("gone")
     dying.close()
     with Election(clients[1], "elections/dead", ttl=10) as election:
-        assert election.campaign("next", timeout=WAIT)
+        assert election.campaign("next", timeout=HANG_SECONDS)
 
 
 # ---- the others
@@ -179,13 +178,15 @@ def test_the_next_candidate_follows_a_dead_leader(clients: list[kvorum.Client], 
 
 def test_a_barrier_lets_all_go_at_once(clients: list[kvorum.Client]) -> None:
     barrier = Barrier(clients[0], "barriers/one")
-    assert barrier.wait(timeout=WAIT), "the barrier is free"
+    assert barrier.wait(timeout=HANG_SECONDS), "the barrier is free"
     assert barrier.hold()
     assert not barrier.hold()
     assert not Barrier(clients[1], "barriers/one").wait(timeout=0.2)
     through: list[bool] = []
     waiters = [
-        threading.Thread(target=lambda client=client: through.append(Barrier(client, "barriers/one").wait(WAIT)))
+        threading.Thread(
+            target=lambda client=client: through.append(Barrier(client, "barriers/one").wait(HANG_SECONDS))
+        )
         for client in clients
     ]
     for waiter in waiters:
@@ -194,7 +195,7 @@ def test_a_barrier_lets_all_go_at_once(clients: list[kvorum.Client]) -> None:
     assert not through
     barrier.release()
     for waiter in waiters:
-        waiter.join(WAIT)
+        waiter.join(HANG_SECONDS)
     assert through == [True] * 3
 
 
@@ -207,11 +208,11 @@ def test_a_double_barrier_begins_and_ends_together(clients: list[kvorum.Client])
             barrier = DoubleBarrier(client, "barriers/two", 3, lease)
             time.sleep(0.1 * number)
             entered.append(number)
-            assert barrier.enter(WAIT)
+            assert barrier.enter(HANG_SECONDS)
             assert len(entered) == 3
             time.sleep(0.1 * number)
             left.append(number)
-            assert barrier.leave(WAIT)
+            assert barrier.leave(HANG_SECONDS)
             assert len(left) == 3
 
     together(*(lambda n=n, client=client: work(n, client) for n, client in enumerate(clients)))

@@ -17,8 +17,7 @@ import kvorum.undo
 from kvorum.recipes import Election, View
 from kvorum.recipes import aio as aio_recipes
 from tests.system.harness.cluster import Cluster
-
-WAIT = 60.0
+from tests.timing import HANG_SECONDS
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +28,7 @@ def cluster(tmp_path_factory):
 
 @pytest.fixture
 def client(cluster):
-    with etcd3.client(cluster.endpoints, timeout=WAIT) as client:
+    with etcd3.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
         yield client
 
 
@@ -39,7 +38,7 @@ def test_keys_values_and_items_of_a_view_are_live_and_each_iteration_has_one_rev
         parts = keys, values, items = view.keys(), view.values(), view.items()
         begun = [iter(part) for part in parts]
         client.delete("live/a")
-        assert view.wait(client.put("live/b", "2").header.revision, WAIT)
+        assert view.wait(client.put("live/b", "2").header.revision, HANG_SECONDS)
         assert [list(part) for part in begun] == [[b"a"], [b"1"], [(b"a", b"1")]]
         assert [list(part) for part in parts] == [[b"b"], [b"2"], [(b"b", b"2")]]
         assert (b"b" in keys, b"2" in values, (b"b", b"2") in items) == (True, True, True)
@@ -47,7 +46,7 @@ def test_keys_values_and_items_of_a_view_are_live_and_each_iteration_has_one_rev
 
 def test_a_view_keeps_its_state_when_a_shutdown_cancels_all_tasks(cluster):
     async def main():
-        async with kvorum.aio.client(cluster.endpoints, timeout=WAIT) as client:
+        async with kvorum.aio.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
             await client.put("shutdown/k", "v")
             async with aio_recipes.View(client, "shutdown/") as view:
                 for task in asyncio.all_tasks() - {asyncio.current_task()}:
@@ -108,7 +107,7 @@ client.close()
 
 
 def test_a_client_made_before_the_monkey_patch_blocks_no_green_thread(cluster):
-    subprocess.run([sys.executable, "-c", PATCHED_LATE, cluster.endpoint(0)], check=True, timeout=WAIT)
+    subprocess.run([sys.executable, "-c", PATCHED_LATE, cluster.endpoint(0)], check=True, timeout=HANG_SECONDS)
 
 
 def test_watches_in_the_style_of_python_etcd3(client):
@@ -127,7 +126,7 @@ def test_watches_in_the_style_of_python_etcd3(client):
     assert [(one.lease, one.prev_lease, one.prev_version) for one in seen] == [(lease.id, 0, 0), (0, lease.id, 1)]
     assert seen[1].prev_key == b"/w/k"
     assert seen[1].prev_create_revision == seen[1].prev_mod_revision == seen[0].mod_revision
-    assert isinstance(responses.get(timeout=WAIT).events[0], etcd3.events.PutEvent)
+    assert isinstance(responses.get(timeout=HANG_SECONDS).events[0], etcd3.events.PutEvent)
     client.cancel_watch(watch_id)
 
 

@@ -79,7 +79,7 @@ def test_a_single_node_acknowledges_and_shows_nothing_before_it_is_on_disk(lone:
             assert not responses._queue.items, "and no watcher is told"  # type: ignore[attr-defined]
         finally:
             lone.heal(0)
-        eventually(lambda: call.done, promised=10.0, what="the answer")
+        eventually(lambda: call.done, timeout=40, what="the answer")
         assert [event.value for event in next(responses).events] == [b"after"]
         cancel()
 
@@ -99,18 +99,18 @@ def test_a_majority_of_disks_must_have_it_and_heartbeats_do_not_wait_for_them(tr
             assert not call.done
             assert client.get("a", serializable=True)[0] == b"before"
             trio.heal(followers[0])
-            eventually(lambda: call.done, promised=5.0, what="the answer of two of three")
+            eventually(lambda: call.done, timeout=20, what="the answer of two of three")
         finally:
             for node in followers:
                 trio.heal(node)
         trio.block(leader, WAL)
         try:
             call = Call(trio.endpoint(followers[0]), "a", "again")
-            eventually(lambda: call.done, promised=5.0, what="the answer")
+            eventually(lambda: call.done, timeout=20, what="the answer")
             assert client.get("a", serializable=True)[0] == b"after", "on the leader itself it is not durable yet"
         finally:
             trio.heal(leader)
-        eventually(lambda: client.get("a", serializable=True)[0] == b"again", promised=5.0, what="shown there, too")
+        eventually(lambda: client.get("a", serializable=True)[0] == b"again", timeout=20, what="shown there, too")
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])

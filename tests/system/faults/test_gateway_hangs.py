@@ -35,7 +35,7 @@ def test_a_watch_process_that_continues_drops_the_streams_that_have_failed_meanw
         finally:
             requests.put(None)
         cluster.resume()
-        eventually(lambda: cluster.metric(0, WATCHERS) == 0, promised=15.0, what="the end of its watchers")
+        eventually(lambda: cluster.metric(0, WATCHERS) == 0, timeout=60, what="the end of its watchers")
         again = watch(iter([create]))
         assert pb.WatchResponse.FromString(next(again)).created
         again.cancel()

@@ -260,7 +260,7 @@ def test_a_paused_apply_process_is_fenced_after_its_successor_has_started(tmp_pa
             with kvorum.client(f"127.0.0.1:{port}", discover=False) as client:
                 revision = retry(lambda: client.put("a", "after", timeout=2.0)).header.revision
                 cluster.resume()
-                eventually(lambda: not alive(old), promised=5.0, what="the end of the old one")
+                eventually(lambda: not alive(old), timeout=20, what="the end of the old one")
                 assert f"was replaced by {1000}" in cluster.log(0)
                 time.sleep(3 * ELECTION_SECONDS)  # time to propose the write again, if that were possible
                 assert client.get("b")[0] is None
@@ -430,7 +430,7 @@ def test_a_node_whose_supervisor_is_killed_leaves_nothing_and_can_start_again_at
             assert cluster.wait(0) == -signal.SIGKILL
             eventually(
                 lambda pids=pids: not any(alive(pid) for pid in pids.values()),
-                promised=3.0,
+                timeout=12,
                 what="the end of the children",
             )
             cluster.start(0)

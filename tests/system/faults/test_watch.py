@@ -56,7 +56,7 @@ class SharedCluster:
             last = expected[-1].kv.mod_revision if expected else 0
             eventually(
                 lambda watcher=watcher, last=last: watcher.revision >= last,
-                promised=COMPLETE_SECONDS,
+                timeout=COMPLETE_SECONDS,
                 what="the last event",
             )
             watcher.stop()
@@ -118,7 +118,7 @@ def test_a_watcher_of_one_node_comes_back_to_it(shared: SharedCluster) -> None:
             cluster.kill(node, process)
             eventually(
                 lambda seen=seen: watcher.revision > seen + 5,
-                promised=20.0,
+                timeout=80,
                 what=f"events after the death of {process}",
             )
             silences.append(time.monotonic() - since)

@@ -115,7 +115,7 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_and_comes_back(network: N
             network.isolate(leader)
             eventually(
                 lambda: cluster.metric(leader, "etcd_server_is_leader") == 0,
-                promised=20.0,
+                timeout=80,
                 what="the end of its leadership",
             )
             with pytest.raises((errors.Unavailable, errors.Ambiguous)):

@@ -16,8 +16,8 @@ from google.protobuf.message import Message
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from tests.support.tls_files import TlsFiles
+from tests.timing import HANG_SECONDS
 
-WAIT = 30.0
 OK = 0, ""
 
 
@@ -37,7 +37,7 @@ class Client:
         shape = next(shape for shape in wire.METHODS.values() if shape.request is type(request))
         call = self.channel.unary_unary(shape.path, type(request).SerializeToString, shape.response.FromString)
         sent = tuple((name.replace("_", "-"), text) for name, text in metadata.items())
-        return call(request, timeout=WAIT, metadata=sent, wait_for_ready=True)
+        return call(request, timeout=HANG_SECONDS, metadata=sent, wait_for_ready=True)
 
     def result(self, request: Message, **metadata: str) -> tuple[int, str]:
         """Code and text."""
@@ -50,7 +50,7 @@ class Client:
     def lock(self, name: bytes) -> tuple[int, str]:
         call = self.channel.unary_unary("/v3lockpb.Lock/Lock", pb.LockRequest.SerializeToString)
         try:
-            call(pb.LockRequest(name=name), timeout=WAIT)
+            call(pb.LockRequest(name=name), timeout=HANG_SECONDS)
         except grpc.RpcError as error:
             return error.code().value[0], error.details()  # type: ignore[attr-defined]
         return OK
@@ -62,13 +62,13 @@ class Client:
         call = self.channel.stream_stream(
             "/etcdserverpb.Watch/Watch", pb.WatchRequest.SerializeToString, pb.WatchResponse.FromString
         )
-        return iter(call(iter(requests.get, None), timeout=WAIT))
+        return iter(call(iter(requests.get, None), timeout=HANG_SECONDS))
 
     def json(self, path: str, request: object, token: str = "") -> tuple[int, Any]:
         """Status and answer of a call in JSON with the same certificate."""
         way = ssl.create_default_context(cafile=self._ca)
         way.load_cert_chain(*self._certificate)
-        connection = HTTPSConnection("127.0.0.1", self.port, timeout=WAIT, context=way)
+        connection = HTTPSConnection("127.0.0.1", self.port, timeout=HANG_SECONDS, context=way)
         try:
             connection.request("POST", f"/v3/{path}", json.dumps(request), {"Authorization": token} if token else {})
             answer = connection.getresponse()

@@ -228,7 +228,7 @@ class Cluster:
 
     def pid(self, node: int, process: str) -> int:
         """The id of a process. Waits until it runs."""
-        return eventually(lambda: self.pids(node)[process], promised=15.0, what=f"{process} of node {node} running")
+        return eventually(lambda: self.pids(node)[process], timeout=60, what=f"{process} of node {node} running")
 
     def kill(self, node: int, process: str) -> int:
         """Kill a process by SIGKILL. Returns its id. Without its supervisor a node ends, and without the fork server
@@ -309,7 +309,7 @@ class Cluster:
                     return node + 1
             return None
 
-        return (eventually(ask, promised=15.0, what="a leader") or 0) - 1
+        return (eventually(ask, timeout=60, what="a leader") or 0) - 1
 
     def request(self, node: int, method: wire.Method, message: Message, timeout: float = 10.0) -> Message:
         """Make one call on a new connection. Raises the node's error, or TimeoutError without an answer."""

@@ -13,13 +13,13 @@ from typing import Any
 from cluster.cli import local
 from tests.support.etcds import etcd
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import HANG_SECONDS
 
-WAIT = 30.0
 ASIDE = {"cluster_id", "member_id", "raft_term", "details"}
 
 
 def get(port: int, path: str) -> tuple[int, bytes]:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
     try:
         connection.request("GET", path)
         answer = connection.getresponse()
@@ -52,7 +52,7 @@ class Asker:
     """A connection for several requests."""
 
     def __init__(self, port: int) -> None:
-        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT)
+        self._connection = http.client.HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)
 
     def post(self, path: str, body: Any) -> tuple[int, str | None, Any]:
         """Status, content type, and the lines of the body without the fields that may differ."""

@@ -8,5 +8,5 @@ STUCK_SECONDS = 10
 """D5: from the moment when peer connections stop forwarding until every member serves again."""
 LEASE_LATE_SECONDS = 3
 """L2: how long after its TTL a lease may still exist under one leader."""
-COMPLETE_SECONDS = 20.0
-"""W7: in a healthy cluster every watch reaches the newest revision within this time."""
+COMPLETE_SECONDS = 80.0
+"""W7: in a healthy cluster every watch reaches the newest revision within this time, also on a busy machine."""

@@ -66,6 +66,6 @@ def expect_flat(cluster: Cluster, operation: Callable[[int], object], count: int
         return not grown
 
     try:
-        eventually(is_flat, promised=10.0)
+        eventually(is_flat, timeout=40)
     except AssertionError:
         raise AssertionError(f"before and after: {grown}") from None

@@ -13,8 +13,7 @@ from pathlib import Path
 from tests.support import etcds
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
-
-WAIT = 30.0
+from tests.timing import HANG_SECONDS
 
 
 def mutual(files: TlsFiles) -> dict[str, str]:
@@ -43,12 +42,14 @@ def etcd(directory: Path, settings: dict[str, str]) -> Iterator[int]:
 
 
 def connect(port: int, way: ssl.SSLContext) -> ssl.SSLSocket:
-    return way.wrap_socket(socket.create_connection(("127.0.0.1", port), timeout=WAIT), server_hostname="127.0.0.1")
+    return way.wrap_socket(
+        socket.create_connection(("127.0.0.1", port), timeout=HANG_SECONDS), server_hostname="127.0.0.1"
+    )
 
 
 def http(port: int, way: ssl.SSLContext, path: str, body: object = None) -> tuple[int, object]:
     """Status and JSON of one request over HTTP/1.1."""
-    connection = HTTPSConnection("127.0.0.1", port, timeout=WAIT, context=way)
+    connection = HTTPSConnection("127.0.0.1", port, timeout=HANG_SECONDS, context=way)
     try:
         connection.request("GET" if body is None else "POST", path, None if body is None else json.dumps(body))
         answer = connection.getresponse()

@@ -65,7 +65,7 @@ def undisturbed(
     for thread in threads:
         thread.start()
     try:
-        eventually(lambda: meter.errors or meter.calls > 2 * len(nodes), promised=10.0, what="normal clients")
+        eventually(lambda: meter.errors or meter.calls > 2 * len(nodes), timeout=40, what="normal clients")
         yield meter
         time.sleep(0.2)
     finally:

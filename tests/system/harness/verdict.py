@@ -143,7 +143,7 @@ class Judge:
         for node in range(1, len(endpoints)):
             assert histories[node] == histories[0], f"nodes 0 and {node} report different histories"
             assert contents[node] == contents[0], f"nodes 0 and {node} differ at revision {last}"
-        eventually(self._settled, promised=20.0, what="agreement on leader, term and applied index")
+        eventually(self._settled, timeout=80, what="agreement on leader, term and applied index")
         kept = {revision: events for revision, events in archive.truth.items() if revision >= self.first}
         return kept | histories[0]
 

@@ -94,7 +94,7 @@ class Trial:
 
     def _await_streams(self) -> None:
         for row, record in self._records.items():
-            eventually(record.has_streams, promised=20.0, what=f"the watch and the lease of {row}")
+            eventually(record.has_streams, timeout=80, what=f"the watch and the lease of {row}")
 
     @contextlib.contextmanager
     def _drivers_running(self):

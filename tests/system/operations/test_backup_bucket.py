@@ -29,8 +29,6 @@ from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.soak
 
-WAIT = 180.0
-
 
 def test_the_archive_has_every_change_after_faults_and_kills(
     tmp_path: Path,
@@ -56,7 +54,7 @@ def test_the_archive_has_every_change_after_faults_and_kills(
                 process.kill()
 
     def metric(name: str) -> float:
-        with urllib.request.urlopen(f"http://{metrics_address}/metrics", timeout=WAIT) as response:
+        with urllib.request.urlopen(f"http://{metrics_address}/metrics", timeout=HANG_SECONDS) as response:
             return float(re.findall(rf"^kvorum_backup_{name} (\S+)$", response.read().decode(), re.M)[0])
 
     def write(count: int) -> None:
@@ -68,7 +66,10 @@ def test_the_archive_has_every_change_after_faults_and_kills(
     def await_metric(name: str, least: float) -> None:
         eventually(lambda: metric(name) >= least, timeout=6 * HANG_SECONDS, what=f"{name} at {least}")
 
-    with Cluster(tmp_path / "cluster", 1) as cluster, kvorum.client(cluster.endpoint(0), timeout=WAIT) as client:
+    with (
+        Cluster(tmp_path / "cluster", 1) as cluster,
+        kvorum.client(cluster.endpoint(0), timeout=HANG_SECONDS) as client,
+    ):
         for number in range(12):
             first = client.put(f"large/{number}", dice.randbytes(1 << 20)).header.revision
         seaweed.hang_on = "partNumber=2"

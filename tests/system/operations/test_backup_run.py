@@ -26,12 +26,15 @@ from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl
 from tests.timing import HANG_SECONDS
 
-WAIT = 60.0
-
 
 def refusal(endpoint: str, archive: Path, *flags: str) -> str:
     done = subprocess.run(
-        command(endpoint, archive, *flags), cwd=ROOT, env=environment(), capture_output=True, text=True, timeout=WAIT
+        command(endpoint, archive, *flags),
+        cwd=ROOT,
+        env=environment(),
+        capture_output=True,
+        text=True,
+        timeout=HANG_SECONDS,
     )
     assert done.returncode == 1, done.stderr
     return done.stderr
@@ -43,7 +46,7 @@ def put(client: kvorum.Client, count: int = 3) -> int:
 
 def await_readiness(port: int, status: int, text: str) -> None:
     def has_it() -> bool | None:
-        with closing(HTTPConnection("127.0.0.1", port, timeout=WAIT)) as connection:
+        with closing(HTTPConnection("127.0.0.1", port, timeout=HANG_SECONDS)) as connection:
             try:
                 connection.request("GET", "/readyz")
             except ConnectionRefusedError:
@@ -102,7 +105,7 @@ def test_an_encrypted_archive_has_every_change_across_a_kill(tmp_path: Path) -> 
             await_backup(archive, missed)
             last = put(client)
             process.send_signal(signal.SIGTERM)
-            assert process.wait(WAIT) == 0
+            assert process.wait(HANG_SECONDS) == 0
         assert "is encrypted: give --age-recipient" in refusal(endpoint, archive)
 
     listed = kvorumctl(endpoint, "backup", "list", str(archive), "-w", "json")
@@ -124,7 +127,7 @@ def test_an_encrypted_archive_has_every_change_across_a_kill(tmp_path: Path) -> 
 @pytest.mark.soak
 def test_the_agent_outlives_its_only_endpoint_and_refuses_other_clusters(tmp_path: Path) -> None:
     archive = tmp_path / "archive"
-    with Cluster(tmp_path / "first") as cluster, kvorum.client(cluster.endpoints, timeout=WAIT) as client:
+    with Cluster(tmp_path / "first") as cluster, kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client:
         leader = cluster.leader()
         with agent(cluster.endpoint(leader), archive):
             await_backup(archive, put(client))
@@ -170,7 +173,7 @@ def test_a_cluster_that_is_restored_elsewhere_continues_the_archive(tmp_path: Pa
     flags = ["--name=node1", f"--data-dir={restored.data_dir(0)}", "--to-revision=5"]
     flags += [f"--initial-cluster=node1={url}", f"--initial-advertise-peer-urls={url}"]
     restore = [sys.executable, "-m", "cluster.cli.main", "snapshot", "restore", str(archive), *flags]
-    subprocess.run(restore, cwd=ROOT, env=environment(), check=True, timeout=WAIT)
+    subprocess.run(restore, cwd=ROOT, env=environment(), check=True, timeout=HANG_SECONDS)
     with restored, kvorum.client(restored.endpoint(0)) as client, agent(restored.endpoint(0), archive):
         await_backup(archive, put(client), generation=2)
     old, new = Archive(open_store(str(archive))).catalogue().chains

@@ -44,7 +44,7 @@ def test_a_failed_stream_and_an_open_read(tmp_path: Path) -> None:
             with pytest.raises(grpc.RpcError):
                 next(channel.stream_stream(f"/etcdserverpb.{method}")(iter([b"\xff\xff"]), timeout=30))
             series = f'etcd_network_server_stream_failures_total{{API="{api}",Type="receive"}}'
-            eventually(lambda series=series: cluster.metric(0, series) == 1, promised=10, what=series)
+            eventually(lambda series=series: cluster.metric(0, series) == 1, timeout=40, what=series)
         with kvorum.client(cluster.endpoints, timeout=60.0) as client:
             for number in range(30):
                 client.put(f"{number}", bytes(1 << 20))
@@ -52,7 +52,7 @@ def test_a_failed_stream_and_an_open_read(tmp_path: Path) -> None:
         next(unread)
         eventually(lambda: cluster.metric(0, READS) == 1, what="an open read")
         unread.cancel()
-        eventually(lambda: cluster.metric(0, READS) == 0, promised=10, what="its end")
+        eventually(lambda: cluster.metric(0, READS) == 0, timeout=40, what="its end")
 
 
 def test_the_number_of_keys_after_a_restart_and_a_large_deletion(tmp_path: Path) -> None:

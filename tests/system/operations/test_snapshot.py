@@ -36,8 +36,8 @@ from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
 from tests.system.harness.disk import fill, small_disk
 from tests.system.harness.restoring import pairs, restored
 from tests.system.harness.undisturbed import rss_bytes
+from tests.timing import HANG_SECONDS
 
-WAIT = 60.0
 SHORT_ELECTION_MS = 250
 INTERRUPTED = 5
 """etcdctl's exit code."""
@@ -46,7 +46,7 @@ SLOW = "export.piece:sleep(20)"
 
 def save(cluster: Cluster, target: Path, node: int = 0) -> subprocess.CompletedProcess[str]:
     with saving(cluster, target, node) as process:
-        out, reported = process.communicate(timeout=WAIT)
+        out, reported = process.communicate(timeout=HANG_SECONDS)
     return subprocess.CompletedProcess(process.args, process.returncode, out, reported)
 
 
@@ -64,7 +64,7 @@ def saving(cluster: Cluster, target: Path, node: int = 0) -> Iterator[subprocess
 
 def status(tool: str, snapshot: Path) -> dict[str, int]:
     command = [binary(tool), "snapshot", "status", snapshot, "-w", "json"]
-    received = subprocess.run(command, capture_output=True, check=True, timeout=WAIT, env=environment())
+    received = subprocess.run(command, capture_output=True, check=True, timeout=HANG_SECONDS, env=environment())
     found: dict[str, int] = json.loads(received.stdout)
     return found
 
@@ -200,7 +200,7 @@ def test_a_snapshot_taken_during_writes_is_the_history_up_to_a_revision(
 def by_json(endpoint: str) -> Iterator[pb.SnapshotResponse]:
     """The messages as they arrive. It reads only on demand."""
     host, _, port = endpoint.rpartition(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=WAIT)
+    connection = http.client.HTTPConnection(host, int(port), timeout=HANG_SECONDS)
     try:
         connection.request("POST", "/v3/maintenance/snapshot", "{}")
         for line in connection.getresponse():
@@ -218,7 +218,7 @@ def by_grpc(endpoint: str) -> Iterator[pb.SnapshotResponse]:
             request_serializer=pb.SnapshotRequest.SerializeToString,
             response_deserializer=pb.SnapshotResponse.FromString,
         )
-        yield from call(pb.SnapshotRequest(), timeout=WAIT)
+        yield from call(pb.SnapshotRequest(), timeout=HANG_SECONDS)
 
 
 @pytest.fixture(scope="module")
@@ -269,7 +269,7 @@ def test_a_stalled_snapshot_waits_and_delays_no_other_client(
 def lines(endpoint: str) -> list[dict[str, Any]]:
     """The messages of a snapshot over JSON."""
     host, _, port = endpoint.rpartition(":")
-    connection = http.client.HTTPConnection(host, int(port), timeout=WAIT)
+    connection = http.client.HTTPConnection(host, int(port), timeout=HANG_SECONDS)
     connection.request("POST", "/v3/maintenance/snapshot", "{}")
     answer = connection.getresponse()
     assert (answer.status, answer.headers["Content-Type"]) == (200, "application/json")
@@ -342,7 +342,7 @@ def test_a_failed_client_ends_its_snapshot(slow: Cluster) -> None:
     with kvorum.client(slow.endpoints, timeout=30) as client:
         with pytest.raises(OSError, match="full"):
             client.snapshot(Full())
-        eventually(lambda: not exports(slow), promised=5.0, what="the end of the export")
+        eventually(lambda: not exports(slow), timeout=20, what="the end of the export")
 
 
 def test_the_export_ends_when_its_client_disconnects(slow: Cluster, tmp_path: Path) -> None:
@@ -358,7 +358,7 @@ def test_three_at_once_are_served(slow: Cluster, tmp_path: Path) -> None:
         clients = [stack.enter_context(saving(slow, tmp_path / f"{number}.db")) for number in range(3)]
         eventually(lambda: len(exports(slow)) == 3, what="all exports")
         for process in clients:
-            _, reported = process.communicate(timeout=WAIT)
+            _, reported = process.communicate(timeout=HANG_SECONDS)
             assert process.returncode == 0, reported
     revision = etcdctl_json(slow.gateway(0), "get", "any")["header"]["revision"]
     assert {status("etcdutl", tmp_path / f"{number}.db")["revision"] for number in range(3)} == {revision}
@@ -386,7 +386,7 @@ def test_only_its_client_gets_an_error_when_an_export_dies(slow: Cluster, tmp_pa
         victim = eventually(lambda: exports(slow), what="an export")[0]
         eventually(lambda: len(exports(slow)) == 2, what="two exports")
         os.kill(victim, signal.SIGKILL)
-        received = [(process.communicate(timeout=WAIT)[1], process.returncode) for process in (dies, lives)]
+        received = [(process.communicate(timeout=HANG_SECONDS)[1], process.returncode) for process in (dies, lives)]
     assert sorted(code for _, code in received) == [0, INTERRUPTED]
     (reported,) = (reported for reported, code in received if code)
     assert "the snapshot has broken off" in reported
@@ -414,7 +414,7 @@ def test_a_dead_process_leaves_no_files_and_the_next_snapshot_is_complete(
         eventually(lambda: part.exists() and part.stat().st_size, what="a first piece")
         (export,) = exports(slow)
         slow.kill(0, process)
-        _, reported = client.communicate(timeout=WAIT)
+        _, reported = client.communicate(timeout=HANG_SECONDS)
         assert client.returncode == INTERRUPTED, reported
     eventually(lambda: not alive(export), what="the end of the export")
     assert not (tmp_path / "snapshot.db").exists()

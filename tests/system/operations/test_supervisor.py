@@ -200,7 +200,7 @@ def test_when_the_supervisor_is_killed_its_children_die_with_it(node: Node) -> N
     pids = node.pids()
     os.kill(pids["raft"], signal.SIGSTOP)
     os.kill(pids["supervisor"], signal.SIGKILL)
-    eventually(lambda: not any(alive(pid) for pid in pids.values()), promised=3)
+    eventually(lambda: not any(alive(pid) for pid in pids.values()), timeout=12)
     node.wait()
     node.start()
     assert len(os.listdir(node.runtime)) == 1, "the run directory of the dead is cleaned up"
@@ -402,7 +402,7 @@ def test_a_node_restarts_and_stops_although_signals_were_blocked(node: Node) -> 
     node.start()
     assert node.process
     os.kill(json.loads((node.data / "pids.json").read_text())["forkserver"], signal.SIGKILL)
-    eventually(lambda: all(len(node.lives(name)) == 2 for name in CHILDREN), promised=20)
+    eventually(lambda: all(len(node.lives(name)) == 2 for name in CHILDREN), timeout=80)
     node.process.terminate()
     assert node.wait(20 * slowness())[0] == 0
     assert [node.lives(name)[-1][0] for name in CHILDREN] == ["stopped"] * len(CHILDREN)

@@ -89,5 +89,5 @@ def test_an_idle_cluster_changes_its_format_with_the_last_member(tmp_path: Path)
         cluster.source = ROOT
         assert format_on_disk() == 6
         cluster.start(0)
-        eventually(lambda: format_on_disk() == 7, promised=20)  # before the flush that is due after 30 s
+        eventually(lambda: format_on_disk() == 7, timeout=25)  # before the flush that is due after 30 s
         assert compressed(cluster, 0) == {True}

@@ -115,7 +115,7 @@ def test_silent_connections_are_closed(cluster: Cluster) -> None:
         for name, pid in pids.items():
             eventually(
                 lambda name=name, pid=pid: descriptors(pid) <= before[name] + 10,
-                promised=10.0,
+                timeout=40,
                 what="the descriptors back",
             )
 
@@ -490,7 +490,7 @@ def test_invalid_frames_at_the_peer_port_never_reach_the_core(trio: Cluster) -> 
             stranger.send_multipart([peer_frame(cluster_id, peer, here, beat), b"", b""])
             stranger.close()
         count = 2 * (len(frames) + 3)
-        eventually(lambda: malformed(trio) >= before + count, promised=10.0, what=f"{count} frames dropped")
+        eventually(lambda: malformed(trio) >= before + count, timeout=40, what=f"{count} frames dropped")
     assert int(trio.metric(0, "kvorum_raft_term")) == term, "no frame was believed"
 
 
@@ -511,13 +511,13 @@ def test_another_program_cannot_replace_a_member(trio: Cluster) -> None:
             forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer')}")
             wanted = malformed(trio) + 1
             forger.send(peer_frame(cluster_id, members[1], here, b"\xff" * 50))
-            eventually(lambda wanted=wanted: malformed(trio) >= wanted, promised=5.0, what="a frame dropped")
+            eventually(lambda wanted=wanted: malformed(trio) >= wanted, timeout=20, what="a frame dropped")
             forger.close()
         for _ in range(2):  # no member is cut off: it can follow either of the others
             leader = trio.leader()
             target = members[(leader + 1) % 3]
             trio.request(leader, Method.MOVE_LEADER, pb.MoveLeaderRequest(targetID=target))
-            eventually(lambda leader=leader: trio.leader() == (leader + 1) % 3, promised=5.0, what="the next leader")
+            eventually(lambda leader=leader: trio.leader() == (leader + 1) % 3, timeout=20, what="the next leader")
 
 
 def test_an_implausible_heartbeat_is_dropped(trio: Cluster) -> None:
@@ -540,7 +540,7 @@ def test_an_implausible_heartbeat_is_dropped(trio: Cluster) -> None:
         forger.connect(f"tcp://127.0.0.1:{port(trio, 'peer', node)}")
         for lie in lies:
             forger.send(peer_frame(cluster_id, lie.sender, here, raft.encode(lie)[0]))
-        eventually(lambda: trio.metric(node, dropped) >= before + len(lies), promised=10.0, what="all of them dropped")
+        eventually(lambda: trio.metric(node, dropped) >= before + len(lies), timeout=40, what="all of them dropped")
         forger.close()
     assert (trio.leader(), trio.pid(node, "raft")) == (leader, process)
     assert int(trio.metric(node, "kvorum_raft_term")) == term

@@ -22,8 +22,8 @@ from tests.conftest import PortBlock, environment
 from tests.support.etcds import binary, etcd
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
-from tests.system.harness.tls import WAIT, connect, http, mutual
-from tests.timing import upper_bound
+from tests.system.harness.tls import connect, http, mutual
+from tests.timing import HANG_SECONDS, upper_bound
 
 HEALTHY = (200, {"health": "true", "reason": ""})
 
@@ -74,7 +74,7 @@ def certified(files: TlsFiles, name: str = "127.0.0.1") -> ssl.SSLContext:
 
 
 def plainly(port: int, path: str) -> int:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=WAIT) as answer:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=HANG_SECONDS) as answer:
         status: int = answer.status
         return status
 
@@ -102,7 +102,7 @@ def test_clients_need_a_certificate_of_the_ca(place: Place, tmp_path: Path) -> N
 
 
 def test_plain_text_gets_nothing(place: Place) -> None:
-    with socket.create_connection(("127.0.0.1", place.tls), timeout=WAIT) as plain:
+    with socket.create_connection(("127.0.0.1", place.tls), timeout=HANG_SECONDS) as plain:
         plain.sendall(b"GET /health HTTP/1.0\r\n\r\n")
         result = b""
         try:
@@ -131,14 +131,16 @@ def test_https_without_a_certificate_is_refused(tmp_path: Path, ports: PortBlock
     words = [f"--data-dir={tmp_path / 'd'}", f"--listen-metrics-urls=https://127.0.0.1:{ports.base}"]
     words += [f"--listen-client-urls=http://127.0.0.1:{ports.base + 1}"]
     command = [sys.executable, "-m", "cluster.cli.main", "node", *words]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT, env=environment())
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS, env=environment())
     assert done.returncode == Exit.USAGE
     needed = "kvorum: --cert-file and --key-file, or --auto-tls, are needed for https in --listen-metrics-urls\n"
     assert done.stderr == needed
     peer = f"http://127.0.0.1:{ports.base + 2}"
     words += [f"--advertise-client-urls=http://127.0.0.1:{ports.base + 1}", f"--initial-cluster=default={peer}"]
     words += [f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"]
-    done = subprocess.run([binary("etcd"), *words], capture_output=True, text=True, timeout=WAIT, env=environment())
+    done = subprocess.run(
+        [binary("etcd"), *words], capture_output=True, text=True, timeout=HANG_SECONDS, env=environment()
+    )
     assert done.returncode == 1
     assert "KeyFile and CertFile are not presented" in done.stderr
 

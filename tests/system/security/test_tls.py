@@ -24,7 +24,8 @@ from tests.support.children import Child
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster, eventually
 from tests.system.harness.commands import etcdctl, etcdctl_command, etcdctl_json
-from tests.system.harness.tls import WAIT, connect, etcd, http, kvorum, mutual
+from tests.system.harness.tls import connect, etcd, http, kvorum, mutual
+from tests.timing import HANG_SECONDS
 
 
 class Place(NamedTuple):
@@ -120,7 +121,7 @@ def test_json(place: Place) -> None:
     more = ["-d", '{"key":"anM="}', "-w", "\n%{http_version} %{http_code}", "--http2", "-sS"]
     url = f"https://127.0.0.1:{place.port}/v3/kv/range"
     reported = subprocess.run(
-        [skips.program("curl"), *files, *more, url], capture_output=True, text=True, timeout=WAIT, check=True
+        [skips.program("curl"), *files, *more, url], capture_output=True, text=True, timeout=HANG_SECONDS, check=True
     )
     body, _, last = reported.stdout.strip().rpartition("\n")
     assert (json.loads(body)["kvs"][0]["value"], last) == ("b24=", "2 200")
@@ -176,7 +177,7 @@ def test_json_needs_a_certificate_too(place: Place) -> None:
 
 
 def test_plain_text_gets_nothing(place: Place) -> None:
-    with socket.create_connection(("127.0.0.1", place.port), timeout=WAIT) as plain:
+    with socket.create_connection(("127.0.0.1", place.port), timeout=HANG_SECONDS) as plain:
         plain.sendall(b"GET /version HTTP/1.0\r\n\r\n")
         reported = b""
         try:
@@ -278,6 +279,6 @@ def test_a_flag_alone_means_true(tmp_path: Path) -> None:
     words += ["--cert-file=/c", "--key-file=/k"]
     command = [sys.executable, "-m", "cluster.cli.main", "node", *words]
     without_cas = environment(SSL_CERT_FILE=str(tmp_path / "missing"))
-    done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT, env=without_cas)
+    done = subprocess.run(command, capture_output=True, text=True, timeout=HANG_SECONDS, env=without_cas)
     assert done.returncode == Exit.USAGE
     assert done.stderr.startswith("kvorum: --client-cert-auth needs --trusted-ca-file: the system has no file of CAs")
