@@ -154,8 +154,8 @@ def test_a_value_that_takes_long_on_a_slow_link_ends_no_connection(cluster: Rela
     inactive_times = _inactive_times(cluster, leader)
     for relay in cluster.relays.values():
         relay.bytes_per_second = 32_000
-    with kvorum.client([cluster.endpoint(leader)], discover=False, timeout=HANG_SECONDS) as client:
-        with suppress(*NO_ANSWER):
+    with kvorum.client([cluster.endpoint(leader)], discover=False, timeout=30) as client:
+        with suppress(*NO_ANSWER):  # the transfer outlasts the member's timeout, so the client retries until its own
             client.put("large", os.urandom(400_000))
         eventually(lambda: client.get("large", serializable=True)[0], what="the large value")
     assert [relay.accepted for relay in cluster.relays.values()] == accepted
