@@ -70,10 +70,12 @@ class HealthChecks:
     """Publishes the results of health checks in the run directory, or nowhere if `run_dir` is "".
 
     gateways: the names of the node's gateway processes.
+    tick_seconds: the heartbeat interval. An idle process runs only that often.
     """
 
-    def __init__(self, run_dir: str, gateways: Sequence[str]) -> None:
+    def __init__(self, run_dir: str, gateways: Sequence[str], tick_seconds: float) -> None:
         self._run_dir = run_dir
+        self._hang_seconds = max(HANG_SECONDS, 3 * tick_seconds)
         self._port_owners: dict[str, MetricSet] = {"watch": WatchMetrics()}
         self._port_owners.update({name: GatewayMetrics(name) for name in gateways})
 
@@ -113,7 +115,7 @@ class HealthChecks:
         return bool(self._apply.value(path, "kvorum_member_waiting"))
 
     def does_apply_hang(self) -> bool:
-        return 0 < self._apply_turned_at() < time.time() - HANG_SECONDS
+        return 0 < self._apply_turned_at() < time.time() - self._hang_seconds
 
     def is_apply_down(self) -> bool:
         """Whether apply keeps crashing, and does not run now."""

@@ -141,7 +141,7 @@ class Supervisor:
         os.mkdir(metrics_directory(run_dir.path), 0o700)
         self._node_json = os.path.join(run_dir.path, "node.json")
         self.config.save(self._node_json)
-        self._checks = HealthChecks(run_dir.path, self.config.gateways)
+        self._checks = HealthChecks(run_dir.path, self.config.gateways, self.config.heartbeat_ms / 1000)
         self._crash_loops: list[str] = []
         run_dir.missing()
 

@@ -52,8 +52,8 @@ class ClientPages:
     ) -> None:
         self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path, on_refusal)
         self._cluster_version, self._run_dir = cluster_version, os.path.dirname(metrics_path)
-        self._checks = HealthChecks(self._run_dir, gateways)
-        self._ticks_max = max(1, int(pages.CHECK_SECONDS_MAX / tick_seconds))
+        self._checks = HealthChecks(self._run_dir, gateways, tick_seconds)
+        self._ticks_max = max(2, int(pages.CHECK_SECONDS_MAX / tick_seconds))  # the first tick may come at once
         self._ticks = 0
         self._calls: dict[int, tuple[_Request, Callable[[str], Any]]] = {}  # pending calls, with error handlers
         self._last_call = 0

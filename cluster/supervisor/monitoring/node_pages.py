@@ -37,7 +37,7 @@ class NodePages:
         self, config: NodeConfig, pids: Callable[[], Mapping[str, int]], restarts: Callable[[], Mapping[str, int]]
     ) -> None:
         self._config, self._pids, self._restarts = config, pids, restarts
-        self._checks = HealthChecks(config.run_dir, config.gateways)
+        self._checks = HealthChecks(config.run_dir, config.gateways, config.heartbeat_ms / 1000)
         self._lock = threading.Lock()
         self._metrics: Any = None
         self._caller: Any = None

@@ -35,6 +35,7 @@ def scrape(run_dir: Path) -> str:
         quota_backend_bytes=1 << 30,
         corrupt_check_seconds=0,
         initial_corrupt_check=True,
+        peer_source="",
         listen_metrics=(),
     )
     return NodeMetrics(config, lambda: {"supervisor": os.getpid()}, dict).text().decode()
@@ -90,7 +91,7 @@ def test_labelled_series_appear_after_their_first_use(run_dir: Path) -> None:
 
 def test_health_checks_of_all_processes_are_counted_together(run_dir: Path) -> None:
     for failure in ("", "", "timed out"):
-        steps = pages.page("GET", "/livez/serializable_read", health_checks.HealthChecks(str(run_dir), ()))
+        steps = pages.page("GET", "/livez/serializable_read", health_checks.HealthChecks(str(run_dir), (), 0.1))
         next(steps)
         with pytest.raises(StopIteration):
             steps.send(failure)
