@@ -12,6 +12,7 @@ from cluster.ipc.message_types import (
     DurableIndex,
     Fetch,
     Install,
+    PeerReconnected,
     SnapshotNeeded,
     SnapshotOffer,
     SnapshotReady,
@@ -52,6 +53,22 @@ def test_a_leader_says_where_a_member_that_needs_a_snapshot_gets_it() -> None:
     assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, 3)]
     harness.turn(SnapshotOffer(session, 2, 5, b"there"))
     assert harness.aside == [("snapshot", 2, 5, b"there")]
+
+
+@pytest.mark.parametrize(("reconnected", "offers"), [(2, 1), (3, 0)])
+def test_an_offer_is_repeated_once_on_a_new_connection_to_its_member(reconnected: int, offers: int) -> None:
+    harness = RaftdHarness(terms=(1,) * 9, hard_state=HardState(1, 0, 9))
+    harness.make_leader()
+    harness.core.log.release(5)
+    term = harness.core.term
+    for index in (9, 5):  # member 2 has nothing
+        harness.turn(peer.Message(MessageType.APPEND_REPLY, 1, 2, term, index=index, reject=True))
+    (wanted,) = harness.sent_to_apply(SnapshotWanted)
+    harness.turn(PeerReconnected(reconnected))
+    for _ in range(2):
+        harness.turn(peer.Message(MessageType.HEARTBEAT_REPLY, 1, 2, term))
+        harness.turn(peer.Message(MessageType.APPEND_REPLY, 1, 2, term, index=5, reject=True))
+    assert harness.sent_to_apply(SnapshotWanted) == [wanted] * offers
 
 
 def test_a_snapshot_replaces_the_store_only_when_the_log_begins_behind_it_durably() -> None:
