@@ -88,7 +88,7 @@ class Dealer(NamedTuple):
     ttl_ms: ask the peer to end the connection if nothing arrives there for this time. The owner must poll more often.
     notify_open: `Poller.wait` reports once that a connection has opened.
     round_trip_ms: extends the time limits of a connection for a slow link.
-    source_address: the IP address to connect from; with "", the kernel chooses it.
+    source_address: the IP address to connect from. If it is "" or unusable, the kernel chooses one.
     """
 
     host: str

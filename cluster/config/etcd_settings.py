@@ -60,7 +60,7 @@ SUPPORTED: tuple[Setting, ...] = (
         "set-member-local-addr",
         "false",
         "BOOL",
-        "connect to peers from the IP address in --initial-advertise-peer-urls, which this host must have; of several "
+        "connect to peers from the IP address in --initial-advertise-peer-urls, while this host has it; of several "
         "URLs, the first in alphabetical order counts, without host names and loopback addresses; the same as "
         "--feature-gates SetMemberLocalAddr=true",
         boolean=True,

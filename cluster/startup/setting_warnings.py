@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 
 from cluster.config import exposure, listeners
@@ -23,6 +24,22 @@ def find(config: NodeConfig) -> Iterator[str]:
             "the other members send to this one WITHOUT encryption, because --listen-peer-urls has http://; "
             "change it to https:// to use the configured certificate"
         )
+    if config.peer_source and (reason := _bind_failure(config.peer_source)):
+        yield (
+            f"SetMemberLocalAddr has no effect while this host cannot use {config.peer_source} ({reason}); "
+            "add the address to the host, or set the feature gate SetMemberLocalAddr=false"
+        )
     yield from exposure.warnings(config)
     limit = memory_limit.fit(config)
     yield from filter(None, (memory_limit.shortage(limit), disk_sizes(config.data_dir).shortage()))
+
+
+def _bind_failure(address: str) -> str:
+    """Why a socket cannot have this IP address; "" if it can."""
+    try:
+        family, kind, _, _, local = socket.getaddrinfo(address, 0, type=socket.SOCK_STREAM)[0]
+        with socket.socket(family, kind) as probe:
+            probe.bind(local)
+    except OSError as error:
+        return error.strerror or str(error)
+    return ""

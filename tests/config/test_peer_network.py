@@ -10,8 +10,12 @@ from cluster.config import etcd_settings
 from cluster.config.node import resolve
 from cluster.config.peer_network import PeerNetwork, source_address
 from cluster.ipc import sockets
+from cluster.runtime import memory_limit
+from cluster.startup import setting_warnings
 from native.poller import Poller
-from tests.timing import HANG_SECONDS, eventually
+from tests.timing import HANG_SECONDS
+
+ABSENT = "203.0.113.77"
 
 
 @pytest.mark.parametrize(
@@ -45,20 +49,28 @@ def test_the_gate_enables_the_source_address(gates: str, expected: str) -> None:
 
 
 @pytest.mark.parametrize("scheme", ["tcp", "tls"])
-def test_a_connection_comes_from_the_source_address_or_fails(scheme: str) -> None:
+@pytest.mark.parametrize(
+    ("source", "expected"), [("127.0.0.9", "127.0.0.9"), (ABSENT, "127.0.0.1"), ("::1", "127.0.0.1")]
+)
+def test_a_connection_comes_from_the_source_address_if_possible(scheme: str, source: str, expected: str) -> None:
     poller = Poller()
     tls = resolve({}).peer_tls
     with socket.create_server(("127.0.0.1", 0)) as server:
         server.settimeout(HANG_SECONDS)
         url = f"{scheme}://127.0.0.1:{server.getsockname()[1]}"
-        unusable = poller.add(sockets.peer_dealer(url, tls, PeerNetwork("::1")))
-        assert "from the source address ::1" in eventually(lambda: poller.refusal(unusable))
-        usable = poller.add(sockets.peer_dealer(url, tls, PeerNetwork("127.0.0.9")))
+        dealer = poller.add(sockets.peer_dealer(url, tls, PeerNetwork(source)))
         connection, (address, _) = server.accept()
         connection.close()
-        poller.remove(unusable)
-        poller.remove(usable)
-    assert address == "127.0.0.9"
+        poller.remove(dealer)
+    assert address == expected
+
+
+@pytest.mark.parametrize("source", ["", "127.0.0.9", ABSENT])
+def test_an_absent_source_address_causes_a_warning(source: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(memory_limit, "fit", lambda config: None)  # it would resize this process
+    monkeypatch.setattr(memory_limit, "shortage", lambda limit: "")
+    warnings = setting_warnings.find(resolve({})._replace(peer_source=source))
+    assert any("SetMemberLocalAddr=false" in warning for warning in warnings) == (source == ABSENT)
 
 
 @pytest.mark.parametrize(("heartbeat_ms", "election_ms"), [(1, 5), (100, 1000), (100, 50_000), (10_000, 50_000)])

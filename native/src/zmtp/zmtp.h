@@ -74,7 +74,7 @@ struct zmtp *zmtp_router(const struct zmtp_limits *limits);
 int zmtp_listen(struct zmtp *z, int fd);
 
 /* Create a DEALER, which connects to a host and a port, or to a path if `port` is NULL, and reconnects when the
- * connection is lost. `source` is the IP address that it connects from; NULL: any. NULL with errno. */
+ * connection is lost. `source` is the IP address that it connects from, if possible; NULL: any. NULL with errno. */
 struct zmtp *zmtp_dealer(const struct zmtp_limits *limits, const char *host, const char *port, const char *source);
 void zmtp_free(struct zmtp *z);
 

@@ -86,16 +86,17 @@ static int await_connect(const struct dial *d, int fd) {
     return getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &size) ? errno : error;
 }
 
-/* Bind the socket to the source address, if there is one. Returns 0 or an errno. */
+/* Bind the socket to the source address, if there is one. While the host lacks it, or if it is of another family, the
+ * kernel chooses: a peer may accept that connection too. Returns 0 or an errno. */
 static int bind_source(const struct dial *d, int fd, int family) {
     if (!d->source) return 0;
     struct addrinfo wish = {.ai_flags = AI_NUMERICHOST, .ai_family = family, .ai_socktype = SOCK_STREAM}, *found = NULL;
-    if (getaddrinfo(d->source, NULL, &wish, &found)) return EAFNOSUPPORT;
+    if (getaddrinfo(d->source, NULL, &wish, &found)) return 0;
     int yes = 1; /* connect() chooses the port, as it does without a source address */
     setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes);
     int error = bind(fd, found->ai_addr, found->ai_addrlen) ? errno : 0;
     freeaddrinfo(found);
-    return error;
+    return error == EADDRNOTAVAIL ? 0 : error;
 }
 
 /* Returns a connected socket, or -1 with errno. */
@@ -156,7 +157,7 @@ static int attempt(struct dial *d, char failure[FAILURE_BYTES]) {
     }
     freeaddrinfo(found);
     size_t used = strlen(failure);
-    if (fd < 0 && d->source) snprintf(failure + used, FAILURE_BYTES - used, " (from the source address %.64s)", d->source);
+    if (fd < 0 && d->source) snprintf(failure + used, FAILURE_BYTES - used, " (preferred source address %.64s)", d->source);
     if (fd < 0 && closed) count_closed_port(d);
     return fd;
 }
