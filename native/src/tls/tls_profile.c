@@ -91,8 +91,7 @@ static int check_form(X509 *certificate) {
 
 static int check_extensions(const X509 *certificate) {
     for (int i = 0; i < X509_get_ext_count(certificate); i++) {
-        X509_EXTENSION *extension = X509_get_ext(certificate, i);
-        switch (OBJ_obj2nid(X509_EXTENSION_get_object(extension))) {
+        switch (OBJ_obj2nid(X509_EXTENSION_get_object(X509_get_ext(certificate, i)))) {
         case NID_policy_constraints:
         case NID_policy_mappings:
             return TLS_ERR_POLICY;
@@ -106,7 +105,8 @@ static int check_extensions(const X509 *certificate) {
         case NID_subject_alt_name:
             break;
         default:
-            if (X509_EXTENSION_get_critical(extension)) return X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION;
+            if (X509_EXTENSION_get_critical(X509_get_ext(certificate, i)))
+                return X509_V_ERR_UNHANDLED_CRITICAL_EXTENSION;
         }
     }
     return X509_V_OK;
