@@ -93,7 +93,7 @@ def extend_self_signed(pair: Pair, *, now: float, days: int) -> bytes:
     """The same self-signed certificate with a new end. Its beginning does not move forward, so it is also valid if
     `now` is wrongly in the future. Raises CertificateError."""
     old, key = reading.certificates(pair.certificate)[0], _key(pair.key)
-    if old.issuer != old.subject:
+    if not old.is_self_signed():
         raise CertificateError(f"it was issued by {old.issuer}")
     builder = (
         x509.CertificateBuilder(extensions=list(old.parsed.extensions))
@@ -153,7 +153,7 @@ def _issue(
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=not list(subject))
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-    intermediates = b"".join(one.pem for one in above if one.subject != one.issuer)
+    intermediates = b"".join(one.pem for one in above if not one.is_self_signed())
     return _sign(builder, ca_key) + intermediates
 
 

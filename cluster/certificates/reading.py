@@ -18,7 +18,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
-from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, SignatureAlgorithmOID
 
 RENEWAL_SHARE = 1 / 3
 """Renewal is due when less than this share of a certificate's lifetime is left."""
@@ -28,6 +28,12 @@ PATHS_MAX = 100
 BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----", re.DOTALL)
 _KEY = re.compile(rb"-----BEGIN ([A-Z0-9 ]*)PRIVATE KEY-----(.*?)-----END", re.DOTALL)
 _HOST_NAME = re.compile(r"(\*\.)?[a-z0-9_][a-z0-9_-]{0,62}(\.[a-z0-9_][a-z0-9_-]{0,62})*")
+_ONLY_FOR_ROOTS = (
+    SignatureAlgorithmOID.RSA_WITH_MD5,
+    SignatureAlgorithmOID.RSA_WITH_SHA1,
+    SignatureAlgorithmOID.ECDSA_WITH_SHA1,
+)
+"""`cryptography` does not verify these signatures, and members accept them only in a trust anchor."""
 E = TypeVar("E", bound=x509.ExtensionType)
 
 
@@ -56,6 +62,12 @@ class Certificate:
         except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
             return False
         return True
+
+    def is_self_signed(self) -> bool:
+        """A certificate may also just be named like its CA."""
+        if self.parsed.signature_algorithm_oid in _ONLY_FOR_ROOTS:
+            return self.subject == self.issuer
+        return self.signed(self)
 
     def has_key(self, key: PrivateKeyTypes) -> bool:
         return key.public_key() == self.parsed.public_key()

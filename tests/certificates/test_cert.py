@@ -11,6 +11,7 @@ from cluster.certificates import issuing, reading
 from cluster.certificates.issuing import DAY
 from cluster.certificates.reading import CertificateError
 from cluster.cli.main import _parser
+from tests.native.tls_chains import GUIDE, situations
 from tests.timing import HANG_SECONDS
 
 PARSER = _parser()
@@ -123,6 +124,27 @@ def test_an_intermediate_ca_of_openssl_with_the_file_names_of_cfssl(key):
     assert openssl("verify -CAfile ca/old.pem -untrusted leaf.pem leaf.pem")
     assert first("leaf.pem").ends == first("middle.pem").ends
     assert reading.anchor(Path("leaf.pem").read_bytes(), first("ca/old.pem").pem) == first("ca/old.pem")
+
+
+def test_a_chain_has_an_intermediate_that_is_named_like_its_root():
+    chain = situations()["intermediate"][GUIDE]
+    middle = chain.presented[1]
+    ca = issuing.Pair(middle.pem + chain.ca, middle.key_pem())
+    made = issuing.issue(ca, "ada", now=time.time()).certificate
+    assert [one.pem for one in reading.certificates(made)[1:]] == [middle.pem]
+
+
+@pytest.mark.parametrize("name", ["one CA", "SHA-1 anchor"])
+def test_a_chain_has_no_root(name):
+    (root,) = situations()[name][GUIDE].trusted
+    made = issuing.issue(issuing.Pair(root.pem, root.key_pem()), "ada", now=time.time()).certificate
+    assert len(reading.certificates(made)) == 1
+
+
+def test_a_certificate_that_is_named_like_its_ca_is_not_replaced_by_a_self_signed_one():
+    (leaf,) = situations()["one CA"][GUIDE].presented
+    with pytest.raises(CertificateError, match="it was issued by"):
+        issuing.extend_self_signed(issuing.Pair(leaf.pem, leaf.key_pem()), now=time.time(), days=1)
 
 
 def test_dates_names_and_signatures():
