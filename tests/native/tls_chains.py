@@ -186,6 +186,12 @@ def _limits() -> dict[str, Chain]:
     def unknown(oid: str) -> x509.ExtensionType:
         return x509.UnrecognizedExtension(x509.ObjectIdentifier(oid), b"\x03\x02\x06\xc0")
 
+    def uri(text: str) -> x509.ExtensionType:
+        return x509.SubjectAlternativeName([x509.UniformResourceIdentifier(text)])
+
+    def policies(*oids: str) -> x509.ExtensionType:
+        return x509.CertificatePolicies(x509.PolicyInformation(x509.ObjectIdentifier(oid), None) for oid in oids)
+
     root, rsa_root, named = ca(), ca(key=rsa.generate_private_key(65537, 1024)), ca(hosts=["a"])
     rsa_key = rsa.generate_private_key(65537, 1024)
     rsa_middle = ca(rsa_root, key=rsa.generate_private_key(65537, 1024))
@@ -221,6 +227,15 @@ def _limits() -> dict[str, Chain]:
         "other address": direct(False, by_address),
         "constrained subject": direct(False, by_subject),
         "required policy": indirect(False, root, x509.PolicyConstraints(0, None)),
+        "two policies": direct(True, root, policies("1.2.3", "1.2.4")),
+        "repeated policy": direct(False, root, policies("1.2.3", "1.2.3")),
+        "URI": indirect(True, root, uri("spiffe://a.example:1/b%20c")),
+        "URI with IPv6": indirect(True, root, uri("https://[::1]:2379")),
+        "URI without a host": indirect(True, root, uri("urn:a:b")),
+        "URI without a scheme": indirect(False, root, uri("10.0.0.1:2379")),
+        "URI with a wrong port": indirect(False, root, uri("https://a:b/")),
+        "URI with an empty label": indirect(False, root, uri("https://a..b/")),
+        "URI with a wrong escape": indirect(False, root, uri("https://a/%")),
         "unknown critical extension": direct(False, root, unknown("1.2.3.4")),
         "critical Netscape type": direct(False, root, unknown("2.16.840.1.113730.1.1")),
         "leaf for mail": direct(False, root, for_mail),

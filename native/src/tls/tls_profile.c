@@ -1,12 +1,52 @@
 /* See tls_profile.h. */
 #include "tls_profile.h"
 
+#include <arpa/inet.h>
+#include <ctype.h>
 #include <openssl/core_names.h>
 #include <openssl/ec.h>
 #include <openssl/x509v3.h>
+#include <stdlib.h>
+#include <string.h>
 
 enum { RSA_BITS_MAX = 8192, EXPONENT_BITS_MAX = 31, CURVE_NAME_BYTES = 64 };
-enum { EXTENSIONS_MAX = 100 }; /* the search for duplicates takes quadratic time */
+enum { EXTENSIONS_MAX = 100, POLICIES_MAX = 100 }; /* the search for duplicates takes quadratic time */
+
+/* ---- URIs */
+
+#define DIGITS "0123456789"
+#define ALPHANUMERIC DIGITS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
+
+/* What follows the host at the start of `text`, as far as that is valid. */
+static const char *after_host(const char *text) {
+    if (*text == '[') {
+        char address[INET6_ADDRSTRLEN] = "";
+        struct in6_addr parsed;
+        size_t size = strcspn(text + 1, "]");
+        if (size >= sizeof address || !text[size + 1]) return text;
+        memcpy(address, text + 1, size);
+        return inet_pton(AF_INET6, address, &parsed) == 1 ? text + size + 2 : text;
+    }
+    const char *end = text;
+    for (size_t label; (label = strspn(text, ALPHANUMERIC "-_*")); text = end + 1) {
+        end = text + label;
+        if (*end != '.') break;
+    }
+    return end;
+}
+
+/* The usual forms among those that Go parses. A user before the host is not one. */
+static bool is_uri(const char *text) {
+    for (const char *at = strchr(text, '%'); at; at = strchr(at + 1, '%'))
+        if (strspn(at + 1, DIGITS "abcdefABCDEF") < 2) return false;
+    size_t scheme = strspn(text, ALPHANUMERIC "+-.");
+    if (isalpha((unsigned char)*text) && text[scheme] == ':') text += scheme + 1;
+    else if (strchr(text, ':')) return false;
+    if (strncmp(text, "//", 2)) return true;
+    text = after_host(text + 2);
+    if (*text == ':') text += 1 + strspn(text + 1, DIGITS);
+    return !*text || strchr("/?#", *text);
+}
 
 /* ---- one certificate */
 
@@ -59,7 +99,23 @@ static bool is_well_formed(const GENERAL_NAME *name) {
         unsigned char one = ASN1_STRING_get0_data(value)[i];
         if (one > '~' || (name->type == GEN_URI && one <= ' ')) return false;
     }
-    return true;
+    if (name->type != GEN_URI || !size) return true;
+    char *text = strndup((const char *)ASN1_STRING_get0_data(value), (size_t)size);
+    bool is_valid = text && is_uri(text);
+    free(text);
+    return is_valid;
+}
+
+static bool has_distinct_policies(const X509 *certificate) {
+    int critical; /* -1: there is no such extension */
+    CERTIFICATEPOLICIES *policies = X509_get_ext_d2i(certificate, NID_certificate_policies, &critical, NULL);
+    if (!policies) return critical == -1;
+    bool distinct = sk_POLICYINFO_num(policies) <= POLICIES_MAX;
+    for (int i = 0; i < sk_POLICYINFO_num(policies) && distinct; i++)
+        for (int j = 0; j < i && distinct; j++)
+            distinct = OBJ_cmp(sk_POLICYINFO_value(policies, i)->policyid, sk_POLICYINFO_value(policies, j)->policyid);
+    CERTIFICATEPOLICIES_free(policies);
+    return distinct;
 }
 
 static bool has_readable_names(const X509 *certificate) {
@@ -86,6 +142,7 @@ static int check_form(X509 *certificate) {
     for (int i = 0; i < count; i++)
         if (X509_get_ext_by_OBJ(certificate, X509_EXTENSION_get_object(X509_get_ext(certificate, i)), i) >= 0)
             return X509_V_ERR_INVALID_EXTENSION;
+    if (!has_distinct_policies(certificate)) return X509_V_ERR_INVALID_POLICY_EXTENSION;
     return has_readable_names(certificate) ? X509_V_OK : X509_V_ERR_UNSUPPORTED_NAME_SYNTAX;
 }
 
