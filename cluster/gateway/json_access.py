@@ -3,6 +3,9 @@
 etcd's JSON API is a client of its own gRPC port, and presents the server's certificate there. So if gRPC requires
 certificates, the JSON API works only if the port accepts that one. If it does not, as with a certificate for server use
 alone, etcd gives the clients of a plain HTTP address no access to keys, and neither does kvorum.
+
+The API also stays off if only the search for an issuer (native/src/tls/tls_paths.h) accepts the certificate. It is off
+in 0.6.0, which has no such search, and an upgrade must not open the keys to everybody.
 """
 
 from __future__ import annotations
@@ -31,6 +34,13 @@ def is_served(config: NodeConfig) -> bool:
             "is not accepted as one"
         )
         return False
+    if not _accepts_own_certificate(config.tls, skips_search=True):
+        log.warn(
+            "the JSON API is off: --listen-client-http-urls needs no client certificate, and OpenSSL alone does not "
+            "find the CA of --cert-file. To serve it to clients with a certificate, use https:// there. To serve it to "
+            "everybody, issue --cert-file again from the current CA, with key identifiers and a subject of its own"
+        )
+        return False
     if not config.insecure:
         log.warn(
             f"as in etcd, the JSON API at {', '.join(plain)} (--listen-client-http-urls) serves clients WITHOUT A "
@@ -39,7 +49,7 @@ def is_served(config: NodeConfig) -> bool:
     return True
 
 
-def _accepts_own_certificate(tls: Tls) -> bool:
+def _accepts_own_certificate(tls: Tls, *, skips_search: bool = False) -> bool:
     import ssl  # imported lazily: few nodes get here
 
     from native.tls_socket import TlsServer
@@ -59,7 +69,7 @@ def _accepts_own_certificate(tls: Tls) -> bool:
     client.start()
     try:
         with near:
-            server = TlsServer(tls.arguments).wrap(near)
+            server = TlsServer(tls.arguments | {"skips_search": skips_search}).wrap(near)
         if server is None:
             return False
         with server:

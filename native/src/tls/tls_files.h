@@ -42,6 +42,7 @@ struct tls_config {
     int check_origin;                 /* who listens at a socket of zmtp.h: see zmtp_origin.h */
     int names_users;                  /* who listens as the edge, and needs `ca`: the common name of a client's
                                          certificate is its user (edge.h) */
+    int skips_search;                 /* only the path that OpenSSL chooses counts (tls_paths.h) */
 };
 
 /* The validity of a certificate, in Unix seconds. All zero: there is none. */

@@ -188,9 +188,9 @@ static int search(X509_STORE_CTX *chain, uint32_t usage, int refusal) {
     return is_misleading ? X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY : refusal;
 }
 
-int tls_verify_paths(X509_STORE_CTX *chain, uint32_t usage) {
+int tls_verify_paths(X509_STORE_CTX *chain, uint32_t usage, bool skips_search) {
     int error = verify(chain, ignore_purpose, usage);
-    if (!error) return X509_V_OK;
+    if (!error || skips_search) return error;
     error = search(chain, usage, error);
     ERR_clear_error(); /* of the wrong issuers: SSL_get_error would take them for a failure of the connection */
     return error;

@@ -10,10 +10,11 @@
 #define KVORUM_TLS_PATHS_H
 
 #include <openssl/x509.h>
+#include <stdbool.h>
 #include <stdint.h>
 
 /* Verify the certificate of `chain` for `usage`, which is XKU_SSL_SERVER or XKU_SSL_CLIENT. OpenSSL's own path is tried
- * first. Returns X509_V_OK or a verification error. */
-int tls_verify_paths(X509_STORE_CTX *chain, uint32_t usage);
+ * first, and with `skips_search` no other. Returns X509_V_OK or a verification error. */
+int tls_verify_paths(X509_STORE_CTX *chain, uint32_t usage, bool skips_search);
 
 #endif

@@ -155,7 +155,7 @@ static int check_revocations(const struct tls_files *f, STACK_OF(X509) *presente
 /* ---- the chain */
 
 static int check_chain(const struct tls_files *f, const char *host, X509_STORE_CTX *chain) {
-    int error = tls_verify_paths(chain, f->host ? XKU_SSL_SERVER : XKU_SSL_CLIENT);
+    int error = tls_verify_paths(chain, f->host ? XKU_SSL_SERVER : XKU_SSL_CLIENT, f->config.skips_search);
     if (!error) error = check_revocations(f, X509_STORE_CTX_get0_untrusted(chain)); /* it includes the leaf */
     if (!error) error = check_names(f, host, X509_STORE_CTX_get0_cert(chain));
     return error;
