@@ -213,12 +213,14 @@ def expect_recovery(cluster: Cluster, client: kvorum.Client, prefix: str, *, def
 
 
 @soak
+@pytest.mark.alone
 @pytest.mark.parametrize(
     ("mebibytes", "key_bytes", "value_bytes"), [(700, 0, 500_000), (1500, 500_000, 1), (1500, 1_400_000, 1)]
 )
 def test_a_disk_full_of_puts_takes_writes_again_after_a_deletion_and_a_compaction(
     tmp_path: Path, mebibytes: int, key_bytes: int, value_bytes: int
 ) -> None:
+    """It also limits the stalls of the apply process: the client gives up a node that is blocked for 2.5 s."""
     cluster = Cluster(tmp_path, nodes=1)
     with small_disk(cluster.data_dir(0), mebibytes), cluster, tied(cluster, 0, 60.0) as client:
         keys = (b"key/%d/" % (number * 37 % 1000) + os.urandom(key_bytes) for number in range(1000))
