@@ -24,7 +24,7 @@ from storage.snapshot import damage
 from tests.system.faults.damage import KEYS, flip_a_value, flush, put_keys, read_all, shorten_all, tied
 from tests.system.harness.catch_up import SETTINGS, expect_same_contents
 from tests.system.harness.changing_cluster import ChangingCluster
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.cluster import SMALL_SEGMENTS, Cluster, eventually
 from tests.system.harness.disk import fill, small_disk
 from tests.system.harness.verdict import retry
 from tests.timing import HANG_SECONDS
@@ -110,7 +110,7 @@ def delete_first_segments(cluster: Cluster) -> None:
 @soak
 @pytest.mark.parametrize("left_by", ["this release", "0.2.0"])
 def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path: Path, left_by: str) -> None:
-    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
+    with Cluster(tmp_path, nodes=3, settings=SETTINGS, environment=SMALL_SEGMENTS) as cluster:
         put_keys(cluster)
         delete_first_segments(cluster)
         cluster.kill(1, "supervisor"), cluster.kill(2, "supervisor")
@@ -135,7 +135,7 @@ def test_the_last_survivor_keeps_its_damaged_store_until_a_peer_returns(tmp_path
 
 @soak
 def test_two_members_recover_although_the_longer_log_has_a_store_that_does_not_open(tmp_path: Path) -> None:
-    with Cluster(tmp_path, nodes=3, settings=SETTINGS) as cluster:
+    with Cluster(tmp_path, nodes=3, settings=SETTINGS, environment=SMALL_SEGMENTS) as cluster:
         put_keys(cluster)
         delete_first_segments(cluster)
         cluster.stop(1)

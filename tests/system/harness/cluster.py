@@ -45,6 +45,8 @@ HEARTBEAT_MS, ELECTION_MS = 100, 500
 dozen nodes are idle at any moment."""
 REAL_SEGMENTS = {"TEST_KVORUM_SEGMENT_BYTES": ""}
 """The environment of a node whose disk fills up, or whose entries can exceed the tests' WAL segments of 4 MiB."""
+SMALL_SEGMENTS = {"TEST_KVORUM_SEGMENT_BYTES": str(4 << 20)}
+"""For a soak test that must fill a segment, whatever its size."""
 _RAFT_METRICS = RaftMetrics()
 
 
