@@ -33,7 +33,13 @@ PARTS = (
     Part("models", MODELS, 4, lane="computes", reads_manual=False),
     Part("simulation", ("simulation/",), 9, lane="computes", reads_manual=False),
     Part("clients", ("bindings/", "client/", "system/client/", "system/console/"), 7, (ETCD,)),
-    Part("releases", ("releases/old_tests/",), 8, (ETCD, "tests.releases.old_tests.staging:all_clients")),
+    Part(
+        "releases",
+        ("releases/old_tests/",),
+        8,
+        (ETCD, "tests.releases.old_tests.staging:all_clients"),
+        also_runs=("cli/", "client/", "system/client/", "system/operations/"),
+    ),
     Part("api", ("system/api/", "system/security/"), 5, (ETCD,), reads_manual=False),
     Part("faults", ("system/faults/",), 7),
     Part(

@@ -184,8 +184,8 @@ FAILING = (
         ("0.3.0", "0.4.0"),
         "system/operations/test_snapshot.py::test_a_full_disk_refuses_snapshots_and_disturbs_no_other_client",
         Reason.CORRECTED,
-        "A snapshot was refused with 20 MiB free on a disk of 400 MiB, although it fits. Now it succeeds.",
-        "a refusal never happened",
+        "A snapshot was refused with 20 MiB free on a disk of 400 MiB, although it fits. The test waits for that.",
+        ENDLESS,
     ),
     Excepted(
         ("0.5.0",),
@@ -226,15 +226,18 @@ _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
 _SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
 _RECOVERY = {f"cluster.startup:{name}": f"cluster.datadir.{name}" for name in ("force_new_cluster", "whole_log")}
+_PRESENCE = {"cluster.startup.join:PRESENCE_SECONDS": "cluster.config.peer_network:PRESENCE_SECONDS"}
 MOVED = {
     "0.3.0": {
         "cluster.apply.session.store_health": "cluster.apply.proposer.store_health",
         "cluster.monitoring.status_page": "cluster.supervisor.monitoring.status_page",
         **_SNAPSHOTS_MAX,
         **_SHARED,
+        **_PRESENCE,
     },
-    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED,
-    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY,
+    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _PRESENCE,
+    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY | _PRESENCE,
+    "0.6.0": _PRESENCE,
 }
 """Private modules, and private names as module:name, that tests of public behaviour import, each with its present
 name. An alias keeps those tests running."""

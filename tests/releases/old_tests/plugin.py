@@ -38,7 +38,7 @@ def pytest_sessionstart() -> None:
 
 @pytest.hookimpl(trylast=True)  # after the release has marked the cases outside a `sample`
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items[:] = [item for item in items if not _is_search(item)]
+    items[:] = [item for item in items if not _is_search(item) and _has_wanted_route(item)]
     soak = {item for item in items if item.get_closest_marker("soak")}
     regular = {_function(item) for item in items if item not in soak}
     sampled = {function for function in regular if function.startswith(tuple(PLAN["sampled"]))}
@@ -51,6 +51,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def _is_search(item: pytest.Function) -> bool:
     """`make soak` has fixed seeds. 0.3.0 has no mark for the tests that draw new ones."""
     return bool(item.get_closest_marker("fuzz")) or "new_seeds" in item.function.__code__.co_names
+
+
+def _has_wanted_route(item: pytest.Function) -> bool:
+    route = item.callspec.params.get("route") if hasattr(item, "callspec") else None
+    if route is None or not _function(item).startswith("bindings/") or route.is_native:
+        return True
+    if route.is_etcd and PLAN["clients"]:  # none of today's code would run
+        return False
+    return _function(item).startswith(tuple(PLAN["on_all_routes"]))
 
 
 def _function(item: pytest.Item) -> str:

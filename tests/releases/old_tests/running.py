@@ -16,7 +16,7 @@ from xml.etree import ElementTree
 from tests.conftest import environment
 from tests.releases.old_tests.exceptions import FAILING, MOVED, STUBBED
 from tests.releases.old_tests.staging import MAVEN
-from tests.releases.old_tests.suites import SAMPLED
+from tests.releases.old_tests.suites import ON_ALL_ROUTES, SAMPLED
 from tests.releases.old_tests.verdict import ENDLESS, Outcome
 
 CLEAN_UP_SECONDS = 20
@@ -35,6 +35,7 @@ def python(
         "moved": MOVED.get(release, {}),
         "stubbed": STUBBED.get(release, {}),
         "sampled": SAMPLED,
+        "on_all_routes": ON_ALL_ROUTES,
         "clients": clients,
         "repeated": sorted(repeated),
     }

@@ -41,6 +41,8 @@ SAMPLED = (
     *_files("system/operations", "snapshot"),
 )
 """Their further cases take minutes. If the release's `make test` ran some cases of a test, only those run."""
+ON_ALL_ROUTES = _files("bindings", "calls client_urls recipes security")
+"""The other conformance tests of a release run only on the native route. Today's versions of them run on all."""
 
 
 def files_of(suite: str, tree: Path) -> list[str]:

@@ -16,6 +16,7 @@ from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENT
 from tests.releases.old_tests.suites import (
     ALONE,
     OF_CLIENTS,
+    ON_ALL_ROUTES,
     RELEASES,
     SAMPLED,
     SUCCESSORS,
@@ -56,12 +57,14 @@ def selected(suite: str, tree: Path) -> list[str]:
 
 
 def left_to_successor(release: str, tree: Path, files: list[str]) -> set[str]:
-    """A test with an exception always runs: it may pass in one release's version and fail in the next."""
-    if release not in SUCCESSORS:
-        return set()
-    with tempfile.TemporaryDirectory() as successor:
-        trees.extract(RELEASES[SUCCESSORS[release]], Path(successor), "tests")
-        unchanged = set(repeated.tests(files, tree / "tests", Path(successor, "tests")))
+    """The working tree succeeds the newest release. A test with an exception always runs: it may pass in one release's
+    version and fail in the next."""
+    with tempfile.TemporaryDirectory() as folder:
+        successor = trees.ROOT
+        if release in SUCCESSORS:
+            successor = Path(folder)
+            trees.extract(RELEASES[SUCCESSORS[release]], successor, "tests")
+        unchanged = set(repeated.tests(files, tree / "tests", successor / "tests"))
     return unchanged - {exception.test.partition("[")[0] for exception in FAILING}
 
 
@@ -76,8 +79,8 @@ def test_old_clients_with_todays_server(release: str, tree: Path, judge) -> None
     ("release", "suite"),
     [
         pytest.param(release, suite, marks=[pytest.mark.alone] * (suite in ALONE))
+        for suite in SUITES  # the longest first
         for release in RELEASES
-        for suite in SUITES
         if release in WITH_CLIENTS or suite not in OF_CLIENTS
     ],
 )
@@ -128,5 +131,10 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
             (FAILING_WITH_OLD_CLIENTS, set(selected("conformance", tree))),
         ):
             assert {file_of(one) for one in exceptions if release in one.releases} <= running_files
-    for prefix in (*OF_INTERNALS, *SAMPLED, *(prefix for prefixes in SUITES.values() for prefix in prefixes)):
+    for prefix in (
+        *OF_INTERNALS,
+        *SAMPLED,
+        *ON_ALL_ROUTES,
+        *(prefix for prefixes in SUITES.values() for prefix in prefixes),
+    ):
         assert any(file.startswith(prefix) for file in seen), prefix

@@ -11,11 +11,27 @@ from tests.releases.old_tests import repeated
 SOURCE = """
 from kvorum.sync import Client
 from kvorum._private import helper
+from tests.checks import check as verify
 LIMIT = 1
-def test_a(): assert Client(LIMIT)
-def test_b(): assert helper()
+pytestmark = quick
+def test_a(server): assert Client(LIMIT)
+@usefixtures("proxy")
+def test_b(): eventually(lambda: verify(helper(WAIT)), 60)
 """
-FILES = {"test_it.py": SOURCE, "output.txt": "one\ntwo\n"}
+CONFTEST = """
+def server(): return start(port=2379)
+def proxy(): return "nginx"
+@fixture(autouse=True)
+def clean(): forget()
+"""
+CHECKS = """
+EXPECTED = {}
+EXPECTED["key"] = "value"
+def check(result): return compare(result)
+def compare(result): return result == EXPECTED
+def unused(): pass
+"""
+FILES = {"test_it.py": SOURCE, "conftest.py": CONFTEST, "checks.py": CHECKS, "output.txt": "one\ntwo\n"}
 
 
 def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
@@ -31,13 +47,24 @@ def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
     ("old", "new", "expected"),
     [
         ("LIMIT = 1", "LIMIT = 1  # a comment\nOTHER = 2", "ab"),
+        ("LIMIT = 1", "OTHER, LIMIT = 2, 1", "ab"),
         ("_private", "_moved", "ab"),
         ("two", "two\nthree", "ab"),
         ("Client(LIMIT)", "Client(limit=LIMIT)", "b"),
         ("def test_b", "@fuzz\ndef test_b", "a"),
         ("test_b", "test_c", "a"),
-        ("LIMIT = 1", "LIMIT = 2", ""),
-        ("kvorum.sync", "kvorum.aio", ""),
+        ("LIMIT = 1", "LIMIT = 2", "b"),
+        ("kvorum.sync", "kvorum.aio", "b"),
+        ("2379", "2381", "b"),
+        ("nginx", "haproxy", "a"),
+        ("result ==", "result !=", "a"),
+        ("lambda: verify", "lambda: not verify", "a"),
+        ("WAIT)), 60", "HANG_SECONDS))", "ab"),
+        ("pass", "return", "ab"),
+        ("forget", "keep", ""),
+        ("quick", "fuzz", ""),
+        ("pytestmark = quick", "pytestmark = quick\npytestmark = fuzz", ""),
+        ('"value"', '"other"', ""),
         ("one\ntwo", "two\none", ""),
         ("output.txt", "renamed.txt", ""),
         ("test_it.py", "test_renamed.py", ""),
@@ -48,7 +75,10 @@ def test_a_change_keeps_the_tests_that_it_can_affect(tmp_path: Path, old: str, n
     assert left_out(tmp_path, FILES, newer) == expected
 
 
-@pytest.mark.parametrize("line", ["from tests.support import manual", "from tests.support.manual import commands"])
+@pytest.mark.parametrize(
+    "line",
+    ["from tests.support import manual as helper", "from tests.support.manual import helper", 'helper = "README.md"'],
+)
 def test_the_same_test_of_another_manual_is_kept(tmp_path: Path, line: str) -> None:
     files = {"test_it.py": line + SOURCE}
-    assert left_out(tmp_path, files, files) == ""
+    assert left_out(tmp_path, files, files) == "a"
