@@ -136,7 +136,7 @@ def test_a_timeout_removes_the_waiter_from_the_queue(cluster: Cluster, sync: kvo
 def test_a_cancelled_wait_for_a_lock_leaves_nothing(cluster: Cluster, times: int) -> None:
     async def scene(clients: Clients) -> None:
         async with Lock(clients[0], "locks/cancelled", ttl=60), await clients[1].lease(60) as given:
-            own = asyncio.create_task(Lock(clients[1], "locks/cancelled", ttl=60).acquire())
+            own = asyncio.create_task(Lock(clients[1], "locks/cancelled", ttl=600).acquire())
             with_given = asyncio.create_task(Lock(clients[2], "locks/cancelled", lease=given).acquire())
             await in_line(clients[0], "locks/cancelled/", 3)
             await cancel(own, times)
@@ -176,7 +176,7 @@ def test_a_timeout_around_it_is_a_timeout(cluster: Cluster) -> None:
         async with Lock(clients[0], "locks/around", ttl=60):
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.3):
-                    await Lock(clients[1], "locks/around", ttl=60).acquire()
+                    await Lock(clients[1], "locks/around", ttl=600).acquire()
             await in_line(clients[0], "locks/around/", 1)
 
     play(cluster, scene)
@@ -268,7 +268,7 @@ def test_a_cancelled_campaign_leaves_nothing(cluster: Cluster, times: int) -> No
     async def scene(clients: Clients) -> None:
         async with Election(clients[0], "elections/cancelled") as leading, await clients[2].lease(60) as given:
             await leading.campaign("ada")
-            own = Election(clients[1], "elections/cancelled")
+            own = Election(clients[1], "elections/cancelled", ttl=600)
             with_given = Election(clients[2], "elections/cancelled", lease=given)
             tasks = [asyncio.create_task(each.campaign("bob")) for each in (own, with_given)]
             await in_line(clients[0], "elections/cancelled/", 3)

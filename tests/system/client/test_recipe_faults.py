@@ -208,21 +208,21 @@ def test_a_timeout_bounds_each_wait_in_an_outage(cluster, awaited, monkeypatch, 
         leader.campaign("v")
         waits = [
             lambda: leader.campaign("w", 0.1),
-            lambda: client.lock("late").acquire(0.1),
-            lambda: client.lock("late").take(0.1),
+            lambda: client.lock("late", ttl=TTL).acquire(0.1),
+            lambda: client.lock("late", ttl=TTL).take(0.1),
             lambda: Lock(client, "late", lease=lease).acquire(0.1),
-            lambda: Election(client, "late").campaign("v", 0.1),
+            lambda: Election(client, "late", ttl=TTL).campaign("v", 0.1),
             lambda: Barrier(client, "late").wait(0.1),
             lambda: DoubleBarrier(client, "late", 2, lease).enter(0.1),
             lambda: DoubleBarrier(client, "late", 2, lease).leave(0.1),
-            lambda: awaited(other.lock("late").acquire(0.1)),
+            lambda: awaited(other.lock("late", ttl=TTL).acquire(0.1)),
             lambda: awaited(aio_recipes.Election(other, "late", lease=other_lease).campaign("v", 0.1)),
             lambda: awaited(aio_recipes.Barrier(other, "late").wait(0.1)),
             lambda: awaited(aio_recipes.DoubleBarrier(other, "late", 2, other_lease).enter(0.1)),
         ]
         with relay.outage(silent=silent), ThreadPoolExecutor(len(waits) + 1) as threads:
             began = time.monotonic()
-            attempt = threads.submit(client.lock("late").acquire, 0)
+            attempt = threads.submit(client.lock("late", ttl=TTL).acquire, 0)
             for waiting in [threads.submit(wait) for wait in waits]:
                 assert isinstance(waiting.exception(), errors.Unavailable | errors.Ambiguous)
             assert isinstance(attempt.exception(), errors.KvorumError)
