@@ -1,7 +1,7 @@
 """Finds the tests of a release that its successor repeats unchanged. They run once, with the last that has them.
 
 A test counts as changed if the statements that it can reach are not the same: its own code and marks, or a fixture,
-helper, constant or import of the public client, in its file or in the other modules of its folder. Statements are
+helper, constant or import of the public client, in its folder or in _EXPECTATIONS. Statements are
 reached by name alone, so a doubt keeps the test. A test is also kept if it may read the release's manual or ops/, or if
 a data file of its folder has lost or changed a line.
 
@@ -18,9 +18,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 _READS_ITS_TREE = re.compile(
-    r"\.md['\"]|import.*\b(manual|runbook)\b|\b(manual|runbook|ops)\b.* import |ROOT[ .]|parents\["
+    r"\.md['\"]|import.*\b(manual|runbook)\b|\b(manual|runbook|ops)\b.* import "
+    r"|ROOT /|ROOT\.|copytree\(ROOT|parents\[\d\] ?[/.]"
 )
 _PUBLIC_MODULE = re.compile(r"kvorum(\.[a-z]\w*)*")
+_IGNORED_KEYWORD = re.compile(r"what=|seconds=|timeout=.*\b(HANG_SECONDS|WAIT)\b")
+"""Of `eventually`. Another timeout is a check."""
+_EXPECTATIONS = ("config/etcd_configurations.py", "system/harness/commands.py")
+"""Modules that decide what tests of other folders expect."""
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 
 
@@ -40,8 +45,8 @@ def tests(files: list[str], older: Path, newer: Path) -> Iterator[str]:
         source = (older / file).read_text()
         if Path(file).parent not in stable or not (newer / file).exists():
             continue
-        old = _visible_from(older / file)
-        new = _visible_from(newer / file)
+        old = _visible_from(older / file, older)
+        new = _visible_from(newer / file, newer)
         for name in re.findall(r"^(?:async )?def (test_\w+)", source, re.M):
             reached = _reached(name, old)
             if reached == _reached(name, new) and not any(map(_READS_ITS_TREE.search, reached)):
@@ -58,9 +63,10 @@ def _keeps_data(older: Path, newer: Path) -> bool:
     return True
 
 
-def _visible_from(file: Path) -> list[_Statement]:
-    """The statements of the file, of conftest.py, and of the modules in their folder that these name, and so on."""
-    sources = {path.stem: path.read_text() for path in file.parent.glob("*.py")}
+def _visible_from(file: Path, root: Path) -> list[_Statement]:
+    """The statements of the file, of conftest.py, and of the modules that these name, and so on."""
+    paths = [*(root / name for name in _EXPECTATIONS), *file.parent.glob("*.py")]
+    sources = {path.stem: path.read_text() for path in paths if path.exists()}
     modules = {file.stem, "conftest"} & sources.keys()
     while more := {word for name in modules for word in re.findall(r"\w+", sources[name]) if word in sources} - modules:
         modules |= more
@@ -130,6 +136,6 @@ def _remove_hang_limits(statement: ast.stmt) -> None:
     for node in ast.walk(statement):
         if isinstance(node, ast.Call) and ast.unparse(node.func) == "eventually":
             del node.args[1:]
-            node.keywords = [one for one in node.keywords if one.arg not in ("seconds", "timeout", "what")]
+            node.keywords = [one for one in node.keywords if not _IGNORED_KEYWORD.match(ast.unparse(one))]
         elif isinstance(node, ast.Name) and node.id == "WAIT" and isinstance(node.ctx, ast.Load):
             node.id = "HANG_SECONDS"  # up to 0.6.0, many files had a constant of their own

@@ -32,7 +32,8 @@ SUITES = {
 """A file belongs to the suite that lists its longest prefix."""
 ALONE = ("slow-links",)
 OF_CLIENTS = ("conformance", "packages")
-"""These suites need the release's built drivers and examples. They run in full, for the releases WITH_CLIENTS."""
+"""These suites need the release's built drivers and examples. They run even if unchanged, for the releases
+WITH_CLIENTS."""
 
 SAMPLED = (
     *_files("bindings", "faults"),

@@ -36,7 +36,7 @@ FILES = {"test_it.py": SOURCE, "conftest.py": CONFTEST, "checks.py": CHECKS, "ou
 
 def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
     for release, files in (("older", older), ("newer", newer)):
-        (folder / release).mkdir()
+        (folder / release / "config").mkdir(parents=True)
         for name, text in files.items():
             (folder / release / name).write_text(text)
     names = repeated.tests(["test_it.py"], folder / "older", folder / "newer")
@@ -60,6 +60,7 @@ def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
         ("result ==", "result !=", "a"),
         ("lambda: verify", "lambda: not verify", "a"),
         ("WAIT)), 60", "HANG_SECONDS))", "ab"),
+        ("WAIT)), 60", "WAIT)), timeout=90", "a"),
         ("pass", "return", "ab"),
         ("forget", "keep", ""),
         ("quick", "fuzz", ""),
@@ -73,6 +74,12 @@ def left_out(folder: Path, older: dict[str, str], newer: dict[str, str]) -> str:
 def test_a_change_keeps_the_tests_that_it_can_affect(tmp_path: Path, old: str, new: str, expected: str) -> None:
     newer = {name.replace(old, new): text.replace(old, new) for name, text in FILES.items()}
     assert left_out(tmp_path, FILES, newer) == expected
+
+
+def test_a_table_in_another_folder_counts(tmp_path: Path) -> None:
+    files = {"test_it.py": SOURCE.replace("kvorum._private", "tests.config.etcd_configurations")}
+    table = "config/etcd_configurations.py"
+    assert left_out(tmp_path, files | {table: "helper = 1"}, files | {table: "helper = 1\nhelper += 1"}) == ""
 
 
 @pytest.mark.parametrize(
