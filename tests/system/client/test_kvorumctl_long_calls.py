@@ -29,7 +29,9 @@ def test_a_slow_sweep(tmp_path: Path, protocol: str, frozen: bool) -> None:
         endpoint = cluster.endpoint(0) if protocol == "native" else f"http://{cluster.gateway(0)}"
 
         def start(*words: str) -> subprocess.Popen[bytes]:
-            command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoint}", *words]
+            # The slowed member alone can take most of the default dial timeout.
+            flags = [f"--endpoints={endpoint}", f"--dial-timeout={SLOW_SECONDS}s"]
+            command = [sys.executable, "-m", "kvorum.ctl.main", *flags, *words]
             process = stack.enter_context(subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE))
             stack.callback(process.kill)
             return process
@@ -43,7 +45,8 @@ def test_a_slow_sweep(tmp_path: Path, protocol: str, frozen: bool) -> None:
             eventually(lambda: client.hash_kv().compact_revision == revision)
         commands.append(start("defrag"))  # it waits for the sweep
         time.sleep(SLOW_SECONDS)
-        assert [command.poll() for command in commands] == [None, None]
+        for command in commands:
+            assert command.poll() is None, command.communicate()
         if frozen:
             for process in ("supervisor", "apply"):  # the supervisor would restart apply
                 cluster.pause(0, process)
