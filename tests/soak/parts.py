@@ -18,6 +18,8 @@ class Part(NamedTuple):
     too, but their minutes would count against its timeout."""
     lane: Literal["waits", "computes"] | None = None
     """A part that mostly waits runs beside one that only computes. In both, all timed cases need the mark `alone`."""
+    idle: tuple[str, ...] = ()
+    """Prefixes of its files whose timed cases hardly use the CPU. One of those runs for each core."""
     also_runs: tuple[str, ...] = ()
     """Prefixes of the test files of other parts that its tests run or read."""
     reads_manual: bool = True
@@ -32,7 +34,13 @@ PARTS = (
     Part("units", ("",), 5, ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire")),
     Part("models", MODELS, 4, lane="computes", reads_manual=False),
     Part("simulation", ("simulation/",), 9, lane="computes", reads_manual=False),
-    Part("clients", ("bindings/", "client/", "system/client/", "system/console/"), 7, (ETCD,)),
+    Part(
+        "clients",
+        ("bindings/", "client/", "system/client/", "system/console/"),
+        7,
+        (ETCD,),
+        idle=("bindings/test_stalls", "system/client/test_slow_links", "system/client/test_stalled_connections"),
+    ),
     Part(
         "releases",
         ("releases/old_tests/",),

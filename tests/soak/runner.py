@@ -35,9 +35,10 @@ PYTEST = [sys.executable, "-m", "pytest"]
 STAGES = {
     "parallel": "soak and not machine and not alone",
     "machine": "soak and machine and not alone",
+    "idle": "alone and not fuzz",
     "alone": "alone and not fuzz",
 }
-"""The marks that each stage selects. Only the first runs several tests at a time."""
+"""The marks that each stage selects. The last two divide the files among them."""
 BUILD = """
 import pkgutil, sys, pytest
 try:
@@ -93,6 +94,7 @@ class Runner:
                 _drive(self._finish([part], *STAGES))
         for part in overlapping:
             _drive(self._start(part))
+            _drive(self._test(part, "idle"))
             _drive(self._test(part, "alone"))
         if overlapping:
             _drive(self._finish(waiting, "parallel", "machine"), self._finish(computing, "parallel", "machine"))
@@ -129,14 +131,19 @@ class Runner:
             self._save(part)
 
     def _test(self, part: Part, stage: str) -> Steps:
-        if not (files := files_of(part, self._parts, self._root)):
+        files = files_of(part, self._parts, self._root)
+        idle_files = [file for file in files if file.removeprefix("tests/").startswith(part.idle)]
+        if stage == "idle":
+            files = idle_files
+        elif stage == "alone":
+            files = [file for file in files if file not in idle_files]
+        if not files:
             return
         result = self._started[part]
         junit = self._file(part, f".{stage}.xml")
         command = [*PYTEST, "-m", STAGES[stage], "--continue-on-collection-errors"]
         command += [f"--junitxml={junit}", "-ojunit_family=xunit1"]
-        if stage == "parallel":
-            command += _parallel_options(part)
+        command += _parallel_options(part, stage)
         began = time.monotonic()
         code = yield from self._execute([*command, *files], self._file(part, ".log"))
         result.test_seconds += time.monotonic() - began
@@ -198,10 +205,15 @@ def _drive(*lanes: Steps) -> None:
             time.sleep(POLL_SECONDS)
 
 
-def _parallel_options(part: Part) -> list[str]:
-    """Tests that never wait gain nothing from more workers than cores, and would starve the other lane."""
-    workers = len(os.sched_getaffinity(0)) if part.lane == "computes" else "auto"
-    return ["-n", str(workers), "--dist", "loadgroup", "--no-loadscope-reorder"]
+def _parallel_options(part: Part, stage: str) -> list[str]:
+    cores = str(len(os.sched_getaffinity(0)))
+    if stage == "idle":
+        return ["-n", cores, "--maxschedchunk=1"]
+    if stage == "parallel":
+        # Tests that never wait gain nothing from more workers than cores, and would starve the other lane.
+        workers = cores if part.lane == "computes" else "auto"
+        return ["-n", workers, "--dist", "loadgroup", "--no-loadscope-reorder"]
+    return []
 
 
 def _ending(code: int) -> str:

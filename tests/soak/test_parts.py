@@ -55,7 +55,7 @@ def test_each_file_is_in_one_part_and_each_prefix_is_used() -> None:
     everything = sorted(str(path.relative_to(ROOT)) for path in ROOT.glob("tests/**/test_*.py"))
     assert sorted(file for part in PARTS for file in own_files(part)) == everything
     for part in PARTS:
-        for prefix in part.prefixes:
+        for prefix in (*part.prefixes, *part.idle):
             assert any(file.startswith(f"tests/{prefix}") for file in own_files(part)), prefix
 
 

@@ -197,6 +197,23 @@ def test_only_untimed_stages_of_different_lanes_overlap(project: Project, monkey
         assert set(moment.values()) <= {"parallel", "machine"}
 
 
+@pytest.mark.parametrize("lane", [None, "waits"])
+def test_only_the_timed_cases_of_idle_files_run_together(project: Project, monkeypatch, lane) -> None:
+    timed = []
+
+    def execute(_: Runner, command: list[str], log: Path):
+        if log.stem == "first" and runner.STAGES["alone"] in command:
+            timed.append(("-n" in command, [Path(word).stem for word in command if word.endswith(".py")]))
+        yield
+        return 0
+
+    monkeypatch.setattr(Runner, "_execute", execute)
+    for name in ("test_a", "test_c"):
+        project.write(name, "")
+    project.run(FIRST._replace(lane=lane, idle=("test_c",)), LANES[1])
+    assert timed == [(True, ["test_c"]), (False, ["test_a"])]
+
+
 def test_a_machine_runs_beside_a_computation(project: Project, capsys) -> None:
     meet = """
 @pytest.mark.timeout(120)
