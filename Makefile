@@ -70,17 +70,19 @@ down: dashboards-down
 check tests: test
 
 # The slow linters use one core each, so they run beside the tests.
-test: lint-style
+test:
 	@$(MAKE) --no-print-directory -j lint-types run-test
 
 # These tools come first, because only one apt-get can run at a time.
 integration: binding-tools
 	@$(MAKE) --no-print-directory -j lint-ansible run-integration
 
-run-integration: quick-build available-bindings
+# No file of this tier takes long, and handing out its many short tests one by one would.
+run-test: lint-style collect-test
+	$(PYTEST) --dist loadfile --tier=test $(TESTS)
 
-run-test run-integration: run-%: collect-%
-	$(PYTEST) --tier=$* $(TESTS)
+run-integration: quick-build available-bindings collect-integration
+	$(PYTEST) --tier=integration $(TESTS)
 
 # Nodes run interpreted, and the tests that need another build are omitted. A failure still gets its report.
 coverage: binding-tools

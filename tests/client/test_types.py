@@ -26,7 +26,7 @@ def test_correct_programs_pass_mypy(tmp_path: Path) -> None:
     shipped = list(ROOT.glob("kvorum/examples/*.py"))
     ordinary = list(Path(__file__).parent.glob("typed/*.py"))
     assert all((pages, shipped, ordinary))
-    # In the project's folder, mypy finds kvorum in the cache that `make test` has just filled.
+    # In the project's folder, mypy shares the cache of `make lint`.
     command = [sys.executable, "-m", "mypy", "--strict", *pages, *shipped, *ordinary]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
