@@ -77,9 +77,8 @@ test:
 integration: binding-tools
 	@$(MAKE) --no-print-directory -j lint-ansible run-integration
 
-# No file of this tier takes long, and handing out its many short tests one by one would.
 run-test: lint-style collect-test
-	$(PYTEST) --dist loadfile --tier=test $(TESTS)
+	$(PYTEST) --tier=test $(TESTS)
 
 run-integration: quick-build available-bindings collect-integration
 	$(PYTEST) --tier=integration $(TESTS)
