@@ -94,8 +94,7 @@ def passes_its_tests(part: str, tests: list[str], marks: str, tmp_path: Path) ->
     loaded = runtime("libasan.so")
     assert loaded, "gcc has no libasan"
     # Freed memory waits in a quarantine, 256 MiB unless told, which the tests that measure memory would count.
-    # Python allocates too often for a stack trace of each block. Raise malloc_context_size to see them in a report.
-    options = "detect_leaks=0:abort_on_error=0:quarantine_size_mb=16:malloc_context_size=0"
+    options = "detect_leaks=0:abort_on_error=0:quarantine_size_mb=16:malloc_context_size=5"
     environment = os.environ | {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     paths = [f"tests/native/{name}" for name in tests]
