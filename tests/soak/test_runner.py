@@ -64,7 +64,7 @@ class Project:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setattr(runner, "PYTEST", [*runner.PYTEST, "-p", "pytest_timeout"])
-    monkeypatch.setattr(runner, "_parallel_options", lambda part: [])
+    monkeypatch.setattr(runner, "_parallel_options", lambda part, stage: [])
     return Project(tmp_path)
 
 
@@ -207,6 +207,7 @@ def test_only_the_timed_cases_of_idle_files_run_together(project: Project, monke
         yield
         return 0
 
+    monkeypatch.undo()  # the real options for workers
     monkeypatch.setattr(Runner, "_execute", execute)
     for name in ("test_a", "test_c"):
         project.write(name, "")
