@@ -63,7 +63,8 @@ def stage(release: str, tree: Path) -> None:
     page.write_text(page.read_text().replace(f"<version>{release}<", f"<version>{kvorum.__version__}<"))
     # Tests run its first program, and look up today's methods and errors in it.
     page = _page(tree, "internals", "protocol.md")
-    page.write_text(page.read_text() + (ROOT / "docs/internals/protocol.md").read_text())
+    todays = (ROOT / "docs/internals/protocol.md").read_text()
+    page.write_text(page.read_text() + todays.replace("```python", "```text"))  # mypy reads a page as one program
 
 
 def _page(tree: Path, folder: str, name: str) -> Path:
