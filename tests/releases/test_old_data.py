@@ -16,10 +16,11 @@ from cluster.config.node import resolve
 from cluster.datadir.restore import from_archive, from_snapshot
 from cluster.runtime.exits import Exit
 from kvorum.wire import Method
+from storage.sizes.disk import SEGMENT_BYTES
 from tests.releases import archives, contents, format_5, trees
 from tests.releases.archives import FIRST, RELEASES, WITH_SESSIONS
 from tests.releases.contents import call
-from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.cluster import SMALL_SEGMENTS, Cluster, eventually
 
 
 class Upgraded(Cluster):
@@ -37,7 +38,9 @@ def recorded(release: str, name: str, directory: Path) -> Iterator[Upgraded]:
     ids."""
     members = archives.expected(release, name)["identity"]["members"]
     archives.unpack(release, name, directory)
-    with closing(Upgraded(directory, len(members))) as cluster:
+    # Some were recorded with the tests' small segments, which a node with real ones takes for a nearly full WAL.
+    is_small = any(path.stat().st_size < SEGMENT_BYTES for path in directory.glob("*/wal/*.wal"))
+    with closing(Upgraded(directory, len(members), environment=SMALL_SEGMENTS if is_small else None)) as cluster:
         config = resolve(cluster.settings_of(0))
         moved = sorted([members[one.name], one.name, one.address] for one in config.members)
         for node in range(len(members)):
