@@ -91,6 +91,8 @@ class Socket:
         """Why the connection has ended. Empty while it is up or may come up."""
         self.foreign = False
         """The other end has closed the connection in the handshake: it may speak another protocol."""
+        self.timed_out = False
+        """Whether silence is known to have ended the connection. ZeroMQ does not report that."""
         self.socket = context.socket(self._kind)
         monitor_address = f"inproc://kvorum-monitor-{next(_serial)}"
         self.socket.monitor(monitor_address, int(_MONITORED))

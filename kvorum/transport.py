@@ -75,6 +75,7 @@ class AnyConnection(Protocol):
     """A connection of either channel."""
 
     endpoint: str
+    timed_out: bool
 
 
 C = TypeVar("C", bound=AnyConnection)
@@ -233,6 +234,7 @@ class Transport(Generic[C]):
                 self._close_socket(self._sockets.pop(connection))
                 self._dial_next(connection, dial, now)
             else:
+                connection.timed_out = socket.timed_out
                 self._ended(connection, now, socket.reason, foreign=socket.foreign)
             received = True
         return received

@@ -61,6 +61,10 @@ class GrpcSocket:
         self._finalizer.atexit = False  # exit handlers and daemon threads may still use the socket
         threading.Thread(target=self._worker.run, name="kvorum-grpc", daemon=True).start()
 
+    @property
+    def timed_out(self) -> bool:
+        return self._worker.timed_out
+
     def send(self, batch: bytes) -> bool:
         """False if the connection has ended, so that the batch was not sent."""
         return self._worker.submit(batch)
@@ -95,6 +99,7 @@ class _Worker:
         self.responses: deque[bytes] = deque()
         self.ending = ""
         """Why the connection has ended. It is set after the last response."""
+        self.timed_out = False
         self._url = url
         self._pid = os.getpid()
         self._requests: deque[bytes] = deque()
@@ -135,6 +140,7 @@ class _Worker:
                     self._loop.run_until_complete(self._task)
             except* (OSError, EOFError, DecodeError, UnicodeError) as failures:
                 reason = _describe(failures)
+                self.timed_out = failures.subgroup(TimeoutError) is not None
             finally:
                 self._return_requests()
                 self.ending = reason

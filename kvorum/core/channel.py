@@ -662,7 +662,7 @@ class Channel:
             assert connection is self.current
             self._parts.interrupt(connection, reason)
             self._leave_current()
-            self._failed(connection, now, reason, refusal, again=not connection.direct)
+            self._failed(connection, now, reason, refusal, again=not (connection.direct or connection.timed_out))
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls, connection.pending = connection.pending.values(), {}

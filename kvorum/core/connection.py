@@ -60,6 +60,7 @@ class Connection:
         "probe_id",
         "sessions",
         "silent_since",
+        "timed_out",
         "timeouts",
         "token",
         "unfit",
@@ -70,6 +71,7 @@ class Connection:
         self.found = ""  # the native address that was looked up, if the endpoint is another port
         self.expected: Identity | None = None  # the node that must respond there
         self.direct = True  # another connection to the endpoint would lead to the same member
+        self.timed_out = False  # it has ended because the other end was silent
         self.advertised: list[str] = []  # that member's own address, if it is usable
         self.limit_seconds = limit_seconds  # for getting ready
         self.give_up_at = now + limit_seconds

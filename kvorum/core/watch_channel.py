@@ -97,11 +97,13 @@ class Connection:
         "probe_stream",
         "probes",
         "progress_at",
+        "timed_out",
     )
 
     def __init__(self, endpoint: str, give_up_at: float) -> None:
         self.endpoint = endpoint
         self.phase = Phase.DIALING
+        self.timed_out = False  # it has ended because the other end was silent
         self.give_up_at = give_up_at  # when dialing or a probe has taken too long
         self.probe_at = NEVER
         self.progress_at = NEVER
@@ -631,5 +633,5 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        self._routes.failed(connection.endpoint, now, reason, has_worked=connection.answered)
+        self._routes.failed(connection.endpoint, now, reason, may_redial=connection.answered and not connection.timed_out)
         self.needs_endpoints |= self.endpoints.all_failed()

@@ -86,8 +86,8 @@ class Routes:
         self.endpoints.succeeded(endpoint)
         return True
 
-    def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool) -> None:
-        self.endpoints.failed(endpoint, now, reason, again=has_worked and endpoint in self.request_ports)
+    def failed(self, endpoint: str, now: float, reason: str, *, may_redial: bool) -> None:
+        self.endpoints.failed(endpoint, now, reason, again=may_redial and endpoint in self.request_ports)
         if endpoint in self._fallback:
             self._use_request_port(self._fallback.pop(endpoint))
 
