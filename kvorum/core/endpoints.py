@@ -234,6 +234,10 @@ class Endpoints:
         at = self._list.index(failed)
         return next(one for one in self._list[at:] + self._list[:at] if one in candidates)
 
+    def has_failed(self, address: str) -> bool:
+        """Whether the last attempt at this endpoint has failed."""
+        return self._find(address).failures > 0
+
     def all_failed(self) -> bool:
         """Whether the last attempt at each endpoint has failed."""
         return all(e.failures for e in self._list)

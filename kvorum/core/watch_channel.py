@@ -262,7 +262,7 @@ class WatchChannel:
 
     def tick(self, now: float) -> None:
         if self._routes.has_new:
-            if self.current is not None and self._routes.is_leaderless(self.current.endpoint, now):
+            if self.current is not None and self._is_last_resort(self.current, now):
                 self._leave(self.current)
             self._routes.pass_over_leaderless(now)
         current = self.current
@@ -294,6 +294,12 @@ class WatchChannel:
             idle = NEVER if self._watches else self._idle_since + IDLE_SECONDS
             silent = min((topic.published_at for topic in self._topics.values()), default=NEVER) + SILENCE_SECONDS
             self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle, silent)
+
+    def _is_last_resort(self, connection: Connection, now: float) -> bool:
+        """Whether its endpoint is tried again only for lack of others."""
+        if self._routes.is_leaderless(connection.endpoint, now):
+            return True
+        return connection.phase is not Phase.READY and self.endpoints.has_failed(connection.endpoint)
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -633,5 +639,6 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        self._routes.failed(connection.endpoint, now, reason, may_redial=connection.answered and not connection.timed_out)
+        may_redial = connection.answered and not connection.timed_out
+        self._routes.failed(connection.endpoint, now, reason, may_redial=may_redial)
         self.needs_endpoints |= self.endpoints.all_failed()

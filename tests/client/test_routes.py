@@ -193,6 +193,16 @@ def test_a_watch_port_that_has_worked_is_tried_again() -> None:
     assert harness.connect().endpoint == "tcp://n1:2"
 
 
+def test_the_dial_of_a_failed_port_gives_way_to_a_new_one() -> None:
+    harness = through("tcp://first:9")
+    answer_hello(harness)
+    harness.lose()
+    assert harness.connect().endpoint == "tcp://first:9"
+    harness.core.learn(harness.hello, "tcp://second:9")
+    harness.advance(0)
+    assert harness.core.current.endpoint == "tcp://second:9"
+
+
 # ---- a watch delivers, or fails
 
 
