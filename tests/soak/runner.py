@@ -39,6 +39,8 @@ STAGES = {
     "alone": "alone and not fuzz",
 }
 """The marks that each stage selects. The last two divide the files among them."""
+TIMED_STAGES = ("idle", "alone")
+"""Only they enforce the bounds of the first two tiers. In the others, such tests run in a nested pytest, under load."""
 BUILD = """
 import pkgutil, sys, pytest
 try:
@@ -145,7 +147,7 @@ class Runner:
         command += [f"--junitxml={junit}", "-ojunit_family=xunit1"]
         command += _parallel_options(part, stage)
         began = time.monotonic()
-        code = yield from self._execute([*command, *files], self._file(part, ".log"))
+        code = yield from self._execute([*command, *files], self._file(part, ".log"), is_timed=stage in TIMED_STAGES)
         result.test_seconds += time.monotonic() - began
         if junit.exists():
             result.add_report(junit)
@@ -165,14 +167,14 @@ class Runner:
         seconds = result.build_seconds + result.test_seconds
         print(f"{part.name}: {result.verdict} after {results.clock(seconds)}", flush=True)
 
-    def _execute(self, command: list[str], log: Path) -> Generator[None, None, int]:
+    def _execute(self, command: list[str], log: Path, *, is_timed: bool = False) -> Generator[None, None, int]:
         """Returns the exit code, or -SIGALRM after STEP_SECONDS_MAX. Leaves nothing of its process group running."""
         environment = {name: text for name, text in os.environ.items() if name not in OVERRIDES}
         with log.open("ab") as output:
             process = subprocess.Popen(
                 command,
                 cwd=self._root,
-                env=environment | {"PYTHONUNBUFFERED": "1", timing.ENFORCE: "1"},
+                env=environment | {"PYTHONUNBUFFERED": "1", timing.ENFORCE: "1" if is_timed else ""},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
