@@ -304,7 +304,7 @@ def test_a_step_that_ignores_signals_is_killed(project: Project, monkeypatch, ca
 
 
 def test_an_interrupted_repetition_leaves_no_result(project: Project, monkeypatch, capsys) -> None:
-    def interrupt(*_: object) -> None:
+    def interrupt(*_: object, **options: object) -> None:
         raise KeyboardInterrupt
 
     project.has_passed(SECOND)
