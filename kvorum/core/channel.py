@@ -662,7 +662,8 @@ class Channel:
             assert connection is self.current
             self._parts.interrupt(connection, reason)
             self._leave_current()
-            self._failed(connection, now, reason, refusal, again=not (connection.direct or connection.timed_out))
+            leaves = self.endpoints.should_leave(connection.endpoint, timed_out=connection.timed_out)
+            self._failed(connection, now, reason, refusal, again=not (connection.direct or leaves))
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls, connection.pending = connection.pending.values(), {}

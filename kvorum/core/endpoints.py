@@ -238,6 +238,10 @@ class Endpoints:
         """Whether the last attempt at this endpoint has failed."""
         return self._find(address).failures > 0
 
+    def should_leave(self, address: str, *, timed_out: bool) -> bool:
+        """Whether another endpoint is more promising than a redial, which a silent member would let time out too."""
+        return timed_out and any(e.address != address and not e.failures for e in self._list)
+
     def all_failed(self) -> bool:
         """Whether the last attempt at each endpoint has failed."""
         return all(e.failures for e in self._list)

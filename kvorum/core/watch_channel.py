@@ -299,7 +299,9 @@ class WatchChannel:
         """Whether its endpoint is tried again only for lack of others."""
         if self._routes.is_leaderless(connection.endpoint, now):
             return True
-        return connection.phase is not Phase.READY and self.endpoints.has_failed(connection.endpoint)
+        if connection.phase is Phase.READY or connection.endpoint not in self._routes.request_ports:
+            return False
+        return self.endpoints.has_failed(connection.endpoint)
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -639,6 +641,6 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        may_redial = connection.answered and not connection.timed_out
-        self._routes.failed(connection.endpoint, now, reason, may_redial=may_redial)
+        leaves = self.endpoints.should_leave(connection.endpoint, timed_out=connection.timed_out)
+        self._routes.failed(connection.endpoint, now, reason, may_redial=connection.answered and not leaves)
         self.needs_endpoints |= self.endpoints.all_failed()

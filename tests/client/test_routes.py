@@ -203,6 +203,22 @@ def test_the_dial_of_a_failed_port_gives_way_to_a_new_one() -> None:
     assert harness.core.current.endpoint == "tcp://second:9"
 
 
+@pytest.mark.parametrize(
+    ("timed_out", "has_other_failed", "expected"),
+    [(True, False, "tcp://other:9"), (True, True, "tcp://first:9"), (False, False, "tcp://first:9")],
+)
+def test_a_timeout_leads_to_another_port_unless_that_has_failed(timed_out, has_other_failed, expected) -> None:
+    harness = through("tcp://first:9")
+    answer_hello(harness)
+    harness.say_created(harness.created()[0])
+    harness.core.learn(harness.hello, "tcp://other:9")
+    if has_other_failed:
+        harness.core.endpoints.failed("tcp://other:9", harness.now, "does not answer")
+    harness.core.current.timed_out = timed_out
+    harness.lose()
+    assert harness.connect().endpoint == expected
+
+
 # ---- a watch delivers, or fails
 
 
