@@ -63,13 +63,7 @@ PARTS = (
     Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards"), 5),
     Part("etcd-clients", ("system/realclients/",), 5, (ETCD, "tests.system.realclients.kubernetes:program")),
     Part("etcd-suite", ("system/etcd_suite/",), 5, (ETCD, "tests.etcd_build:common_tests"), reads_manual=False),
-    Part(
-        "pip",
-        ("system/operations/test_installation", "system/operations/test_newest_python"),
-        6,
-        lane="computes",
-        also_runs=("",),
-    ),
+    Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python"), 6, also_runs=("",)),
     Part(
         "packages",
         ("test_bundled", "system/operations/test_archive", "system/operations/test_image"),
