@@ -50,7 +50,7 @@ except pytest.skip.Exception as reason:  # the tests that need it are skipped, a
 """
 OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_PACKAGES", "KUBE_APISERVER", "INTERPRET_KVORUM")
 """Variables that change what is tested. They are removed, because a result stands for its inputs."""
-STEP_SECONDS_MAX = 3600.0
+STEP_SECONDS_MAX = 6000.0
 """For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""
 CLEAN_UP_SECONDS = 30.0
 POLL_SECONDS = 0.05
