@@ -17,7 +17,7 @@ class Part(NamedTuple):
     """Functions, as "module:name", that run before the tests and keep their results in build/. A test would call them
     too, but their minutes would count against its timeout."""
     lane: Literal["waits", "computes"] | None = None
-    """A part that mostly waits runs beside one that only computes. In both, all timed cases need the mark `alone`."""
+    """A part that often waits runs beside one that only computes. In both, all timed cases need the mark `alone`."""
     idle: tuple[str, ...] = ()
     """Prefixes of its files whose timed cases hardly use the CPU. One of those runs for each core."""
     also_runs: tuple[str, ...] = ()
