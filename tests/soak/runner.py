@@ -39,8 +39,6 @@ STAGES = {
     "alone": "alone and not fuzz",
 }
 """The marks that each stage selects. The last two divide the files among them."""
-TIMED_STAGES = ("idle", "alone")
-"""Only they enforce the bounds of the first two tiers. In the others, such tests run in a nested pytest, under load."""
 BUILD = """
 import pkgutil, sys, pytest
 try:
@@ -50,7 +48,7 @@ except pytest.skip.Exception as reason:  # the tests that need it are skipped, a
 """
 OVERRIDES = ("PYTEST_ADDOPTS", "KVORUM_SEQUENCES", "KVORUM_TEST_PACKAGES", "KUBE_APISERVER", "INTERPRET_KVORUM")
 """Variables that change what is tested. They are removed, because a result stands for its inputs."""
-STEP_SECONDS_MAX = 6000.0
+STEP_SECONDS_MAX = 3600.0
 """For a build or a run of pytest. A test's own timeout comes first, unless the test hangs in C or in its clean-up."""
 CLEAN_UP_SECONDS = 30.0
 POLL_SECONDS = 0.05
@@ -147,7 +145,7 @@ class Runner:
         command += [f"--junitxml={junit}", "-ojunit_family=xunit1"]
         command += _parallel_options(part, stage)
         began = time.monotonic()
-        code = yield from self._execute([*command, *files], self._file(part, ".log"), is_timed=stage in TIMED_STAGES)
+        code = yield from self._execute([*command, *files], self._file(part, ".log"))
         result.test_seconds += time.monotonic() - began
         if junit.exists():
             result.add_report(junit)
@@ -167,14 +165,14 @@ class Runner:
         seconds = result.build_seconds + result.test_seconds
         print(f"{part.name}: {result.verdict} after {results.clock(seconds)}", flush=True)
 
-    def _execute(self, command: list[str], log: Path, *, is_timed: bool = False) -> Generator[None, None, int]:
+    def _execute(self, command: list[str], log: Path) -> Generator[None, None, int]:
         """Returns the exit code, or -SIGALRM after STEP_SECONDS_MAX. Leaves nothing of its process group running."""
         environment = {name: text for name, text in os.environ.items() if name not in OVERRIDES}
         with log.open("ab") as output:
             process = subprocess.Popen(
                 command,
                 cwd=self._root,
-                env=environment | {"PYTHONUNBUFFERED": "1", timing.ENFORCE: "1" if is_timed else ""},
+                env=environment | {"PYTHONUNBUFFERED": "1", timing.ENFORCE: "1"},
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,

@@ -10,7 +10,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests import timing
 from tests.soak import inputs, results, runner
 from tests.soak.__main__ import main
 from tests.soak.parts import Part
@@ -97,12 +96,6 @@ def test_a_failure_stops_nothing_else_and_a_second_run_continues(project: Projec
     assert project.run(SECOND, again=True) == (True, ["b"])
 
 
-def test_only_a_stage_that_has_the_machine_enforces_time_bounds(project: Project) -> None:
-    report = f"ran(bool(os.environ['{timing.ENFORCE}']))"
-    project.write("test_a", f"import os\ndef test_a(): {report}\n@pytest.mark.alone\ndef test_timed(): {report}")
-    assert project.run(FIRST) == (True, ["False", "True"])
-
-
 def test_a_result_outlasts_commits_until_an_input_changes(project: Project, capsys) -> None:
     commit = results.version(project.root)
     assert project.run(SECOND) == (True, ["b"])
@@ -182,7 +175,7 @@ def test_only_untimed_stages_of_different_lanes_overlap(project: Project, monkey
     running = set()
     moments = []
 
-    def execute(_: Runner, command: list[str], log: Path, **options):
+    def execute(_: Runner, command: list[str], log: Path):
         step = (log.stem, next((stages[word] for word in command if word in stages), "build"))
         running.add(step)
         moments.append(dict(running))
@@ -208,7 +201,7 @@ def test_only_untimed_stages_of_different_lanes_overlap(project: Project, monkey
 def test_only_the_timed_cases_of_idle_files_run_together(project: Project, monkeypatch, lane) -> None:
     timed = []
 
-    def execute(_: Runner, command: list[str], log: Path, **options):
+    def execute(_: Runner, command: list[str], log: Path):
         if log.stem == "first" and runner.STAGES["alone"] in command:
             timed.append(("-n" in command, [Path(word).stem for word in command if word.endswith(".py")]))
         yield
@@ -304,7 +297,7 @@ def test_a_step_that_ignores_signals_is_killed(project: Project, monkeypatch, ca
 
 
 def test_an_interrupted_repetition_leaves_no_result(project: Project, monkeypatch, capsys) -> None:
-    def interrupt(*_: object, **options: object) -> None:
+    def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
     project.has_passed(SECOND)
