@@ -19,8 +19,8 @@ from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
-from kvorum._etcd3 import endpoints_of, rule_of
-from kvorum._fallback import FallbackTransport
+from kvorum._connections.etcd3 import endpoints_of, rule_of
+from kvorum._connections.fallback import FallbackTransport
 from kvorum._iterators import async_generator_function, coroutine_function, guarded_async
 from kvorum.aio.browse import BrowseMethods
 from kvorum.aio.event_loop import ChannelDriver

@@ -10,8 +10,8 @@ import os
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from kvorum._connections.transport import FORKED, AnyChannel, AnyConnection, Transport
 from kvorum.keys import Keyring
-from kvorum.transport import FORKED, AnyChannel, AnyConnection, Transport
 
 __all__: list[str] = []
 

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from random import Random
 
 from kvorum import errors
+from kvorum._connections.transport import WatchTransport
 from kvorum.aio.event_loop import ChannelDriver
 from kvorum.core.channel import Channel
 from kvorum.core.ending import ClientClosed
@@ -18,7 +19,6 @@ from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.errors import KvorumError
 from kvorum.keys import Keyring
 from kvorum.results import Event, WatchResponse
-from kvorum.transport import WatchTransport
 
 __all__ = ["Events", "Responses"]
 

@@ -210,7 +210,7 @@ def _disk_errors(space: MemberSpace) -> Iterator[None]:
 
 
 def _is_misconfigured(error: Exception) -> bool:
-    """The storage's settings are wrong, or those of a client URL (kvorum._grpc)."""
+    """The storage's settings are wrong, or those of a client URL (kvorum._connections.grpc)."""
     if isinstance(error, StoreError):
         return not isinstance(error, StoreUnavailable)
     return type(error) is errors.Refused and error.code is errors.Code.FAILED_PRECONDITION

@@ -1,4 +1,4 @@
-"""Endpoints that may be reached by gRPC (kvorum._grpc). kvorum.core.protocols creates them.
+"""Endpoints that may be reached by gRPC (kvorum._connections.grpc). kvorum.core.protocols creates them.
 
 They are strings like any other endpoint, so the channels need not tell them apart. Each carries what a transport needs
 to dial it, also to the connections for watches and renewals. Pure.

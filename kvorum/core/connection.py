@@ -10,10 +10,10 @@ from kvorum.core.call import Call
 from kvorum.wire import Kind, encode
 
 UNPROCESSED = 0x100
-"""The status of a reply from kvorum._grpc: the server has not seen the request. No gRPC code is as high."""
+"""The status of a reply from kvorum._connections.grpc: the server has not seen the request. No gRPC code is as high."""
 GOING_AWAY = 0x101
-"""The status of a reply with ID 0 from kvorum._grpc: the connection takes no new calls, but completes the others. The
-payload lists its open snapshots, and the record comes again when one of them ends."""
+"""The status of a reply with ID 0 from kvorum._connections.grpc: the connection takes no new calls, but completes the
+others. The payload lists its open snapshots, and the record comes again when one of them ends."""
 SNAPSHOT_ID = struct.Struct("<Q")
 
 

@@ -38,7 +38,7 @@ taken."""
 
 def parse(endpoints: str | Iterable[str]) -> list[str]:
     """Addresses from "host", "host:port", "tcp://host:port" or "ipc://path", and from "http://host:port", which is a
-    node's port for etcd's clients (kvorum._lookup). Several are separated by commas.
+    node's port for etcd's clients (kvorum._connections.lookup). Several are separated by commas.
 
     Raises:
       ValueError: the list is empty, or an endpoint has another form.

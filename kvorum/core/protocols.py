@@ -16,7 +16,7 @@ It has these consequences:
 - An endpoint that the user has not named never leads to an etcd. With TLS settings the default has two ports, because
   a node that requires client certificates keeps its native port from other accounts.
 
-Pure. kvorum._fallback makes the attempts.
+Pure. kvorum._connections.fallback makes the attempts.
 """
 
 from __future__ import annotations

@@ -260,10 +260,10 @@ def _etcds_metrics(url: ClientUrl) -> dict[str, float]:
 
     from prometheus_client.parser import text_string_to_metric_families
 
-    from kvorum import _tls
+    from kvorum._connections import tls_contexts
 
     try:
-        tls = urllib.request.HTTPSHandler(context=_tls.from_files(*url.options.tls))
+        tls = urllib.request.HTTPSHandler(context=tls_contexts.from_files(*url.options.tls))
         with urllib.request.build_opener(urllib.request.ProxyHandler({}), tls).open(
             f"{url}/metrics", timeout=10
         ) as page:

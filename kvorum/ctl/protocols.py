@@ -55,7 +55,7 @@ class Protocols(ProtocolRule):
             chosen = self.choose(_plain_address(address), int(member or "0", 16))
         if isinstance(chosen, ClientUrl):
             # At the top, it would slow down every command. Later, it would count towards --dial-timeout.
-            from kvorum._grpc.dialing import tls_context
+            from kvorum._connections.grpc.dialing import tls_context
 
             if chosen.startswith(TLS_SCHEMES):
                 tls_context(self.options.tls)

@@ -1,4 +1,4 @@
-"""The TLS settings for etcd. Scripts rely on these differences from kvorum._grpc.dialing:
+"""The TLS settings for etcd. Scripts rely on these differences from kvorum._connections.grpc.dialing:
 
 - The files are read once, at the start. So the key can be encrypted or a pipe, and the files can be deleted afterwards.
 - A server's certificate without a DNS name can name its host in the common name.
@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
 
-from kvorum import _tls
+from kvorum._connections import tls_contexts
 from kvorum.core.client_urls import Tls
 
 PIPED_KEY_BYTES_MAX = 16 << 10
@@ -34,7 +34,7 @@ class LoadedTls:
 
         def load() -> ssl.SSLContext:
             with _readable(files.key_file, piped_key) as key_file:
-                return _tls.from_files(*files._replace(key_file=key_file), passphrase=passphrase)
+                return tls_contexts.from_files(*files._replace(key_file=key_file), passphrase=passphrase)
 
         # ALPN is a setting of the context, so each protocol needs its own.
         self.json_context = load()

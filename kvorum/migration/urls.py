@@ -6,7 +6,8 @@ import http.client
 import ssl
 from urllib.parse import urlsplit
 
-from kvorum import _tls_causes, errors
+from kvorum import errors
+from kvorum._connections import tls_causes
 from kvorum.core.client_urls import Tls
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.migration.tls import LoadedTls
@@ -44,8 +45,8 @@ class Url:
         kind = errors.DeadlineExceeded if isinstance(error, TimeoutError) else errors.ConnectionLost
         text = f"{self.address}: {error or type(error).__name__}"
         if isinstance(error, ssl.SSLCertVerificationError):
-            if error.verify_code in _tls_causes.NO_ISSUER:
-                text += f": {_tls_causes.explain(error, self.tls.files.ca_file, self.tls.json_context)}"
+            if error.verify_code in tls_causes.NO_ISSUER:
+                text += f": {tls_causes.explain(error, self.tls.files.ca_file, self.tls.json_context)}"
         elif self._has_implied_tls and isinstance(error, ssl.SSLError | ConnectionResetError):
             text += f". The TLS flags make this an https:// URL: if it has no TLS, write http://{self.address}"
         return kind(text)

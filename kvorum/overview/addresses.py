@@ -36,12 +36,12 @@ def addresses(
 
 
 def is_grpc(hello: pb.HelloResponse) -> bool:
-    """Whether this response has come from kvorum._grpc, which lists the member without a native address."""
+    """Whether this response has come from kvorum._connections.grpc, which lists the member without a native address."""
     return bool(hello.members) and not any(one.native for one in hello.members)
 
 
 def is_etcd(hello: pb.HelloResponse) -> bool:
-    """Whether kvorum._grpc has made this response up for a server that has only etcd's methods."""
+    """Whether kvorum._connections.grpc has made this response up for a server that has only etcd's methods."""
     return is_grpc(hello) and not hello.name
 
 

@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unp
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._etcd3 import endpoints_of, rule_of
+from kvorum._connections.etcd3 import endpoints_of, rule_of
 from kvorum._iterators import generator_function, guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed

@@ -35,13 +35,13 @@ from collections.abc import Callable
 from time import monotonic
 
 from kvorum import errors
-from kvorum._fallback import FallbackTransport
+from kvorum._connections.fallback import FallbackTransport
+from kvorum._connections.transport import FORKED
 from kvorum.core.call import Call
 from kvorum.core.channel import Channel
 from kvorum.core.range_stream import Stream
 from kvorum.keys import Keyring
 from kvorum.sync.wakeup import Bell, Poller
-from kvorum.transport import FORKED
 
 __all__: list[str] = []
 

@@ -19,6 +19,7 @@ from time import monotonic
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._callbacks import report
+from kvorum._connections.transport import FORKED, WatchTransport
 from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
@@ -27,7 +28,6 @@ from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
 from kvorum.sync.callbacks import CallbackThread
 from kvorum.sync.wakeup import Mailbox, Poller, Worker
-from kvorum.transport import FORKED, WatchTransport
 
 __all__: list[str] = []
 

@@ -25,11 +25,12 @@ from typing import Any
 
 import zmq
 
-from kvorum import Client, KvorumError, _sockets
+from kvorum import Client, KvorumError
+from kvorum._connections import sockets
+from kvorum._connections.transport import WatchTransport
 from kvorum.core.watch import Watch
 from kvorum.core.watch_channel import Connection, WatchChannel
 from kvorum.results import WatchResponse
-from kvorum.transport import WatchTransport
 
 CATCH_UP_SECONDS_MAX = 60.0
 READY_SECONDS_MAX = 300.0
@@ -169,7 +170,7 @@ class WatchClients:
 
 def main() -> None:
     spec = json.loads(sys.argv[1])
-    _sockets._context().set(zmq.MAX_SOCKETS, 10 * spec["watchers"] + 100)
+    sockets._context().set(zmq.MAX_SOCKETS, 10 * spec["watchers"] + 100)
     clients = WatchClients(keep_times=spec["rate"] > 0)
     endpoints, count = spec["endpoints"], spec["watchers"]
     options = {} if spec["broadcasts"] else {"progress_notify": True}  # such a watch stays on its stream

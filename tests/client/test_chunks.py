@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import pytest
 import zmq
 
-from kvorum import _sockets, wire
+from kvorum import wire
+from kvorum._connections import sockets
 from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.wire import Kind, Method
 from tests.timing import HANG_SECONDS
@@ -77,7 +78,7 @@ def node() -> Iterator[zmq.Socket[bytes]]:
 
 
 def test_a_socket_delivers_nothing_after_a_violation(node: zmq.Socket[bytes]) -> None:
-    socket = _sockets.Socket(node.getsockopt_string(zmq.LAST_ENDPOINT))
+    socket = sockets.Socket(node.getsockopt_string(zmq.LAST_ENDPOINT))
     for frame in (chunk(BATCH[:5], 1), chunk(BATCH[5:], 0), chunk(BATCH[:5], 1), BATCH, chunk(BATCH[5:], 0)):
         node.send(frame)
     received = []

@@ -1,4 +1,4 @@
-"""The transport to a client URL (kvorum._grpc), against grpcio's server."""
+"""The transport to a client URL (kvorum._connections.grpc), against grpcio's server."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ import pytest
 
 import kvorum
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.bridge import Bridge
+from kvorum._connections.grpc.bridge import Bridge
 from kvorum._waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl, NativeFirst
 from kvorum.ctl.protocols import Protocols
@@ -144,7 +144,9 @@ def test_a_given_token_is_sent_and_not_shown(server):
 
 
 def test_a_native_command_does_not_import_the_transport():
-    program = "import sys, kvorum.ctl.main, kvorum.ctl.kv; print({'h2', 'kvorum._grpc'} & sys.modules.keys())"
+    program = (
+        "import sys, kvorum.ctl.main, kvorum.ctl.kv; print({'h2', 'kvorum._connections.grpc'} & sys.modules.keys())"
+    )
     assert subprocess.check_output([sys.executable, "-c", program]) == b"set()\n"
 
 

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives import serialization as pem
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import dialing, socket_thread
+from kvorum._connections.grpc import dialing, socket_thread
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.sync.client import Client
 from tests.support.ctl import ctl
@@ -201,7 +201,7 @@ def test_an_abandoned_dial_leaves_nothing_that_disturbs_the_exit(monkeypatch):
 
 
 def test_an_idle_connection_notices_a_silent_server(etcd, monkeypatch):
-    monkeypatch.setattr("kvorum._grpc.http2.PING_SECONDS_MIN", 0)
+    monkeypatch.setattr("kvorum._connections.grpc.http2.PING_SECONDS_MIN", 0)
     options = GrpcOptions(keepalive_seconds=0.001, keepalive_timeout_seconds=0.001)
 
     async def idle():
@@ -213,8 +213,8 @@ def test_an_idle_connection_notices_a_silent_server(etcd, monkeypatch):
 
 
 def test_a_ping_behind_a_request_gets_the_time_of_a_slow_link(etcd, monkeypatch):
-    monkeypatch.setattr("kvorum._grpc.http2.PING_SECONDS_MIN", 0)
-    monkeypatch.setattr("kvorum._grpc.http2.UPLOAD_BYTES_PER_SECOND_MIN", 1)
+    monkeypatch.setattr("kvorum._connections.grpc.http2.PING_SECONDS_MIN", 0)
+    monkeypatch.setattr("kvorum._connections.grpc.http2.UPLOAD_BYTES_PER_SECOND_MIN", 1)
     options = GrpcOptions(keepalive_seconds=0.01, keepalive_timeout_seconds=0.001)
 
     async def upload():

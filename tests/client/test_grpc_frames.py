@@ -18,7 +18,7 @@ from h2.settings import SettingCodes
 
 from kvorum import aio, errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.socket_thread import GrpcSocket
+from kvorum._connections.grpc.socket_thread import GrpcSocket
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.errors import Code
 from kvorum.sync.client import Client
@@ -142,7 +142,7 @@ def test_a_proxy_that_allows_only_a_login_is_named(peer):
 
 
 def test_a_connection_is_replaced_when_its_stream_ids_run_out(peer, client, monkeypatch):
-    monkeypatch.setattr("kvorum._grpc.http2.STREAM_ID_MAX", 7)
+    monkeypatch.setattr("kvorum._connections.grpc.http2.STREAM_ID_MAX", 7)
     for _ in range(4):
         client.put("a", "b")
     assert links_of(peer) == [0, 0, 0, 1]

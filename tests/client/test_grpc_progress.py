@@ -10,7 +10,7 @@ import pytest
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import progress
+from kvorum._connections.grpc import progress
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.sync.client import Client
 from tests.client.http2_peer import GRPC, Peer

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.renewals import RENEWALS_MAX
+from kvorum._connections.grpc.renewals import RENEWALS_MAX
 from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.migration.stores import call_all
 from kvorum.sync.client import Client

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from kvorum import Client, errors
-from kvorum._fallback import FallbackTransport
-from kvorum._lookup import NotFound, look_up
+from kvorum._connections.fallback import FallbackTransport
+from kvorum._connections.lookup import NotFound, look_up
 from kvorum.core.channel import Channel
 from tests.client.client_port import EtcdPort, Handler, client_port
 from tests.client.fake import FakeNode
@@ -70,10 +70,10 @@ def test_a_restart_after_the_lookup_only_repeats_it(port: EtcdPort, node: FakeNo
 
     node.instance_id = "new"
     port.names(node.endpoint.native, instance_id="old")
-    monkeypatch.setattr("kvorum._lookup.look_up", look_up_and_restart)
+    monkeypatch.setattr("kvorum._connections.lookup.look_up", look_up_and_restart)
     monkeypatch.setattr(Channel, "lost", lambda *_: pytest.fail("the dial has failed"))
     monkeypatch.setattr(FallbackTransport, "_turn", lambda *_: pytest.fail("the dial has turned to gRPC"))
-    monkeypatch.setattr("kvorum._fallback.LIBRARY_SILENCE_SECONDS", HANG_SECONDS)
+    monkeypatch.setattr("kvorum._connections.fallback.LIBRARY_SILENCE_SECONDS", HANG_SECONDS)
     with Client(f"http://{port.authority}", timeout=HANG_SECONDS, dial_timeout=HANG_SECONDS) as client:
         assert client.put("k", "v").header.revision == 2
 
@@ -98,7 +98,7 @@ def test_a_lookup_that_leads_to_grpc_loads_that_transport_in_its_own_thread(port
     port.body = b"{}"
     program = """
 import contextlib, sys
-from kvorum._lookup import NoNativePort, look_up
+from kvorum._connections.lookup import NoNativePort, look_up
 assert "h2" not in sys.modules
 with contextlib.suppress(NoNativePort):
     look_up(sys.argv[1])
@@ -119,7 +119,7 @@ def test_a_lookup_that_hangs_does_not_hide_why_it_began(port: EtcdPort, monkeypa
             client.get("k", timeout=0.2)
         return str(caught.value)
 
-    monkeypatch.setattr("kvorum._lookup.look_up", hang)
+    monkeypatch.setattr("kvorum._connections.lookup.look_up", hang)
     with Client(f"tcp://{port.authority}", dial_timeout=HANG_SECONDS) as client:
         eventually(lambda: "does not speak ZeroMQ" in failure())
         released.set()

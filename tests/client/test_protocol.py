@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import _sockets, errors, wire
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import statuses
+from kvorum._connections import sockets
+from kvorum._connections.grpc import statuses
 from kvorum.core import backlog
 from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
@@ -92,6 +93,6 @@ def test_unknown_errors_are_classified_as_the_page_says() -> None:
 def test_the_numbers_are_those_of_the_code() -> None:
     assert f"version {wire.PROTOCOL}" in PAGE.splitlines()[0]
     assert f"({wire.BATCH_BYTES_MAX} bytes)" in PAGE
-    beats = f"{_sockets.HEARTBEAT_MS}, {_sockets.HEARTBEAT_TIMEOUT_MS}, {_sockets.HEARTBEAT_TTL_MS} ms"
+    beats = f"{sockets.HEARTBEAT_MS}, {sockets.HEARTBEAT_TIMEOUT_MS}, {sockets.HEARTBEAT_TTL_MS} ms"
     assert beats in PAGE
     assert backlog.RETRY_MAX <= 1

@@ -21,7 +21,7 @@ import kvorum
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._etcd3 import endpoints_of, rule_of
+from kvorum._connections.etcd3 import endpoints_of, rule_of
 from kvorum.core.client_urls import ClientUrl, NativeFirst
 from kvorum.core.connection import Identity
 from kvorum.core.endpoints import parse
@@ -271,7 +271,7 @@ def test_host_and_port_reach_a_server_without_http_1(server):
 @pytest.mark.parametrize(("named", "native"), [("a", "b"), ("", "b"), ("a", "")], ids=["new", "old URL", "old port"])
 def test_a_native_port_with_equal_ids_in_another_process_is_not_used(server, node, monkeypatch, named, native):
     node.instance_id = native
-    monkeypatch.setattr("kvorum._lookup.look_up", lambda _: (node.address, Identity(0xA1, CLUSTER, named)))
+    monkeypatch.setattr("kvorum._connections.lookup.look_up", lambda _: (node.address, Identity(0xA1, CLUSTER, named)))
     assert ctl(*PATIENT, f"--endpoints=http://{server.plain}", "put", "a", "b") == (0, b"OK\n", b"")
     assert (server.puts, node.batches) == ([b"a"], [])
 
@@ -281,7 +281,9 @@ def test_a_referral_does_not_replace_the_node_of_the_lookup(server, node, monkey
     node.instance_id = "b"
     with FakeNode() as metrics_port:
         metrics_port.hello = lambda _: errors.Refused(f"kvorum: {Referral(node.address, 0xA1).encode().decode()}")
-        monkeypatch.setattr("kvorum._lookup.look_up", lambda _: (metrics_port.address, Identity(0xA1, CLUSTER, "a")))
+        monkeypatch.setattr(
+            "kvorum._connections.lookup.look_up", lambda _: (metrics_port.address, Identity(0xA1, CLUSTER, "a"))
+        )
         assert ctl(*PATIENT, f"--endpoints=http://{server.plain}", "put", "a", "b") == (0, b"OK\n", b"")
     assert (server.puts, node.batches) == ([b"a"], [])
 

@@ -13,8 +13,9 @@ import pytest
 
 import kvorum
 import kvorum.aio
-from kvorum import _resolver, errors, wire
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
+from kvorum._connections import resolver
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.probe import PROBE_SECONDS
 from kvorum.core.watch import RESPONSE_BYTES, State, Watch
@@ -93,16 +94,16 @@ def test_every_address_of_a_name_is_tried(node: FakeNode, monkeypatch: pytest.Mo
 
 
 def test_dials_start_at_a_random_address_and_then_take_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    def first_address(resolver: _resolver.Resolver) -> str:
-        resolver.start("name").done.recv(1)
-        address = resolver.take("name")[0]
-        resolver.dialed("name", address)
+    def first_address(names: resolver.Resolver) -> str:
+        names.start("name").done.recv(1)
+        address = names.take("name")[0]
+        names.dialed("name", address)
         return address
 
-    monkeypatch.setattr(_resolver, "resolve", lambda _: list("abc"))
-    assert {first_address(_resolver.Resolver(spread=True)) for _ in range(80)} == set("abc")
-    resolver = _resolver.Resolver(spread=False)
-    assert "".join(first_address(resolver) for _ in range(6)) == "abcabc"
+    monkeypatch.setattr(resolver, "resolve", lambda _: list("abc"))
+    assert {first_address(resolver.Resolver(spread=True)) for _ in range(80)} == set("abc")
+    in_order = resolver.Resolver(spread=False)
+    assert "".join(first_address(in_order) for _ in range(6)) == "abcabc"
 
 
 @pytest.mark.integration
@@ -119,7 +120,7 @@ def test_a_silent_name_server_blocks_nothing_and_costs_one_thread(monkeypatch: p
             with pytest.raises(errors.Unreachable):
                 await client.get("k")
 
-    monkeypatch.setattr(_resolver, "resolve", resolve)
+    monkeypatch.setattr(resolver, "resolve", resolve)
     try:
         asyncio.run(main())
     finally:

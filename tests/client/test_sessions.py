@@ -257,8 +257,8 @@ def test_a_forked_child_neither_uses_nor_closes_the_session(monkeypatch: pytest.
         sockets = []
         with monkeypatch.context() as child:
             child.setattr(os, "getpid", lambda: -1)
-            child.setattr("kvorum._sockets.Socket.send", lambda _, batch: sent.append(batch))
-            child.setattr("kvorum._sockets.Socket.close", lambda socket: sockets.append(socket))
+            child.setattr("kvorum._connections.sockets.Socket.send", lambda _, batch: sent.append(batch))
+            child.setattr("kvorum._connections.sockets.Socket.close", lambda socket: sockets.append(socket))
             with pytest.raises(RuntimeError, match="forked"):
                 client.put("k", "v")
             client.close()

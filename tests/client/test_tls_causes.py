@@ -1,4 +1,4 @@
-"""What the client says about a server's certificate that Python's ssl refuses (kvorum/_tls_causes.py)."""
+"""What the client says about a server's certificate that Python's ssl refuses (kvorum/_connections/tls_causes.py)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum._grpc import dialing
+from kvorum._connections.grpc import dialing
 from kvorum.core.client_urls import ClientUrl, GrpcOptions, Tls
 from tests.native.tls_chains import GUIDE, OPENSSL, Chain, Style, situations
 from tests.timing import HANG_SECONDS

@@ -1,5 +1,5 @@
-"""libzmq's traps with full queues (kvorum._sockets). Each test has a process of its own, which a failure would
-abort."""
+"""libzmq's traps with full queues (kvorum._connections.sockets). Each test has a process of its own, which a failure
+would abort."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ COUNT = 20_000
 BEGINNING = f"""
 import time
 import zmq
-from kvorum._sockets import SubSocket
+from kvorum._connections.sockets import SubSocket
 
 publisher = zmq.Context().socket(zmq.XPUB)
 publisher.setsockopt(zmq.SNDHWM, 0)

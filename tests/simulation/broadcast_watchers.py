@@ -210,7 +210,7 @@ class BroadcastWatcher:
         line.last_out = max(line.last_out, self.world.now + self.world.between(50, 2 * MILLISECOND))
         self.world.after(line.last_out - self.world.now, said)
 
-    # ---- a turn, as kvorum.transport.WatchTransport has it
+    # ---- a turn, as kvorum._connections.transport.WatchTransport has it
 
     def _stir(self) -> None:
         if not self._stirred:

@@ -182,7 +182,7 @@ def test_an_older_etcd_streams_a_range_in_pages(etcd, monkeypatch):
         put(f"http://{etcd}", f"paged/{number}", "v")
     get = f"http://{etcd}", "get", "paged/", "--prefix", "-w", "json"
     for keys in (1, 4, 6):
-        monkeypatch.setattr("kvorum._grpc.streams.PAGE_KEYS", keys)
+        monkeypatch.setattr("kvorum._connections.grpc.streams.PAGE_KEYS", keys)
         assert output(*get, "--stream") == output(*get)
 
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from kvorum import _sockets, wire
 from kvorum import etcd_pb2 as pb
+from kvorum import wire
+from kvorum._connections import sockets
 from kvorum.wire import Kind, Method
 from tests.system.harness.cluster import Cluster
 
@@ -30,10 +31,10 @@ def _copy(source: socket.socket, sink: socket.socket) -> None:
 
 
 @contextlib.contextmanager
-def slow_connection(port: int) -> Iterator[_sockets.Socket]:
+def slow_connection(port: int) -> Iterator[sockets.Socket]:
     """The client's socket, with its heartbeats, at a relay of 1 Mbit/s to this port."""
     with socket.create_server(("127.0.0.1", 0)) as relay, socket.create_connection(("127.0.0.1", port)) as far:
-        client = _sockets.Socket(f"tcp://127.0.0.1:{relay.getsockname()[1]}")
+        client = sockets.Socket(f"tcp://127.0.0.1:{relay.getsockname()[1]}")
         with relay.accept()[0] as near:
             threads = [threading.Thread(target=_copy, args=pair) for pair in ((near, far), (far, near))]
             for thread in threads:
@@ -46,7 +47,7 @@ def slow_connection(port: int) -> Iterator[_sockets.Socket]:
                     thread.join()
 
 
-def exchange(client: _sockets.Socket, batch: bytes) -> bytes:
+def exchange(client: sockets.Socket, batch: bytes) -> bytes:
     """Send a batch, unless it is empty, and return the payload of the next record."""
     deadline = time.monotonic() + 30
     while True:

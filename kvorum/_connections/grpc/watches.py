@@ -15,8 +15,8 @@ from dataclasses import dataclass
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import progress
-from kvorum._grpc.http2 import Call, Http2, Metadata
+from kvorum._connections.grpc import progress
+from kvorum._connections.grpc.http2 import Call, Http2, Metadata
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
 
@@ -51,7 +51,7 @@ class Watches:
 
         etcd ignores a progress request on a stream without a watch, so the channel's probes get their response here,
         and HTTP/2's pings detect a silent server. After that response, the channel requests progress for each watch. If
-        it must not (kvorum._grpc.progress), the response claims to cover all streams, up to revision 0.
+        it must not (kvorum._connections.grpc.progress), the response claims to cover all streams, up to revision 0.
         """
         while pb.WatchRequest.FromString(request := await inbox.get()).HasField("progress_request"):
             probed = pb.WatchResponse(watch_id=_ALL)

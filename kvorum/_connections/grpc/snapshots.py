@@ -12,8 +12,8 @@ from collections.abc import Callable
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.http2 import Http2, Metadata
-from kvorum._grpc.statuses import RefusedStream, Unprocessed
+from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.statuses import RefusedStream, Unprocessed
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
 

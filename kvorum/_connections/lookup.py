@@ -22,7 +22,8 @@ from socket import create_connection
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._resolver import Lookup, NotFound
+from kvorum._connections.resolver import Lookup, NotFound
+from kvorum._connections.transport import AnySocket, Transport
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import Connection, Identity, Phase
@@ -30,7 +31,6 @@ from kvorum.core.endpoints import of_same_host, usable
 from kvorum.core.hello import is_other_node
 from kvorum.core.sender import BATCH_RECORDS_MAX
 from kvorum.keys import Curve, Keyring, Referral, is_loopback
-from kvorum.transport import AnySocket, Transport
 from kvorum.wire import HEADER, PROTOCOL
 
 SECONDS_MAX = 10.0
@@ -66,7 +66,7 @@ def look_up(endpoint: str) -> tuple[str, Identity]:
     except (NoHttp, NoNativePort):
         # gRPC may be next. In the caller's thread, this slow import would block an event loop, and Python's importer
         # would swallow the TimeoutError of a signal handler, because that is an OSError.
-        importlib.import_module("kvorum._grpc.socket_thread")
+        importlib.import_module("kvorum._connections.grpc.socket_thread")
         raise
 
 

@@ -1,7 +1,7 @@
 """Chooses between the native protocol and gRPC for an endpoint that may offer either (NativeFirst).
 
-kvorum.core.protocols has decided what may be tried. The native protocol is first, as for any endpoint (kvorum._lookup).
-The same connection turns to gRPC if
+kvorum.core.protocols has decided what may be tried. The native protocol is first, as for any endpoint
+(kvorum._connections.lookup). The same connection turns to gRPC if
 
 - the endpoint is a server that names no native port, such as etcd, a gRPC proxy or a port with TLS,
 - it is a client port, and the native port that it names must not be used, or
@@ -19,8 +19,9 @@ from dataclasses import dataclass
 
 from google.protobuf.message import DecodeError
 
-from kvorum._lookup import CallTransport, NoHttp, NoNativePort, ProxyOutage, look_up
-from kvorum._resolver import Lookup, NotFound
+from kvorum._connections.lookup import CallTransport, NoHttp, NoNativePort, ProxyOutage, look_up
+from kvorum._connections.resolver import Lookup, NotFound
+from kvorum._connections.transport import AnySocket
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl, NativeFirst, with_argument_names
 from kvorum.core.connection import Connection, Phase
@@ -28,7 +29,6 @@ from kvorum.core.hello import read_hello
 from kvorum.core.login import NEVER
 from kvorum.errors import Code, KvorumError
 from kvorum.keys import Keyring
-from kvorum.transport import AnySocket
 from kvorum.wire import HEADER, Kind, Method, encode
 
 SILENCE_SECONDS = 0.3

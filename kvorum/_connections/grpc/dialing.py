@@ -15,8 +15,8 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from kvorum import _tls, _tls_causes
-from kvorum._grpc.http2 import Http2, NotHttp2
+from kvorum._connections import tls_causes, tls_contexts
+from kvorum._connections.grpc.http2 import Http2, NotHttp2
 from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
 
 DIAGNOSIS_SECONDS = 1.0
@@ -41,7 +41,7 @@ def tls_context(tls: Tls) -> ssl.SSLContext:
     with suppress(OSError), open(key, "rb") as file:  # from_files() reports an unreadable file
         if _ENCRYPTED.search(file.read(KEY_BYTES_MAX)):  # OpenSSL would prompt for each connection
             raise ValueError(f"--key: {key} is encrypted: decrypt it with `openssl pkey`")
-    context = _tls.from_files(*tls)
+    context = tls_contexts.from_files(*tls)
     context.hostname_checks_common_name = False  # as in Go: a user's certificate must not pass for a host's
     return context
 
@@ -122,7 +122,7 @@ async def _handshake(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
 
 async def _speaks_tls(url: ClientUrl) -> bool:
     try:
-        (await asyncio.wait_for(_connect(url, _tls.from_files(verify=False)), DIAGNOSIS_SECONDS)).close()
+        (await asyncio.wait_for(_connect(url, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)).close()
     except OSError as error:
         return "_ALERT_" in str(error)
     return True
@@ -139,7 +139,7 @@ async def _speaks_plain_grpc(url: ClientUrl) -> bool:
 async def _server_certificate(url: ClientUrl) -> bytes:
     """In DER, and not verified. Empty if the server does not show it to a client without a certificate."""
     try:
-        connection = await asyncio.wait_for(_connect(url, _tls.from_files(verify=False)), DIAGNOSIS_SECONDS)
+        connection = await asyncio.wait_for(_connect(url, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)
     except OSError:
         return b""
     connection.close()
@@ -148,8 +148,8 @@ async def _server_certificate(url: ClientUrl) -> bytes:
 
 async def _unverified(error: ssl.SSLCertVerificationError, url: ClientUrl, context: ssl.SSLContext | None) -> str:
     assert context is not None
-    certificate = await _server_certificate(url) if error.verify_code in _tls_causes.NO_ISSUER else b""
-    remedy = _tls_causes.explain(error, url.options.tls.ca_file, context, certificate)
+    certificate = await _server_certificate(url) if error.verify_code in tls_causes.NO_ISSUER else b""
+    remedy = tls_causes.explain(error, url.options.tls.ca_file, context, certificate)
     return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}): {remedy}"
 
 

@@ -10,7 +10,7 @@ import re
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.http2 import Http2
+from kvorum._connections.grpc.http2 import Http2
 from kvorum.wire import METHODS, Method
 
 _VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")

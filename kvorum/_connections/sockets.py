@@ -1,4 +1,4 @@
-"""The client's ZeroMQ sockets, which kvorum.transport drives. No other module of the library makes one.
+"""The client's ZeroMQ sockets, which kvorum._connections.transport drives. No other module of the library makes one.
 
 A socket connects once. With reconnecting off and ZMQ_IMMEDIATE on, ZeroMQ queues nothing for a disconnected node,
 and the monitor's DISCONNECTED event is final. So a batch that ZeroMQ accepts goes to the node that responded to Hello,

@@ -1,4 +1,4 @@
-"""A gRPC connection with the interface of kvorum._sockets.Socket.
+"""A gRPC connection with the interface of kvorum._connections.sockets.Socket.
 
 Like ZeroMQ's I/O thread, its thread responds to pings and notices the connection's end while the program does something
 else. It connects once. The thread ends with the connection, or when the socket is closed or collected. A forked child
@@ -23,9 +23,9 @@ from typing import Any
 from google.protobuf.message import DecodeError
 
 from kvorum import wire
-from kvorum._grpc.bridge import Bridge
-from kvorum._grpc.dialing import Misconfigured, dial
-from kvorum._grpc.statuses import Unprocessed
+from kvorum._connections.grpc.bridge import Bridge
+from kvorum._connections.grpc.dialing import Misconfigured, dial
+from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum._waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import UNPROCESSED

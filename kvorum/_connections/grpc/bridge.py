@@ -8,12 +8,12 @@ from typing import Any, NamedTuple
 
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc import streams
-from kvorum._grpc.http2 import Http2, Metadata
-from kvorum._grpc.renewals import Renewals
-from kvorum._grpc.snapshots import Snapshots
-from kvorum._grpc.statuses import NOT_GRPC, Unprocessed
-from kvorum._grpc.watches import Watches
+from kvorum._connections.grpc import streams
+from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.renewals import Renewals
+from kvorum._connections.grpc.snapshots import Snapshots
+from kvorum._connections.grpc.statuses import NOT_GRPC, Unprocessed
+from kvorum._connections.grpc.watches import Watches
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import GOING_AWAY, SNAPSHOT_ID, UNPROCESSED
 from kvorum.errors import Code, KvorumError

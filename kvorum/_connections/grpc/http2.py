@@ -28,8 +28,8 @@ from h2.exceptions import ProtocolError
 from h2.settings import SettingCodes
 
 from kvorum import errors
-from kvorum._grpc import statuses
-from kvorum._grpc.statuses import Unprocessed
+from kvorum._connections.grpc import statuses
+from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum.core.client_urls import GrpcOptions
 from kvorum.errors import Code
 

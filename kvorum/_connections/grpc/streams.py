@@ -8,8 +8,8 @@ from contextlib import aclosing
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._grpc.http2 import Http2, Metadata
-from kvorum._grpc.statuses import Unprocessed
+from kvorum._connections.grpc.http2 import Http2, Metadata
+from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum.wire import METHODS, Method
 
 PAGE_KEYS = 1000

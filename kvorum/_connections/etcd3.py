@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from kvorum import _deprecation
+from kvorum._connections.transport import NO_GREEN_GRPC, has_green_threads
 from kvorum.core.client_urls import Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
 from kvorum.core.endpoints import ETCD_PORT, parse
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule, is_native
-from kvorum.transport import NO_GREEN_GRPC, has_green_threads
 
 File = str | os.PathLike[str]
 
@@ -90,7 +90,7 @@ def _endpoint(text: str, rule: ProtocolRule) -> str:
 
 
 def _check_files(tls: Tls) -> None:
-    from kvorum._grpc.dialing import tls_context  # lazily, to keep the import of the client fast
+    from kvorum._connections.grpc.dialing import tls_context  # lazily, to keep the import of the client fast
 
     try:
         tls_context(tls)
