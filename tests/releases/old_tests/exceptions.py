@@ -227,6 +227,12 @@ _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
 _SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
 _RECOVERY = {f"cluster.startup:{name}": f"cluster.datadir.{name}" for name in ("force_new_cluster", "whole_log")}
 _PRESENCE = {"cluster.startup.join:PRESENCE_SECONDS": "cluster.config.peer_network:PRESENCE_SECONDS"}
+
+
+def _connections(names: str) -> dict[str, str]:
+    return {f"kvorum._{name}": f"kvorum._connections.{name}" for name in names.split()}
+
+
 MOVED = {
     "0.3.0": {
         "cluster.apply.session.store_health": "cluster.apply.proposer.store_health",
@@ -235,9 +241,9 @@ MOVED = {
         **_SHARED,
         **_PRESENCE,
     },
-    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _PRESENCE,
-    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY | _PRESENCE,
-    "0.6.0": _PRESENCE,
+    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _PRESENCE | _connections("lookup resolver"),
+    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY | _PRESENCE | _connections("lookup resolver grpc"),
+    "0.6.0": _PRESENCE | _connections("lookup resolver grpc sockets etcd3"),
 }
 """Private modules, and private names as module:name, that tests of public behaviour import, each with its present
 name. An alias keeps those tests running."""

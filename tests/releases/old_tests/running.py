@@ -29,6 +29,7 @@ def python(
     functions in `repeated` are only collected."""
     assert files, "no file is selected"
     shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
+    _rename_moved_modules(tree, release)
     endless = {one.test: ENDLESS for one in FAILING if release in one.releases and one.symptom == ENDLESS}
     plan = {
         "endless": endless,
@@ -45,6 +46,15 @@ def python(
     code, _ = _run([*command, *(f"tests/{file}" for file in files)], tree)
     recorded = json.loads((tree / "outcomes.json").read_text())
     return _complete(code, {name: Outcome(*outcome) for name, outcome in recorded.items()})
+
+
+def _rename_moved_modules(tree: Path, release: str) -> None:
+    """The plugin's aliases reach neither submodules nor the programs that a test starts."""
+    for path in tree.glob("tests/**/test_*.py"):
+        text = path.read_text()
+        for old, new in MOVED.get(release, {}).items():
+            text = re.sub(rf"{re.escape(old)}\b", new, text)
+        path.write_text(text)
 
 
 def node(tree: Path) -> dict[str, Outcome]:
