@@ -9,11 +9,12 @@ token is sent once per connection and stored in TOKEN_SLOT, and each call refers
 authentication, the token is empty, and calls use no slot.
 
 A token can expire or be invalidated by a change to its user. The node then refuses a call without executing it, so the
-channel logs in again and sends the call once more. Pure.
+channel logs in again and repeats the call. Pure.
 """
 
 from __future__ import annotations
 
+import re
 from enum import Enum
 from random import Random
 
@@ -32,6 +33,8 @@ RETRY_SECONDS = 0.25
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 1.0, 60.0
 """The first and the maximum delay after a login was rate-limited. The delay doubles each time."""
 
+_SIMPLE_TOKEN = re.compile(rb"[A-Za-z]{16}\.\d+")
+
 
 class State(Enum):
     IDLE = "idle"
@@ -47,7 +50,7 @@ class Token(str):
 class Login:
     """The user of a client, and the state of its token."""
 
-    __slots__ = ("_is_given", "_pause", "_paused_until", "_request", "_timeout", "due_at", "id", "state", "token")
+    __slots__ = ("_pause", "_paused_until", "_request", "_timeout", "due_at", "id", "is_given", "state", "token")
 
     def __init__(self, user: str, password: str) -> None:
         self._request = pb.AuthenticateRequest(name=user, password=password).SerializeToString()
@@ -58,8 +61,8 @@ class Login:
         self._pause = self._paused_until = 0.0  # rate-limit backoff, for all nodes
         self._timeout = LOGIN_SECONDS
         self.due_at = 0.0  # idle: earliest next attempt; wanted, sent: the response's deadline; done: never
-        self._is_given = isinstance(password, Token)
-        if self._is_given:
+        self.is_given = isinstance(password, Token)
+        if self.is_given:
             self.token, self.state, self.due_at = password.encode(), State.DONE, NEVER
 
     @classmethod
@@ -137,7 +140,7 @@ class Login:
     def refused(self, token: bytes) -> None:
         """Discard a token that a node has refused, unless it is already replaced. Any thread may call it: at worst the
         client logs in once too often."""
-        if self.state is State.DONE and token == self.token and not self._is_given:
+        if self.state is State.DONE and token == self.token and not self.is_given:
             self.due_at = 0.0
             self.state = State.IDLE
 
@@ -147,6 +150,15 @@ def renews(error: KvorumError, token: bytes) -> bool:
     if isinstance(error, errors.UserEmpty):  # without a token, authentication was enabled after the login
         return not token
     return isinstance(error, errors.InvalidAuthToken | errors.AuthOldRevision)
+
+
+def needs_login(error: KvorumError, token: bytes) -> bool:
+    """Whether `token` is of no more use after an error for which renews() holds.
+
+    Unlike a JWT, a simple token contains no revision of the users, so the request has only coincided with a change. A
+    login could even hang: etcd repeats the password check until no user changes during it.
+    """
+    return not (isinstance(error, errors.AuthOldRevision) and _SIMPLE_TOKEN.fullmatch(token))
 
 
 def token_record(token: bytes) -> bytes:

@@ -9,6 +9,7 @@ from typing import NamedTuple, TypedDict
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum.core.login import needs_login, renews
 from kvorum.errors import Code, KvorumError
 from kvorum.results import WatchResponse
 from kvorum.txn import Key, to_bytes
@@ -70,6 +71,7 @@ class Watch:
     __slots__ = (
         "_fragment_bytes",
         "_fragments",
+        "_refusal",
         "delivered_bytes",
         "next",
         "progress_requested",
@@ -79,6 +81,7 @@ class Watch:
         "seen",
         "state",
         "stream",
+        "token",
         "topic",
     )
 
@@ -115,6 +118,8 @@ class Watch:
         self.topic = b""
         self.progress_requested = False
         self.renewed = False  # its last request was refused because of the token
+        self.token = b""  # that of its last request
+        self._refusal: tuple[type[KvorumError], bytes] = KvorumError, b""  # if `renewed`: the error and the token
         self.delivered_bytes = 0
         self.read_bytes = 0
         """How much of `delivered_bytes` the reader has read. The reader updates it."""
@@ -132,6 +137,24 @@ class Watch:
         self.request.broadcast = broadcast and not self.request.progress_notify
         self.request.start_revision = self.next
         return pb.WatchRequest(create_request=self.request).SerializeToString()
+
+    def survives(self, error: KvorumError, *, can_log_in: bool) -> bool:
+        """Note that a node has refused the watch. Returns whether to create it again, with a valid token.
+
+        A watch has no deadline, so the same refusal twice in a row ends it, unless the users have changed again.
+        """
+        have_users_changed = isinstance(error, errors.AuthOldRevision)
+        if not can_log_in:  # a certificate or a key names the user
+            return have_users_changed
+        if not renews(error, self.token):
+            return False
+        if not needs_login(error, self.token):
+            return True
+        last_kind, last_token = self._refusal
+        is_repeated = self.renewed and type(error) is last_kind
+        self.renewed = True
+        self._refusal = type(error), self.token
+        return not is_repeated or (have_users_changed and self.token != last_token)
 
     def drop_fragments(self) -> None:
         """Discard the incomplete revision, because another source will deliver all of it."""
