@@ -31,7 +31,8 @@ from cluster.apply.snapshots.store_repair import StoreRepair, Stranded
 from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
 from cluster.apply.space.reserve_file import ReserveFile
-from cluster.config import tokens
+from cluster.apply.store_format import FormatLog
+from cluster.config import compatibility, tokens
 from cluster.config.identity import Node
 from cluster.config.node import NodeConfig
 from cluster.config.root_password import can_read_again
@@ -147,6 +148,7 @@ def _options(
             cost_clock=CostClock().seconds,
             wall_clock=SharedClock(config.run_dir).now,
             rng=random.SystemRandom(),
+            feature_level=compatibility.feature_level(config.compatible_with),
         ),
         CallOptions(audit=audit, work_clock=time.thread_time),
         AuthOptions(
@@ -212,6 +214,8 @@ def _serve(
         config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health, measurements
     )
     applyd = Applyd(keyspace, link, Node(config), metrics, options)
+    format_log = FormatLog(config.compatible_with)
+    format_log.observe(keyspace.state.format)
     process.freeze_heap()
     heap, check_at, tick = Heap(), 0, -1
     opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
@@ -229,6 +233,7 @@ def _serve(
             if applyd.raft.ticks != tick:
                 tick = applyd.raft.ticks
                 heap.turn()
+                format_log.observe(keyspace.state.format)
                 applyd.activity.tick(link.tracker)
                 if repair.may_compact:
                     engine.fit_compactions(applyd.space.quota.disk_free_bytes)

@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from functools import cached_property
 
 from cluster import version
+from cluster.apply import store_format
 from cluster.apply.setup_facts import SetupFacts
 from cluster.apply.strain import LIMITS, Counts, Strain
 from cluster.config.node import NodeConfig
@@ -62,6 +63,7 @@ class Measurements:
         yield "kvorum_time_seconds", time.time()
         yield f'kvorum_version{{version="{version.KVORUM}"}}', 1.0
         yield "kvorum_leases", float(len(self._keyspace.leases.granted))
+        yield from store_format.facts(self._keyspace.state.format, self._config.compatible_with)
         yield from self._from_metric_sets()
         yield from self._from_native_calls()
         facts = node_facts.collect(self._pids(), self._config.run_dir, self._config.data_dir, self._config.wal_dir)

@@ -55,6 +55,7 @@ class SetupFacts:
         texts: dict[str, object] = {
             "auto-compaction-retention": config.auto_compaction_retention,
             "auto-reclaim": config.auto_reclaim,
+            "compatible-with": config.compatible_with,
             "auto-join": config.auto_join,
             "strict-reconfig-check": config.strict_reconfig_check,
             "auth-token": jwt and (jwt.method, self._verifier),

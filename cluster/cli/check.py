@@ -1,8 +1,8 @@
 """`kvorum node --check`: finds what a start would refuse, and certificates that other machines would refuse.
 
-It calls the code that a start uses, but takes no lock, opens no port of the node and writes nothing, so it can run
-beside the node. Root does the checks with the rights of the node's user. It does not contact other members, or read the
-WAL and the store.
+It calls the code that a start uses, but takes no lock, opens no port of the node and changes none of its files, so it
+can run beside the node. Root does the checks with the rights of the node's user. It does not contact other members. Of
+the WAL and the store, it reads only the formats.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import importlib
 import json
 import os
 import pwd
+import resource
 import sys
 import time
 from collections.abc import Iterator, Sequence
@@ -35,11 +36,13 @@ from cluster.datadir.restore import space
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, errno_of
-from cluster.startup import certificates, service, setting_warnings
+from cluster.startup import certificates, data_formats, service, setting_warnings
 from kvorum._shared.filesystem import exists
 from kvorum.backup.store import is_bucket
 from native.edge import Edge, TlsError
 from native.tls_socket import own_refusal
+from storage.engine.rocks import NotOurStore
+from storage.migrations.driver import CannotMigrate
 
 
 def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
@@ -131,6 +134,21 @@ class _Check:
                 data_dir.inspect(config)
             except UnusableDataDir as unusable:
                 self.fail(str(unusable), unusable)
+            else:
+                self._formats()
+
+    def _formats(self) -> None:
+        if not files.has_member(self._config.data_dir):
+            return
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))  # as the start does: all tables are opened
+        try:
+            if store_error := data_formats.verify(self._config, read_only=True):
+                self.warnings.append(f"the store's format was not checked: {store_error}")
+        except (CannotMigrate, ConfigError, NotOurStore) as refusal:
+            self.fail(str(refusal))
+        except OSError as error:
+            self.fail(f"cannot read the formats of {self._config.data_dir}: {error}", error)
 
     def backup(self) -> None:
         """A bucket is not contacted."""

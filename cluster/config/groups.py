@@ -9,7 +9,7 @@ _PREFIXES = {
     "Addresses": ("listen-", "advertise-", "initial-advertise-", "socket-"),
     "Cluster": (
         *("initial-cluster", "discovery-", "auto-join", "strict-reconfig-", "max-learners"),
-        *("leader-", "heartbeat-", "election-"),
+        *("leader-", "heartbeat-", "election-", "compatible-with"),
     ),
     "Recovery": ("initial-backup", "force-new-cluster"),
     "Storage": (

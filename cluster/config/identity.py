@@ -6,6 +6,7 @@ import secrets
 from collections.abc import Sequence
 
 from cluster import version
+from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
@@ -45,7 +46,7 @@ class Node:
             endpoint=self.endpoint,
             leader_priority=config.leader_priority,
             etcd_version=self.etcd_version,
-            feature_level=version.FEATURE_LEVEL,
+            feature_level=compatibility.feature_level(config.compatible_with),
         )
 
     def header(self, revision: int, term: int) -> bytes:

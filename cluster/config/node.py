@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from cluster.config import (
     addresses,
+    compatibility,
     curve,
     etcd_settings,
     initial_cluster,
@@ -151,6 +152,7 @@ class NodeConfig(NamedTuple):
     initial_backup_point: str = ""
     initial_backup_key_file: str = ""
     initial_backup_bump_revision: int = 0
+    compatible_with: str = ""  # a release such as "0.5" (cluster/config/compatibility.py); "": this one
     peer_source: str = ""  # the IP address of outgoing peer connections; "": any
     log_rotation: Rotation | None = None
     named_entries: tuple[str, ...] = ()  # data directory entries that settings refer to (named_entries.py)
@@ -275,6 +277,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         auto_join=boolean("auto-join", get),
         strict_reconfig_check=boolean("strict-reconfig-check", get),
         max_learners=max(0, number("max-learners", get)),
+        compatible_with=compatibility.parse(get("compatible-with")),
         listen_peers=found.listen_peers if has_peer_port else (),
         reuse_port=boolean("socket-reuse-port", get),
         movable_ports=addresses.movable(values),

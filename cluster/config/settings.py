@@ -241,6 +241,13 @@ SETTINGS: tuple[Setting, ...] = (
     ),
     Setting("max-learners", "1", "N", "maximum number of learners (non-voting members) in the cluster"),
     Setting(
+        "compatible-with",
+        "",
+        "RELEASE",
+        "an earlier release, such as 0.5, to which the cluster must be able to go back; the data keeps that release's "
+        "formats until no member has the setting. A member whose data is already newer refuses to start",
+    ),
+    Setting(
         "initial-cluster-token",
         "etcd-cluster",
         "TEXT",

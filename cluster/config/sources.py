@@ -18,6 +18,7 @@ from __future__ import annotations
 import codecs
 import re
 from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 from cluster.config import etcd_settings
 from cluster.config.settings import BY_NAME, ConfigError
@@ -38,6 +39,12 @@ _KUBERNETES = re.compile(r"(?:KVORUM|ETCD)_(?:\w+_)?(?:SERVICE_HOST|SERVICE_PORT
 
 FILE_BYTES_MAX = 1 << 20
 _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+
+
+class _Float(NamedTuple):
+    """A float of TOML as it was written: the releases 0.1 and 0.10 are the same number."""
+
+    text: str
 
 
 def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn) -> dict[str, str]:
@@ -113,7 +120,8 @@ def _from_file(path: str, flags: Mapping[str, str], warn: Warn) -> dict[str, str
 
     content = _read(path)
     try:
-        toml = tomllib.loads(content.decode("utf-16" if content.startswith(_UTF16_MARKS) else "utf-8-sig"))
+        encoding = "utf-16" if content.startswith(_UTF16_MARKS) else "utf-8-sig"
+        toml = tomllib.loads(content.decode(encoding), parse_float=_Float)
     except (ValueError, RecursionError) as wrong:
         if path.endswith(".toml"):
             raise ConfigError(f"--config-file {path}: not TOML: {wrong}") from wrong
@@ -148,6 +156,8 @@ def _as_text(path: str, name: str, value: object) -> str:
         return str(value).lower()
     if isinstance(value, int) and not isinstance(value, bool):
         return str(value)
+    if isinstance(value, _Float) and name == "compatible-with":
+        return value.text
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         return ",".join(value)
     raise ConfigError(f"{name!r} in {path}: expected a string, an integer or a list of strings")

@@ -10,10 +10,12 @@ import time
 from pathlib import Path
 
 from cluster.config.node import NodeConfig
+from cluster.config.settings import ConfigError
 from cluster.datadir import access
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import Process, exit_for
+from cluster.startup import data_formats
 from cluster.startup.entry import enter
 from storage import formats
 from storage.engine.rocks_errors import StoreDamaged
@@ -73,15 +75,16 @@ def main(argv: list[str]) -> int:
     process = Process("migration")
     config = enter(argv, "migration")
     data_dir, reporter = Path(config.data_dir), Reporter(process, config.data_dir)
-    member = driver.Member(
-        data_dir, Path(config.store_dir), Path(config.wal_dir), (config.cluster_id, config.member_id)
-    )
     if detection.is_interrupted(data_dir):
         log.info(f"finishing the interrupted migration of {data_dir}")
     try:
-        if driver.migrate(member, reporter.begun, reporter.progress):
+        if config.compatible_with:
+            data_formats.verify(config)
+        if driver.migrate(data_formats.member(config), reporter.begun, reporter.progress):
             seconds = time.monotonic() - reporter.began
             log.info(f"migrated {data_dir} in {seconds:.1f} s. The release that wrote it cannot open it any more")
+    except ConfigError as conflict:
+        return process.fatal(Exit.USAGE, str(conflict))
     except Stopped:
         log.info(f"the migration was stopped, and the data in {data_dir} is unchanged")
     except (driver.CannotMigrate, OldLogDamaged, OSError) as error:

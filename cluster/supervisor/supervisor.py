@@ -261,8 +261,8 @@ class Supervisor:
         store = Path(config.store_dir)
         if config.tls is not None or config.peer_tls.certificate:
             yield launcher.CERTIFICATES
-        if not detection.is_current(Path(config.data_dir), store, Path(config.wal_dir)):
-            yield launcher.MIGRATION
+        if config.compatible_with or not detection.is_current(Path(config.data_dir), store, Path(config.wal_dir)):
+            yield launcher.MIGRATION  # it first verifies the formats
         if config.force_new_cluster or exists(store_dir.forced(store)):
             yield launcher.FORCE_NEW_CLUSTER
 

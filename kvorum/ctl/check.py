@@ -17,7 +17,7 @@ from kvorum.ctl import go_format, load
 from kvorum.ctl.connections import Connections
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Group, Settings, with_settings
-from kvorum.overview import thresholds
+from kvorum.overview import thresholds, way_back
 from kvorum.overview.diagnosis import Problem, problems
 from kvorum.overview.survey import Survey, Surveyor
 
@@ -41,7 +41,8 @@ def health(settings: Settings, archive: str | None) -> None:
     damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
     daily snapshots, clock skew, settings that differ, learners that were not promoted, and an even number of voting
     members. Name every node in --endpoints to detect nodes that form separate clusters. With --archive, it also detects
-    a continuous backup that has stopped. Exits with 0 only if it finds no problem.
+    a continuous backup that has stopped. It also says to which release the cluster can go back. Exits with 0 only if it
+    finds no problem.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     with Connections(settings, settings.command_timeout) as connections:
@@ -61,6 +62,8 @@ def health(settings: Settings, archive: str | None) -> None:
         print(go_format.dumps({"health": not found, "problems": [one._asdict() for one in found]}))
     else:
         print("\n".join(_described(survey, found)))
+        if sentence := way_back.describe(survey):
+            print(sentence)
     if found:
         raise click.exceptions.Exit(Exit.ERROR)
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.manual import RUNBOOK
-from kvorum.overview import setup, thresholds
+from kvorum.overview import setup, thresholds, way_back
 from kvorum.overview.not_ready import NOT_READY
 from kvorum.overview.survey import Seen, Survey
 
@@ -43,6 +43,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_reloads(survey),
         *_daily_snapshots(survey),
         *_clocks(survey),
+        *_compatibility(survey),
         *_settings(survey),
         *_learners(survey),
         *_voters(survey),
@@ -280,7 +281,8 @@ def _quota(survey: Survey) -> Iterator[Problem]:
 def _disks(survey: Survey) -> Iterator[Problem]:
     for one, status in survey.answering:
         headroom = one.metrics.get("kvorum_disk_headroom_bytes", math.inf)  # members before 0.3.0 do not report it
-        for directory, snapshot, writable in (("data", status.dbSize, headroom), ("wal", 0, math.inf)):
+        store = one.metrics.get("kvorum_store_size_bytes") or status.dbSize  # members before 0.7.0 do not report it
+        for directory, snapshot, writable in (("data", store, headroom), ("wal", 0, math.inf)):
             free = disk_free(one, directory)
             if free is not None and min(free - snapshot, writable) < thresholds.DISK_SPARE_BYTES:
                 remedy = (
@@ -329,6 +331,14 @@ def _daily_snapshots(survey: Survey) -> Iterator[Problem]:
         elif age > thresholds.DAILY_SNAPSHOT_SECONDS:
             check = "Check that the timer runs (`systemctl status kvorum-backup.timer`). If so,"
             yield Problem(one.name, f"It has taken no daily snapshot for {age / 3600:,.0f} hours.", f"{check} {remedy}")
+
+
+def _compatibility(survey: Survey) -> Iterator[Problem]:
+    for one in survey.members:
+        if release := way_back.missed_release(one):
+            what = f"It has compatible-with {release}, but its data is already newer, so it will refuse its next start."
+            remedy = f"Remove the setting, and restart the member. Only a restore leads back to {release}."
+            yield Problem(one.name, what, remedy)
 
 
 def _settings(survey: Survey) -> Iterator[Problem]:

@@ -26,6 +26,7 @@ import fcntl
 import os
 import shutil
 import struct
+import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
@@ -52,6 +53,9 @@ APPEND_BYTES, APPEND_ENTRIES = 4 << 20, 10_000
 
 _COPY, _INSTALLING = "migrated", "installing"
 """The subdirectory with the new files, before and after the old files are deleted."""
+
+_OPEN_RETRIES = 5
+"""A running member can delete a file of its store while another process opens it."""
 
 Progress = Callable[[str, float], None]
 """Called with the part being migrated and the completed fraction. It can raise to stop the migration."""
@@ -85,6 +89,14 @@ class Outdated(NamedTuple):
     store: int | None
 
 
+class Inspection(NamedTuple):
+    """`store_format` is None if the store is empty, or does not open because of `store_error`."""
+
+    outdated: Outdated
+    store_format: int | None
+    store_error: OSError | None = None
+
+
 def migrate(
     member: Member, begun: Callable[[Outdated], None], progress: Progress, segment_bytes: int = SEGMENT_BYTES
 ) -> bool:
@@ -96,7 +108,7 @@ def migrate(
     with _locked(member):
         if not detection.is_interrupted(member.data_dir):
             _discard_copies(member)
-            outdated = _inspect(member)
+            outdated = inspect(member).outdated
             if outdated == Outdated(None, None):
                 return False
             begun(outdated)
@@ -136,23 +148,24 @@ def _locked(member: Member) -> Iterator[None]:
 # ---- before the commit
 
 
-def _inspect(member: Member) -> Outdated:
+def inspect(member: Member, *, read_only: bool = False) -> Inspection:
+    """With `read_only`, it touches no file of the member, which may be running. Raises CannotMigrate or OSError."""
     wal = segments.other_format(member.wal_dir)
     if wal is not None and wal not in steps.WAL_READERS:
         raise _unreadable(f"the WAL in {member.wal_dir}", wal, formats.WAL)
     try:
-        store = _store_format(member.store)
-    except OSError:
+        store = _peek_store_format(member.store) if read_only else _store_format(member.store)
+    except OSError as error:
         if wal is not None:
             raise
-        return Outdated(None, None)  # the apply process gets the same error, and replaces a damaged store
+        return Inspection(Outdated(None, None), None, error)  # apply gets the same error, and replaces a damaged store
     if store is None or store in formats.STORES:
-        return Outdated(wal, None)
+        return Inspection(Outdated(wal, None), store)
     if store not in [step.source for step in steps.STORE_STEPS]:
         raise _unreadable(f"the store in {member.store}", store, max(formats.STORES))
     if not detection.segments(member.wal_dir):
         raise _no_wal(member)
-    return Outdated(wal, store)
+    return Inspection(Outdated(wal, store), store)
 
 
 def _store_format(store: Path) -> int | None:
@@ -162,6 +175,24 @@ def _store_format(store: Path) -> int | None:
     with closing(RocksEngine.view(store, tries=1)) as view:
         state = view.get(row_keys.STATE)
     return state[0] if state else None
+
+
+def _peek_store_format(store: Path) -> int | None:
+    if not detection.has_store(store):
+        return None
+    for _ in range(_OPEN_RETRIES):
+        with suppress(OSError):  # the last attempt reports a lasting error
+            return _format_through_links(store)
+    return _format_through_links(store)
+
+
+def _format_through_links(store: Path) -> int | None:
+    """rocksdict writes a file into every directory that it opens, even for reading."""
+    with tempfile.TemporaryDirectory(prefix="kvorum-store-") as links:
+        for path in store.iterdir():
+            if path.suffix in DATA_SUFFIXES or path.name.startswith(("CURRENT", "MANIFEST-")):
+                Path(links, path.name).symlink_to(path.absolute())
+        return _store_format(Path(links))
 
 
 def _unreadable(what: str, found: int, current: int) -> CannotMigrate:

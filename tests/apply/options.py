@@ -21,6 +21,7 @@ from cluster.apply.snapshots.transfers import Transfers
 from cluster.apply.space.builder import SpaceOptions
 from cluster.ipc.snapshot_sources import Source
 from cluster.runtime.metrics import ApplyMetrics
+from cluster.version import FEATURE_LEVEL
 from storage.keyspace import Keyspace
 from storage.sizes.disk import DiskSizes
 from storage.state.membership import Contents
@@ -84,6 +85,7 @@ def apply_options(keyspace: Keyspace, metrics: ApplyMetrics, **given: Any) -> Op
         "token_seconds": 300,
         "jwt": None,
         "bcrypt_cost": 4,
+        "feature_level": FEATURE_LEVEL,
         "root_password_hash": "",
         "root_password_file": "",
         "hasher": InlineWorker(),

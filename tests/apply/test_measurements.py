@@ -33,7 +33,7 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     loaded_files.Publisher(str(tmp_path), "gateway").publish([Loaded("server.pem", 1, 2), Loaded("server.key")])
     config = node.resolve({"data-dir": str(tmp_path)}, str(tmp_path))
     os.mkdir(config.wal_dir)
-    keyspace = SimpleNamespace(leases=SimpleNamespace(granted={1: None, 2: None}))
+    keyspace = SimpleNamespace(leases=SimpleNamespace(granted={1: None, 2: None}), state=SimpleNamespace(format=7))
     found = {one.name: one.value for one in Measurements(config, keyspace).read()}  # type: ignore[arg-type]
     assert found["etcd_mvcc_put_total"] == 5
     assert found['kvorum_gateway_calls_total{process="gateway"}'] == 3

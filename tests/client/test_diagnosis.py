@@ -110,6 +110,7 @@ def test_a_daily_snapshot_that_has_failed_or_is_overdue(hours: int, failed: int,
         ({"raftAppliedIndex": 94_000, "learner": True}, "This learner is 6,000 log entries behind."),
         ({"dbSizeInUse": 9 * GB, "dbSizeQuota": 10 * GB}, "The database uses 90% of its quota of 10 GB."),
         ({"metrics": {DISK: 1.25 * GB}, "dbSize": GB}, "Its disk is nearly full: 1.2 GB are free."),
+        ({"metrics": {DISK: 1.25 * GB, "kvorum_store_size_bytes": GB}}, "Its disk is nearly full: 1.2 GB are free."),
         ({"errors": ["kvorum: this member is behind"]}, "It reports: this member is behind."),
     ],
 )

@@ -33,6 +33,8 @@ class SessionOptions(NamedTuple):
     """Unix seconds, by the cluster's clock. It can go back."""
     rng: random.Random
     """Generates the IDs of leases and members, and the secret names of client sessions."""
+    feature_level: int
+    """The highest level of this member's proposals. --compatible-with lowers it."""
 
 
 class Session(NamedTuple):
@@ -59,5 +61,6 @@ def build_session(
         options.election_ticks,
         options.high_water,
         options.wall_clock,
+        options.feature_level,
     )
     return Session(keyspace, node, metrics, raft, options.timeout_ticks, options.clock, options.cost_clock, options.rng)

@@ -27,7 +27,11 @@ NESTED_DELETIONS: Final = 4
 
 
 class Features:
-    def __init__(self, keyspace: Keyspace, member_id: int) -> None:
+    """`level_max` is the level that this member publishes. It applies at once, while the store may still have a
+    higher one from before --compatible-with was set."""
+
+    def __init__(self, keyspace: Keyspace, member_id: int, level_max: int) -> None:
+        self._level_max = level_max
         self._keyspace, self._member_id = keyspace, member_id
         self._members: list[pb.MemberPublish] = []
         self._level, self._others_level, self._known = 0, FEATURE_LEVEL, False
@@ -36,7 +40,7 @@ class Features:
         """The lowest level of all members. It is 0 until the store has this member's own publication, because a member
         that is still catching up does not know the others."""
         self._update()
-        return self._level
+        return min(self._level, self._level_max)
 
     def known(self) -> bool:
         """Whether the store has this member's own publication."""

@@ -65,6 +65,7 @@ class RaftClient:
         election_ticks: int,
         high_water: HighWater,
         wall_clock: Callable[[], float],
+        feature_level: int,
     ) -> None:
         self._keyspace = keyspace
         self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
@@ -78,7 +79,7 @@ class RaftClient:
         self.status = Status(0, 0, 0, 0, admission=ADMITTED if has_applied else AWAITS_PEERS)
         self.first_status: Status | None = None
         self.high_water, self._wall_clock = high_water, wall_clock
-        self.features = Features(keyspace, member_id)
+        self.features = Features(keyspace, member_id, feature_level)
         self.proposals = Proposals(
             member_id,
             epoch,

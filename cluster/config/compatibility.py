@@ -1,0 +1,69 @@
+"""--compatible-with: the feature level and the store format of each release to which a cluster can go back.
+
+A member with the setting publishes that release's feature level instead of its own. So it holds the cluster's level,
+and with it the store's format, just as a member of that release would (cluster/apply/proposer/features.py). A format
+never decreases, so the setting cannot take back a change. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from cluster import version
+from cluster.config.settings import ConfigError
+from storage import formats
+
+
+class _Supported(NamedTuple):
+    feature_level: int
+    store_format: int
+
+
+_PRESENT = _Supported(version.FEATURE_LEVEL, max(formats.STORES))
+RELEASES = {
+    "0.3": _Supported(4, formats.STORE_DESCRIBED),
+    "0.4": _Supported(4, formats.STORE_DESCRIBED),
+    "0.5": _Supported(4, formats.STORE_DESCRIBED),
+    "0.6": _Supported(5, formats.STORE_COMPRESSED),
+    "0.7": _Supported(5, formats.STORE_COMPRESSED),
+}
+"""Oldest first. 0.2 is missing, because it cannot read what a restore writes."""
+
+_RELEASE = re.compile(r"v?(\d+\.\d+)(\.\d+)?", re.ASCII)
+
+
+def parse(text: str) -> str:
+    """The key of RELEASES for 0.5, 0.5.0 or v0.5.0, and "" for "". Raises ConfigError."""
+    if not text:
+        return ""
+    match = _RELEASE.fullmatch(text.strip())
+    if match is None or match[1] not in RELEASES:
+        raise ConfigError(f"--compatible-with {text!r}: expected one of kvorum's releases {', '.join(RELEASES)}")
+    return match[1]
+
+
+def feature_level(release: str) -> int:
+    """The highest level that the release applies. "" means this one."""
+    return (RELEASES[release] if release else _PRESENT).feature_level
+
+
+def store_format(release: str) -> int:
+    """The newest format that the release reads. "" means this one."""
+    return (RELEASES[release] if release else _PRESENT).store_format
+
+
+def oldest_reader(format: int) -> str:
+    """The oldest of RELEASES that reads a store of this format, which is one of formats.STORES."""
+    return next(release for release in RELEASES if store_format(release) >= format)
+
+
+def conflict(release: str, format: int) -> str:
+    """Why the setting `release` is too late for a store of this format, with the remedy; "" if it is not."""
+    if format <= store_format(release):
+        return ""
+    return (
+        f"--compatible-with {release} comes too late: the store already has format {format}, which needs kvorum "
+        f"{oldest_reader(format)} or later. Remove the setting. To go back to {release}, restore a snapshot with that "
+        "release"
+    )

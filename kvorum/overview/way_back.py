@@ -1,0 +1,53 @@
+"""To which release a cluster can go back, from what its members report (cluster/apply/store_format.py). Pure.
+
+An old format promises nothing by itself, because the next write can change it. It stays only while a member holds it:
+one that runs an earlier release or has --compatible-with, and has published that to the cluster.
+"""
+
+from __future__ import annotations
+
+import re
+
+from kvorum.overview import setup
+from kvorum.overview.survey import Seen, Survey
+
+Release = tuple[int, ...]
+"""The first two numbers of a version; empty if it is not reported."""
+
+
+def describe(survey: Survey) -> str:
+    """A sentence, or "" if it is unknown. Members before 0.7.0 do not report their format."""
+    readers = [_reported(one, "kvorum_oldest_reader", "now") for one in survey.members]
+    if not any(readers) or survey.conflicts:
+        return ""
+    eventually = max(_reported(one, "kvorum_oldest_reader", "eventually") for one in survey.members)
+    holders = [one for one in survey.members if max(readers) <= _held_at(one) < eventually]
+    if not holders:
+        return f"The cluster can go back to kvorum {_text(eventually)}."
+    release = min(map(_held_at, holders))
+    names = ", ".join(one.name for one in holders if _held_at(one) == release)
+    return (
+        f"The cluster can go back to kvorum {_text(release)}, as long as a member runs that release or has it as "
+        f"compatible-with (now: {names})."
+    )
+
+
+def missed_release(one: Seen) -> str:
+    """The member's --compatible-with if its data is newer than that, and otherwise ""."""
+    wanted = _reported(one, "kvorum_compatible_with", "release")
+    return _text(wanted) if wanted < _reported(one, "kvorum_oldest_reader", "now") else ""
+
+
+def _held_at(one: Seen) -> Release:
+    if not one.metrics.get("kvorum_member_published"):
+        return ()
+    return _reported(one, "kvorum_compatible_with", "release") or _reported(one, "kvorum_version", "version")
+
+
+def _reported(one: Seen, metric: str, label: str) -> Release:
+    text = next((labels.get(label, "") for _, labels, _ in setup.labelled(one, metric)), "")
+    return tuple(map(int, re.findall("[0-9]+", text)[:2]))
+
+
+def _text(release: Release) -> str:
+    return ".".join(map(str, release))
