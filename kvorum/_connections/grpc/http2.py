@@ -29,13 +29,18 @@ from h2.settings import SettingCodes
 
 from kvorum import errors
 from kvorum._connections.grpc import statuses
+from kvorum._connections.grpc.slots import Slots
 from kvorum._connections.grpc.statuses import Unprocessed
 from kvorum.core.client_urls import GrpcOptions
 from kvorum.errors import Code
+from kvorum.wire import METHODS, Method
 
 WINDOW_BYTES = 4 << 20
 MESSAGE_BYTES_MAX = (1 << 31) - 1
 STREAM_ID_MAX = (1 << 31) - 1
+UNARY_CALLS_MAX = 256
+"""Further calls wait here, where streams such as watches and renewals pass them. Servers have no limit by default, and
+h2 visits all open streams for each new one."""
 PING_SECONDS_MIN = 1.0
 """kvorum closes a connection that floods it with SETTINGS frames."""
 UPLOAD_BYTES_PER_SECOND_MIN = 8000
@@ -49,6 +54,10 @@ _GOAWAY_FIELDS = struct.Struct(">II")
 _READ_BYTES = 1 << 18
 _DEBUG_BYTES_MAX = 200
 _UNLIMITED = GrpcOptions()
+_CONTROL_PATHS = frozenset(
+    METHODS[method].path for method in (Method.HELLO, Method.AUTHENTICATE, Method.STATUS, Method.MEMBER_LIST)
+)
+"""Logins and probes have slots of their own: behind the program's calls, they would make the server seem dead."""
 _HEADERS = (
     (b"content-type", b"application/grpc"),
     (b"te", b"trailers"),
@@ -86,6 +95,8 @@ class Http2:
         )
         self._h2 = H2Connection(configuration)
         self._calls: dict[int, Call] = {}
+        self._slots = Slots(UNARY_CALLS_MAX)
+        self._control_slots = Slots(UNARY_CALLS_MAX)
         self._waiting: deque[asyncio.Future[None]] = deque()  # for the server's limit on streams
         self._changed = asyncio.Event()  # a window may have room again, or a call has ended
         self._heard = asyncio.Event()
@@ -95,6 +106,10 @@ class Http2:
     @property
     def takes_calls(self) -> bool:
         return not (self.has_gone_away or self.has_ended)
+
+    @property
+    def limits_responses(self) -> bool:
+        return bool(self._options.response_bytes_max)
 
     async def handshake(self) -> None:
         """Raises OSError or EOFError."""
@@ -189,7 +204,8 @@ class Http2:
 
     async def unary(self, path: str, request: bytes, metadata: Metadata, *, limited: bool = True) -> bytes:
         """Send one request, and return its response. Raises KvorumError."""
-        async with self.call(path, metadata, limited=limited) as call:
+        slots = self._control_slots if path in _CONTROL_PATHS else self._slots
+        async with slots, self.call(path, metadata, limited=limited) as call:
             await call.send(request, last=True)
             response = await call.receive()
             if response is None or await call.receive() is not None:
@@ -297,6 +313,7 @@ class Call:
         """A whole request has been sent."""
         self.exceeds_limit = False
         """The server has lowered its limit on streams while the call was on its way."""
+        self.has_oversized_response = False
         self.unconfirmed_bytes = 0
         """The size of the requests since the last response."""
         self._connection, self._limits = connection, limits
@@ -367,6 +384,7 @@ class Call:
         if compressed:
             raise errors.Ambiguous("kvorum: the server has compressed a response unasked", Code.INTERNAL)
         if length > (limit := self._limits.response_bytes_max or MESSAGE_BYTES_MAX):
+            self.has_oversized_response = True
             raise errors.Ambiguous(f"grpc: received message larger than max ({length} vs. {limit})", Code.INTERNAL)
         end = _PREFIX.size + length
         if len(self._data) < end:
