@@ -4,6 +4,9 @@
     Unavailable  not applied; a retry may succeed, at this node or another
     Ambiguous    possibly applied: read the current state before a retry
 
+etcd reports a few errors, such as NoSpace, also for a write that it has applied. Such an error is an instance of
+Ambiguous as well as of its usual class, so test for Ambiguous first.
+
 On the wire an error is a gRPC status code and etcd's text for it, because etcd's client libraries compare the texts.
 Each class below has its code and text, and from_wire() finds the class for them. For any other text the code decides:
 definite codes are Refused, RESOURCE_EXHAUSTED is Unavailable, and all others are Ambiguous. Pure.
@@ -12,6 +15,7 @@ definite codes are Refused, RESOURCE_EXHAUSTED is Unavailable, and all others ar
 from __future__ import annotations
 
 from enum import IntEnum
+from functools import cache
 
 __all__ = [
     "Ambiguous",
@@ -473,7 +477,10 @@ class Corrupt(Refused):
 
 
 class NoSpace(Unavailable):
-    """A NOSPACE alarm is active. The error persists until an operator frees space and disarms the alarm."""
+    """A NOSPACE alarm is active. The error persists until an operator frees space and disarms the alarm.
+
+    etcd may have applied the write, so there the error is also an instance of Ambiguous.
+    """
 
     code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
 
@@ -606,6 +613,19 @@ _BY_WIRE = _table(KvorumError)
 _WITHOUT_OUR_METHODS = (Code.UNIMPLEMENTED, "unknown service kvorum.Node")
 _TOO_LARGE_FOR_GRPC = "grpc: received message larger than max"
 _NEEDS_KVORUM = "this call needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
+
+
+def also_ambiguous(kind: type, text: str, code: Code) -> KvorumError:
+    """An error that handlers of `kind` catch, for a write that may have been applied nevertheless."""
+    return _ambiguous_subclass(kind)(text, code)
+
+
+@cache
+def _ambiguous_subclass(kind: type) -> type[KvorumError]:
+    def reduce(error: KvorumError) -> tuple[object, ...]:  # pickle cannot find the subclass by its name
+        return also_ambiguous, (kind, error.text, error.code), vars(error)
+
+    return type(kind.__name__, (kind, Ambiguous), {"__reduce__": reduce})
 
 
 def from_wire(code: int, text: str) -> KvorumError:

@@ -52,6 +52,7 @@ class Call:
         "session",
         "stream",
         "submitted_at",
+        "token",
         "waiter",
     )
 
@@ -75,7 +76,7 @@ class Call:
         Args:
           callback: called by the client when the call is finished.
           idempotent: the request may be sent twice.
-          stream: the call reads the next part of this stream. Only the call for the first part is idempotent.
+          stream: the call reads the next part of this stream. Only the call that opens it is idempotent.
         """
         self.method = method
         self.payload = payload
@@ -87,6 +88,7 @@ class Call:
         self.id = 0
         self.submitted_at = 0.0
         self.attempts = 0
+        self.token = b""  # the auth token of its last attempt
         self.renewed = False  # sent again because its token was refused
         self.session = b""  # the session of a write that has been sent in one (kvorum.core.session)
         self.in_doubt = False  # an earlier attempt of this write may have been applied

@@ -523,6 +523,7 @@ class Channel:
         connection.phase, connection.sessions, connection.cancels = Phase.READY, hello.sessions, hello.cancellation
         connection.direct = is_direct(connection.found or connection.endpoint, hello)
         self.cluster, connection.member_id = hello.header.cluster_id or self.cluster, hello.header.member_id
+        connection.may_be_etcd = not (hello.name or hello.version or hello.sessions)
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         own = (member.native for member in hello.members if member.member_id == connection.member_id)

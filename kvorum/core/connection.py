@@ -50,6 +50,7 @@ class Connection:
         "give_up_at",
         "hello_id",
         "limit_seconds",
+        "may_be_etcd",
         "member_id",
         "open_id",
         "open_sent_at",
@@ -79,6 +80,7 @@ class Connection:
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
         self.member_id = 0
+        self.may_be_etcd = False  # the server does not know Hello
         self.sessions = False  # the node supports sessions
         self.unfit = False  # it does not, and a write in doubt waits for a node that does
         self.open_id = 0  # the ID of the SessionOpen in flight

@@ -17,18 +17,22 @@ from __future__ import annotations
 import struct
 from collections import deque
 
+from kvorum import etcd_pb2 as pb
 from kvorum.errors import KvorumError
 from kvorum.wire import HEADER, Kind, Method
 
 WINDOW_PARTS = 8
 """A part is half a MiB, so this is 4 MiB; more if a single key is larger than a part."""
+SUSPENDED = b"\0"
+"""No part begins with this byte. kvorum._connections.grpc sends it, followed by Stream.bookmark, if an etcd without
+RangeStream refuses the token between two pages. The call for the next part then opens the stream again."""
 _PARTS = struct.Struct("<I")
 
 
 class Stream:
     """One streamed range."""
 
-    __slots__ = ("ended", "error", "id", "over", "parts", "read_parts")
+    __slots__ = ("bookmark", "ended", "error", "id", "over", "parts", "read_parts")
 
     def __init__(self) -> None:
         self.id = 0  # 0 unless it is open
@@ -39,6 +43,36 @@ class Stream:
         self.error: KvorumError | None = None
         self.ended = False
         """The last Call has read the end, so it has no part."""
+        self.bookmark: pb.RangeResponse | None = None
+        """After a suspension: the header and the count of the whole range, and the key at which to continue."""
+
+    def suspend(self, message: bytes) -> None:
+        bookmark = pb.RangeResponse.FromString(message.removeprefix(SUSPENDED))
+        if not bookmark.kvs:
+            raise struct.error
+        self._restore_totals(bookmark)
+        self.bookmark = bookmark
+
+    def remaining(self, original: bytes) -> bytes:
+        """The request for what has not arrived yet."""
+        if self.bookmark is None:
+            return original
+        request = pb.RangeRequest.FromString(original)
+        request.key = self.bookmark.kvs[0].key
+        request.revision = request.revision or self.bookmark.header.revision
+        return request.SerializeToString()
+
+    def add(self, part: bytes) -> None:
+        if self.bookmark is not None:
+            response = pb.RangeStreamResponse.FromString(part)
+            self._restore_totals(response.range_response)
+            part = response.SerializeToString()
+        self.parts.append(part)
+
+    def _restore_totals(self, response: pb.RangeResponse) -> None:
+        if self.bookmark is not None and response.HasField("header"):
+            response.header.CopyFrom(self.bookmark.header)
+            response.count = self.bookmark.count
 
 
 class Streams:

@@ -3,13 +3,18 @@ docs/internals/protocol.md. Pure."""
 
 from __future__ import annotations
 
+import re
+
 from kvorum import errors
 from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import Connection
-from kvorum.core.login import Login, renews
+from kvorum.core.login import Login, needs_login, renews
 from kvorum.core.session import Session
 from kvorum.errors import Code, KvorumError
+from kvorum.wire import Method
+
+_GRPC_LIMIT = re.compile(r"\(\d+ vs\. (\d{1,19})\)")
 
 
 class RetryPolicy:
@@ -24,23 +29,26 @@ class RetryPolicy:
         """`recorded`: the session has recorded the error, so it is the outcome of all attempts of this write."""
         if recorded:
             call.in_doubt = False
-        if self._may_renew(connection, error):
+        if self._may_renew(call.token, error):
             if recorded and call.session:  # the same ID would return the same error
                 self._session.remove(call)
-            self._send_with_new_token(connection, call, error, now)
+            self._send_with_new_token(call.token, call, error, now)
         elif recorded:
             self._backlog.finish(call, error)
         elif call.session:
             self._write_failed(call, error, now)
         elif call.idempotent and error.code is Code.UNAVAILABLE:
             self._backlog.retry(call, error, now)
+        elif connection.may_be_etcd and _etcd_may_have_applied(call, error):
+            self._backlog.finish(call, errors.also_ambiguous(type(error), error.text, error.code))
         else:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
         """SessionOpen has failed. The writes that wait for it have not been applied, whatever the error."""
         backlog = self._backlog
-        renew = self._may_renew(connection, error)
+        token = connection.token or b""
+        renew = self._may_renew(token, error)
         if not (renew or error.code is Code.UNAVAILABLE or isinstance(error, errors.TooManyRequests)):
             self._session.refused(error, now)
             backlog.release_held()
@@ -50,7 +58,7 @@ class RetryPolicy:
         held, backlog.held = backlog.held, []
         for call in held:
             if renew:
-                self._send_with_new_token(connection, call, error, now)
+                self._send_with_new_token(token, call, error, now)
             elif error.code is Code.UNAVAILABLE:
                 backlog.retry(call, error, now, now - connection.open_sent_at)
             else:
@@ -75,22 +83,43 @@ class RetryPolicy:
         else:
             backlog.finish(call, error)
 
-    def _may_renew(self, connection: Connection, error: KvorumError) -> bool:
+    def _may_renew(self, token: bytes, error: KvorumError) -> bool:
         """Whether a request that was refused with `error` may succeed after a new login."""
         if self._login is None:  # the node may identify the user by its CURVE key
             return isinstance(error, errors.AuthOldRevision)
-        return renews(error, connection.token or b"")
+        return renews(error, token)
 
-    def _send_with_new_token(self, connection: Connection, call: Call, error: KvorumError, now: float) -> None:
-        """Log in again and send the call once more. That is safe, because this attempt was not executed."""
+    def _send_with_new_token(self, refused: bytes, call: Call, error: KvorumError, now: float) -> None:
+        """Log in again and repeat the call. That is safe, because this attempt was not executed.
+
+        The next attempt can meet another change of the users, or outlast its token in a queue, so this goes on until
+        the deadline. A given token cannot be replaced, and UserEmpty can be about the request itself: they get one more
+        attempt, except for a write in doubt, which only a recorded result can settle.
+        """
+        login = self._login
+        is_spent = needs_login(error, refused)
+        is_lasting = isinstance(error, errors.UserEmpty) or (is_spent and login is not None and login.is_given)
         partly_read = call.stream is not None and not call.idempotent
-        if partly_read or (call.renewed and not call.in_doubt):
+        if partly_read or (call.renewed and is_lasting and not call.in_doubt):
             self._backlog.finish(call, error)
             return
-        if self._login is not None:
-            self._login.refused(connection.token or b"")
-        if call.renewed:  # only a recorded result can settle a write in doubt, so keep trying
+        if login is not None and is_spent:
+            login.refused(refused)
+        if call.renewed:
             self._backlog.retry(call, error, now)
         else:
             call.renewed, call.error = True, error
             self._backlog.outbox.append(call)
+
+
+def _etcd_may_have_applied(call: Call, error: KvorumError) -> bool:
+    """Whether etcd can report this error after it has applied the write, although the error's class denies that."""
+    if call.idempotent or call.stream is not None or call.method == Method.SNAPSHOT:
+        return False
+    if isinstance(error, errors.NoLeader):  # PromoteMember() waits for a leader again after a lost response
+        return call.method == Method.MEMBER_PROMOTE
+    if error.code is not Code.RESOURCE_EXHAUSTED or isinstance(error, errors.TooManyRequests):
+        return False
+    if limit := _GRPC_LIMIT.search(error.text):  # gRPC has the same texts for a request and for a response
+        return len(call.payload) <= int(limit[1])
+    return True  # quotaApplierV3 applies a put, a transaction or a grant, and then reports NoSpace

@@ -76,6 +76,7 @@ class Sender:
         outbox, pending, pack, id = self._backlog.outbox, connection.pending, HEADER.pack, self._next_id
         session = self._session
         usable = session.id if session is not None and connection.sessions else _PLAIN
+        token = connection.token or b""
         active = _PLAIN  # the session that covers the next record
         size = sum(map(len, parts))
         if connection.sessions:
@@ -83,6 +84,9 @@ class Sender:
         while outbox:
             call = outbox[0]
             payload = call.payload
+            if call.stream is not None:
+                payload = call.stream.remaining(payload)
+                call.idempotent = True  # also the call that reopens a suspended stream
             length = len(payload)
             if size + 16 + length > BATCH_BYTES_MAX or len(parts) >= 2 * BATCH_RECORDS_MAX:
                 if parts:
@@ -111,6 +115,7 @@ class Sender:
             else:
                 call.id = id = id + 1
             size += 16 + length
+            call.token = token
             pending[call.id] = call
             parts += (pack(length, call.method, call.kind, slot, call.id), payload)
             if call.stream is not None:

@@ -8,7 +8,7 @@ from kvorum import errors
 from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import Connection
-from kvorum.core.range_stream import Stream, Streams
+from kvorum.core.range_stream import SUSPENDED, Stream, Streams
 from kvorum.errors import KvorumError
 from kvorum.wire import Kind, Method
 
@@ -35,13 +35,22 @@ class StreamCalls:
         stream = self._streams[id]
         if stream is None or connection is None:
             return None
+        is_suspended = kind == Kind.STREAM_MESSAGE and payload.startswith(SUSPENDED)
+        if is_suspended:
+            stream.suspend(payload)
+        elif kind == Kind.STREAM_MESSAGE:
+            stream.add(payload)
         call = connection.pending.pop(id, None)
         if call is not None and call.finished:  # cancelled
             call = None
         connection.timeouts = 0
-        if kind == Kind.STREAM_MESSAGE:
-            stream.parts.append(payload)
-        else:
+        if is_suspended:
+            self._streams.unopened(stream)
+            if call is None:
+                return None
+            call.idempotent = True
+            return call, errors.AuthOldRevision()  # any client repeats the call after this error
+        if kind == Kind.STREAM_CLOSE:
             error = errors.from_wire(status, payload.decode("utf-8", "replace")) if status else None
             if error is not None and call is not None:
                 self._streams.unopened(stream)

@@ -19,6 +19,9 @@ __all__ = ["WatchOptions"]
 BACKLOG_BYTES_MAX = 32 << 20
 RESPONSE_BYTES = 512
 """What a response counts towards the backlog besides its encoded size: the memory of its objects."""
+REFUSED_TOKENS_MAX = 30
+"""Each change of any user outdates a JWT, so several in a row can be refused. But a watch has no deadline, and must not
+stay silent for ever at a member that accepts none."""
 _FILTERS = {"noput": pb.WatchCreateRequest.NOPUT, "nodelete": pb.WatchCreateRequest.NODELETE}
 
 
@@ -40,9 +43,9 @@ class WatchOptions(TypedDict, total=False):
     """
 
     range_end: Key | None
-    start_revision: int
+    start_revision: int | None
     prev_kv: bool
-    filters: Iterable[str]
+    filters: Iterable[str] | None
     progress_notify: bool
 
 
@@ -71,7 +74,7 @@ class Watch:
     __slots__ = (
         "_fragment_bytes",
         "_fragments",
-        "_refusal",
+        "_refused_tokens",
         "delivered_bytes",
         "next",
         "progress_requested",
@@ -90,14 +93,15 @@ class Watch:
         key: Key,
         range_end: Key | None = None,
         *,
-        start_revision: int = 0,
+        start_revision: int | None = 0,
         prev_kv: bool = False,
-        filters: Iterable[str] = (),
+        filters: Iterable[str] | None = (),
         progress_notify: bool = False,
     ) -> None:
+        start_revision = start_revision or 0
         if start_revision < 0:
             raise ValueError(f"start_revision must not be negative, not {start_revision}")
-        names = list(filters)
+        names = list(filters or ())
         if unknown := [name for name in names if name not in _FILTERS]:
             raise ValueError(f"a filter is one of {', '.join(_FILTERS)}, not {unknown[0]!r}")
         self.request = pb.WatchCreateRequest(
@@ -119,7 +123,7 @@ class Watch:
         self.progress_requested = False
         self.renewed = False  # its last request was refused because of the token
         self.token = b""  # that of its last request
-        self._refusal: tuple[type[KvorumError], bytes] = KvorumError, b""  # if `renewed`: the error and the token
+        self._refused_tokens: tuple[bytes, ...] = ()  # in a row, while `renewed` holds
         self.delivered_bytes = 0
         self.read_bytes = 0
         """How much of `delivered_bytes` the reader has read. The reader updates it."""
@@ -139,22 +143,20 @@ class Watch:
         return pb.WatchRequest(create_request=self.request).SerializeToString()
 
     def survives(self, error: KvorumError, *, can_log_in: bool) -> bool:
-        """Note that a node has refused the watch. Returns whether to create it again, with a valid token.
-
-        A watch has no deadline, so the same refusal twice in a row ends it, unless the users have changed again.
-        """
-        have_users_changed = isinstance(error, errors.AuthOldRevision)
+        """Note that a node has refused the watch. Returns whether to create it again, with a valid token."""
         if not can_log_in:  # a certificate or a key names the user
-            return have_users_changed
+            return isinstance(error, errors.AuthOldRevision)
         if not renews(error, self.token):
             return False
         if not needs_login(error, self.token):
             return True
-        last_kind, last_token = self._refusal
-        is_repeated = self.renewed and type(error) is last_kind
+        if not self.renewed:
+            self._refused_tokens = ()
         self.renewed = True
-        self._refusal = type(error), self.token
-        return not is_repeated or (have_users_changed and self.token != last_token)
+        if self.token in self._refused_tokens:
+            return False
+        self._refused_tokens += (self.token,)
+        return len(self._refused_tokens) < REFUSED_TOKENS_MAX
 
     def drop_fragments(self) -> None:
         """Discard the incomplete revision, because another source will deliver all of it."""
@@ -196,6 +198,14 @@ class Delivery(NamedTuple):
     watch: Watch
     what: WatchResponse | KvorumError | None
     size: int
+
+
+def without_fragments(create: bytes) -> bytes:
+    """The form of Watch.create()'s request for etcd, whose sendFragments() takes quadratic time in the number of
+    events. Meanwhile etcd serves no other watch of the stream."""
+    request = pb.WatchRequest.FromString(create)
+    request.create_request.fragment = False
+    return request.SerializeToString()
 
 
 def cancel_error(response: pb.WatchResponse) -> KvorumError:

@@ -53,7 +53,7 @@ from kvorum.core.channel import DIAL_SECONDS
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import of_same_host
 from kvorum.core.hello import is_other_cluster
-from kvorum.core.login import NEVER, TOKEN_SLOT, renews, token_record
+from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_doubts import Check
 from kvorum.core.watch_routes import HELLO, Routes
@@ -562,11 +562,12 @@ class WatchChannel:
 
     def _wait_for_token(self, watch: Watch, error: KvorumError) -> bool:
         """If the node ended the watch because of its token, make it wait for a new token and return True."""
-        if not self._has_user or watch.renewed or not renews(error, self._token):
+        if not watch.survives(error, can_log_in=self._has_user):
             return False
         self._close(watch)
-        watch.state, watch.renewed = State.WAITING, True
-        self.refused_token = self._token
+        if self._has_user and watch.token == self._token and needs_login(error, watch.token):
+            self.refused_token = self._token
+        self._open(watch)
         return True
 
     def _deliver(self, watch: Watch, what: WatchResponse | KvorumError | None, size: int = 0) -> None:
@@ -606,6 +607,7 @@ class WatchChannel:
             return
         watch.stream = self._new_stream()
         watch.state = State.OPENING
+        watch.token = self._token
         self._streams[watch.stream] = watch
         direct = self.current is not None and self.current.endpoint not in self._routes.request_ports
         self._put(Kind.STREAM_OPEN, watch.stream, _OPTIONS)

@@ -39,6 +39,8 @@ class GrpcApi:
             # One member's trouble, such as an expired certificate. etcd's own refusals have their own classes.
             if type(response) is errors.Refused and response.code is Code.FAILED_PRECONDITION:
                 raise errors.Unavailable(response.text)
+            if isinstance(response, errors.AuthOldRevision):  # the users have kept changing until the timeout
+                raise errors.Unavailable(response.text)
         return responses
 
     def feed(self, revision: int, seconds: float) -> Feed:

@@ -18,13 +18,14 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
+from time import monotonic
 from typing import Any, cast
 
 from google.protobuf.message import Message
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.watch import Watch
+from kvorum.core.watch import Watch, without_fragments
 from kvorum.errors import KvorumError
 from kvorum.json_codec import message_from, text_of
 from kvorum.migration.stores import ALL, SILENT_SECONDS, Feed
@@ -38,7 +39,7 @@ RENEWALS_MAX = 16
 """The maximum of lease renewals per request. This many fit into the 512 bytes that etcd reads before it responds to the
 first."""
 UNREAD_MAX = 16
-"""The maximum of buffered feed responses, each up to 2 MiB. A full buffer applies backpressure to etcd."""
+"""The maximum of buffered feed responses. A full buffer applies backpressure to etcd."""
 
 _PATHS = {
     Method.RANGE: "/v3/kv/range",
@@ -90,7 +91,7 @@ class JsonApi:
 
     def feed(self, revision: int, seconds: float) -> Feed:
         watch = Watch(ALL, ALL, start_revision=revision)
-        request = pb.WatchRequest.FromString(watch.create(broadcast=False))  # etcd does not know this field
+        request = pb.WatchRequest.FromString(without_fragments(watch.create(broadcast=False)))
         connection = self._url.http_connection(seconds)
         try:
             connection.request("POST", _PATHS[Method.WATCH], text_of(request).encode(), self._headers)
@@ -140,7 +141,16 @@ class JsonApi:
         return [responses[request.ID] for request in requests]
 
     def _post(self, path: str, body: bytes, seconds: float) -> bytes:
-        """Like _exchange(), but logs in if etcd asks for that."""
+        """Like _exchange(), but logs in if etcd asks for that. Users that keep changing count as an outage."""
+        deadline = monotonic() + seconds
+        while True:
+            try:
+                return self._post_as_user(path, body, seconds)
+            except errors.AuthOldRevision as error:
+                if monotonic() >= deadline:
+                    raise errors.Unavailable(error.text) from None
+
+    def _post_as_user(self, path: str, body: bytes, seconds: float) -> bytes:
         try:
             return self._exchange(path, body, seconds)
         except _FIXED_BY_LOGIN:

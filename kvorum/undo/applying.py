@@ -105,6 +105,8 @@ class Applier:
             file.update(pending=(batch[0].id, batch[-1].id, self._seen))
         try:
             response: pb.TxnResponse = yield batches.transaction(batch, file.values(batch))
+        except errors.Ambiguous:  # also etcd's NoSpace: the batch stays pending
+            raise
         except errors.LeaseNotFound:
             if repeated and (yield from self._settle()):
                 return True

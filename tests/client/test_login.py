@@ -13,7 +13,7 @@ import kvorum
 from kvorum import aio, errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.call import Call
-from kvorum.core.login import LOGIN_SECONDS, LOGIN_SECONDS_MAX, TOKEN_SLOT, Login
+from kvorum.core.login import LOGIN_SECONDS, LOGIN_SECONDS_MAX, TOKEN_SLOT, Login, Token
 from kvorum.wire import Kind, Method, Record
 from tests.client.fake import FakeNode, Store
 from tests.client.harness import A, B, Harness
@@ -77,7 +77,7 @@ def test_a_token_is_kept_when_the_connection_ends() -> None:
     assert (told(token), read.method) == ("t1", Method.RANGE)
 
 
-def test_a_call_is_sent_again_once_when_its_token_was_refused() -> None:
+def test_a_call_is_sent_again_whenever_its_token_was_refused() -> None:
     """Also a write: a refused call was not done."""
     ada = harness()
     calls = [ada.call(), ada.call()]
@@ -91,9 +91,43 @@ def test_a_call_is_sent_again_once_when_its_token_was_refused() -> None:
     assert (told(token), len(puts)) == ("t2", 2)
     ada.answer(puts[0])
     ada.answer(puts[1], errors.InvalidAuthToken())
+    ada.advance(0.1)
+    log_in(ada, "t3")
+    ada.answer(ada.sent()[-1])
     assert ada.finished() == calls
-    assert calls[0].error is None
-    assert isinstance(calls[1].error, errors.InvalidAuthToken)
+    assert [call.error for call in calls] == [None, None]
+
+
+def test_a_late_refusal_of_the_old_token_does_not_discard_the_new_one() -> None:
+    ada = harness()
+    ada.call()
+    ada.call()
+    ada.connect()
+    log_in(ada)
+    _, _, early, late = ada.sent()
+    ada.answer(early, errors.InvalidAuthToken())
+    log_in(ada, "t2")
+    ada.sent()
+    ada.answer(late, errors.InvalidAuthToken())
+    assert [record.method for record in ada.sent()] == [Method.PUT]
+
+
+def test_a_simple_token_outlives_changes_of_users() -> None:
+    ada = harness()
+    ada.call()
+    ada.connect()
+    log_in(ada, "abcdefghABCDEFGH.7")
+    ada.answer(ada.sent()[-1], errors.AuthOldRevision())
+    assert [record.method for record in ada.sent()] == [Method.PUT]
+
+
+def test_a_given_token_is_not_tried_until_the_deadline() -> None:
+    ada = Harness(login=Login("ada", Token("a.b.c")))
+    call = ada.call()
+    ada.connect()
+    for _ in range(2):
+        ada.answer(ada.sent()[-1], errors.AuthOldRevision())
+    assert ada.finished() == [call]
 
 
 def test_other_refusals_are_answers() -> None:
@@ -109,14 +143,16 @@ def test_other_refusals_are_answers() -> None:
 
 
 def test_a_client_whose_key_names_its_user_sends_a_call_again_when_permissions_have_changed() -> None:
-    """Once. It has no token to renew, so that it has none is an answer."""
+    """Until the deadline. It has no token to renew, so that it has none is an answer."""
     client = Harness()
     put = client.call()
     client.connect()
-    for _ in range(2):
+    while not put.finished:
         (record,) = client.sent()
         assert record.status == 0
         client.answer(record, errors.AuthOldRevision())
+        client.advance(0.5)
+    assert put.attempts > 2
     assert isinstance(put.error, errors.AuthOldRevision)
     put = client.call()
     client.answer(*client.sent(), errors.UserEmpty())

@@ -91,7 +91,8 @@ class Trial:
                 self.seen["lost response"] += 1
             elif outcome == "late":
                 self.late = perform
-            raise random.choice([Killed, KeyboardInterrupt, errors.TimedOut])
+            etcds_quota = errors.also_ambiguous(errors.NoSpace, errors.NoSpace.text, errors.NoSpace.code)
+            raise random.choice([Killed, KeyboardInterrupt, errors.TimedOut, etcds_quota])
         return perform()
 
     def run(self) -> None:

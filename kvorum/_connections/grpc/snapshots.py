@@ -1,7 +1,7 @@
 """Serves the stream of a snapshot to the channel, which fetches it chunk by chunk (kvorum.core.snapshot).
 
 The first request only gets an ID, and the request for the first chunk opens the stream. Until that chunk has been
-delivered, the snapshot can begin on any connection, so it survives a GOAWAY that rejects its stream.
+delivered, the snapshot can begin on any connection, so it survives a GOAWAY or a refused token.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc.http2 import Http2, Metadata
 from kvorum._connections.grpc.statuses import RefusedStream, Unprocessed
+from kvorum.core.login import renews
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
 
@@ -78,7 +79,8 @@ class Snapshots:
         if isinstance(chunk, Unprocessed | RefusedStream) and id in _unstarted:  # a snapshot changes nothing
             self._end(id)
             raise Unprocessed
-        _unstarted.discard(id)
+        if not (isinstance(chunk, KvorumError) and renews(chunk, b"")):
+            _unstarted.discard(id)
         if isinstance(chunk, KvorumError):
             self._end(id)
             raise chunk

@@ -63,6 +63,11 @@ def error_of(headers: Headers) -> errors.KvorumError | None:
     return None if status else errors.Ambiguous("kvorum: the response has ended without a gRPC status")
 
 
+def is_unsendable(error: errors.KvorumError) -> bool:
+    """Whether a response exceeds the server's limit. Only grpc-go's text tells that from an overload."""
+    return error.code is Code.RESOURCE_EXHAUSTED and "trying to send message larger than max" in error.text
+
+
 def reset_error(code: int) -> errors.KvorumError:
     if code == ErrorCodes.REFUSED_STREAM:
         return RefusedStream()

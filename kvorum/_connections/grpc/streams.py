@@ -10,6 +10,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.grpc.http2 import Http2, Metadata
 from kvorum._connections.grpc.statuses import Unprocessed
+from kvorum.core.login import renews
+from kvorum.core.range_stream import SUSPENDED
 from kvorum.wire import METHODS, Method
 
 PAGE_KEYS = 1000
@@ -32,12 +34,19 @@ async def range_stream(
 
 
 async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes, None]:
+    latest = b""
     try:
         async with connection.call(METHODS[Method.RANGE_STREAM].path, metadata) as call:
             await call.send(encoded, last=True)
             while (part := await call.receive()) is not None:
+                latest = part
                 yield part
         return
+    except errors.AuthOldRevision:
+        # etcd has permitted the read at its start. After the last part, it reports that any user has changed since.
+        if pb.RangeStreamResponse.FromString(latest).range_response.HasField("header"):
+            return
+        raise
     except errors.Refused as error:
         if not error.text.startswith(errors.Unimplemented.text):
             raise
@@ -54,6 +63,12 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
             if last is None:
                 raise
             raise errors.Unavailable(error.text) from None  # the stream as a whole must not begin again
+        except errors.Refused as error:
+            if last is None or not renews(error, b""):
+                raise
+            last.kvs.add(key=request.key)
+            yield SUSPENDED + last.SerializeToString()
+            return
         page = pb.RangeResponse.FromString(response)
         last = last or pb.RangeResponse(header=page.header, count=page.count)
         if not (is_paged and page.more and page.kvs):

@@ -15,8 +15,9 @@ from dataclasses import dataclass
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.grpc import progress
+from kvorum._connections.grpc import progress, statuses
 from kvorum._connections.grpc.http2 import Call, Http2, Metadata
+from kvorum.core.watch import without_fragments
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
 
@@ -66,6 +67,8 @@ class Watches:
             stream = self._streams[key] = _SharedStream(
                 self._connection, metadata, self._tasks, lambda: is_kvorum or bool(self._has_progress)
             )
+        if not (is_kvorum or self._connection.limits_responses):
+            request = without_fragments(request)
         watch = _Watch(request, inbox, deliver)
         stream.add(watch)
         try:
@@ -131,6 +134,7 @@ class _SharedStream:
             self._outbox.put_nowait(_PROGRESS)
 
     async def _run(self, connection: Http2, metadata: Metadata) -> None:
+        call: Call | None = None
         try:
             async with connection.call(METHODS[Method.WATCH].path, metadata) as call:
                 await call.send(await self._outbox.get(), last=False)
@@ -142,8 +146,8 @@ class _SharedStream:
                     sending.cancel()
             self.error = errors.Stopped()
         except KvorumError as error:
-            is_too_large = error.code is Code.INTERNAL and "larger than max" in error.text  # also after resuming
-            self.error = errors.Refused(error.text, Code.OUT_OF_RANGE) if is_too_large else error
+            is_too_large = (call is not None and call.has_oversized_response) or statuses.is_unsendable(error)
+            self.error = errors.Refused(error.text, Code.OUT_OF_RANGE) if is_too_large else error  # resuming is futile
         for watch in (*self._uncreated, *self.watches):  # the channel reads nothing after the first that resumes
             watch.inbox.put_nowait(b"")
 
@@ -168,6 +172,7 @@ class _SharedStream:
                 watch.deliver(encoded)
                 if response.canceled:
                     del self._by_id[watch.id]
+                    self._cancel(watch.id)  # etcd keeps a compacted watch, and reports no progress while it has one
         elif response.canceled:
             for watch in self.watches:
                 watch.deliver(encoded)
