@@ -91,8 +91,7 @@ class Trial:
                 self.seen["lost response"] += 1
             elif outcome == "late":
                 self.late = perform
-            etcds_quota = errors.also_ambiguous(errors.NoSpace, errors.NoSpace.text, errors.NoSpace.code)
-            raise random.choice([Killed, KeyboardInterrupt, errors.TimedOut, etcds_quota])
+            raise random.choice([Killed, KeyboardInterrupt, errors.TimedOut])
         return perform()
 
     def run(self) -> None:

@@ -82,6 +82,19 @@ def test_keys_that_are_deleted_again_after_a_lost_response_stay_deleted() -> Non
     assert list(world.now) == [b"p/kept"]
 
 
+def test_a_write_that_etcd_has_applied_beyond_its_quota_is_no_conflict() -> None:
+    def report_quota() -> None:
+        raise errors.also_ambiguous(errors.NoSpace, errors.NoSpace.text, errors.NoSpace.code)
+
+    world, target = after_deletion()
+    with closing(world.plan(b"p/", target)) as plan:
+        after_first_write(world, report_quota)
+        with pytest.raises(errors.NoSpace):
+            world.apply(plan)
+        world.apply(plan)
+    assert contents(world.now, b"p/") == contents(world.states[target])
+
+
 def test_own_writes_are_recognized_after_a_compaction() -> None:
     world, target = after_deletion()
     with closing(world.plan(b"p/", target)) as plan:
