@@ -16,15 +16,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from google.protobuf.message import DecodeError
 
-from kvorum._connections.lookup import CallTransport, NoHttp, NoNativePort, ProxyOutage, look_up
-from kvorum._connections.resolver import Lookup, NotFound
+from kvorum._connections.lookup import CallTransport, NoHttp, NoNativePort, ProxyOutage, look_up_any
+from kvorum._connections.resolver import Lookup, NotFound, Resolver
 from kvorum._connections.transport import AnySocket
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl, NativeFirst, with_argument_names
-from kvorum.core.connection import Connection, Phase
+from kvorum.core.connection import NOT_KVORUM, Connection, Phase
 from kvorum.core.hello import read_hello
 from kvorum.core.login import NEVER
 from kvorum.errors import Code, KvorumError
@@ -39,7 +40,6 @@ SILENCE_LOOKUPS = 3
 """On a slow link, the named native port also gets the time of this many lookups."""
 BALANCER_DIALS_MAX = 32
 """How often a balancer is dialed for one member. Choosing among five at random, it fails once in 1,000 times."""
-_NAME_IT = "to use it, name it with --endpoints"
 
 
 @dataclass
@@ -93,7 +93,7 @@ class FallbackTransport(CallTransport):
             if attempt.connection.found:
                 return is_dialing and attempt.may_turn
             if is_dialing and attempt.connection in self._sockets:
-                attempt.probe = Lookup(look_up, attempt.endpoint)
+                attempt.probe = Lookup(partial(look_up_any, Resolver(spread=False)), attempt.endpoint)
                 self._watch(attempt.probe.done.fileno())
         if attempt.probe is None or (result := attempt.probe.result) is None:
             return False
@@ -190,7 +190,8 @@ class FallbackTransport(CallTransport):
         text = _error_text(failure)
         if connection is self._turned_in_outage:
             return text
-        if endpoint in self._refused and not text.endswith(_NAME_IT):
+        is_unnamed_etcd = endpoint.url.options.is_default and HEADER.unpack_from(failure)[3] == NOT_KVORUM
+        if endpoint in self._refused and not is_unnamed_etcd:
             return ""
         self._refused.add(endpoint)
         return text
@@ -239,11 +240,7 @@ def _error_text(hello: bytes) -> str:
 def _explained(hello: bytes, url: ClientUrl) -> bytes:
     """The batch with the response to Hello, in which an error has the remedy for this user."""
     text = _error_text(hello)
-    if not text:
+    if not (text and url.options.is_library):
         return hello
-    if url.options.is_default and "needs kvorum" in text:
-        text = f"{url} is etcd, a gRPC proxy, or a kvorum before 0.5.0: {_NAME_IT}"
-    if url.options.is_library:
-        text = with_argument_names(text)
     _, method, kind, status, id = HEADER.unpack_from(hello)
-    return encode(method, kind, status, id, text.encode())
+    return encode(method, kind, status, id, with_argument_names(text).encode())

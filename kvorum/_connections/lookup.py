@@ -17,12 +17,13 @@ from __future__ import annotations
 import importlib
 import json
 from collections.abc import Callable
-from socket import create_connection
+from functools import partial
+from socket import IPPROTO_TCP, TCP_NODELAY, create_connection
 
 from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.resolver import Lookup, NotFound
+from kvorum._connections.resolver import Lookup, NotFound, Resolver, addresses_of, at_address, has_name, race
 from kvorum._connections.transport import AnySocket, Transport
 from kvorum.core.channel import Channel
 from kvorum.core.client_urls import ClientUrl
@@ -40,7 +41,6 @@ _HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 _EMPTY_SETTINGS = bytes.fromhex("000000 04 00 00000000")
 _ZEROMQ_SIGNATURE = b"\xff"
 _OUTAGE_STATUSES = (502, 503, 504)
-_OTHER_NODE = "is another node than the lookup has named"
 _ADVICE = "use the address of the node's --listen-native-url, which its log names"
 
 
@@ -56,13 +56,38 @@ class ProxyOutage(NoNativePort):
     """A reverse proxy reports that its server is down. That server may name a native port later."""
 
 
-def look_up(endpoint: str) -> tuple[str, Identity]:
+def look_up_any(resolver: Resolver, endpoint: str) -> tuple[str, Identity]:
+    """Like look_up(), but the addresses of a host name take turns, and one that is silent is passed over."""
+    authority = endpoint.partition("://")[2]
+    if not has_name(f"tcp://{authority}"):
+        return look_up(endpoint)
+    host, _, port = authority.rpartition(":")
+    try:
+        addresses = addresses_of(host, int(port))
+    except (OSError, ValueError) as error:
+        raise NotFound(str(error)) from None
+
+    def ask(address: str) -> tuple[str, Identity] | NotFound:
+        try:
+            return look_up(endpoint, address)
+        except (NoHttp, NoNativePort) as response:
+            return response
+
+    address, result = race(resolver.rotation(authority), addresses, ask)
+    if isinstance(result, NotFound):
+        raise result
+    native = result[0]
+    resolver.rotation(native).preferred = at_address(native, address)  # it may have the shared name too
+    return result
+
+
+def look_up(endpoint: str, ip_address: str = "") -> tuple[str, Identity]:
     """Return the native address of the node at `endpoint`, and its identity. Blocking.
 
     Raises NotFound.
     """
     try:
-        return _ask_over_http(endpoint)
+        return _ask_over_http(endpoint, ip_address)
     except (NoHttp, NoNativePort):
         # gRPC may be next. In the caller's thread, this slow import would block an event loop, and Python's importer
         # would swallow the TimeoutError of a signal handler, because that is an OSError.
@@ -70,21 +95,24 @@ def look_up(endpoint: str) -> tuple[str, Identity]:
         raise
 
 
-def _ask_over_http(endpoint: str) -> tuple[str, Identity]:
+def _ask_over_http(endpoint: str, ip_address: str) -> tuple[str, Identity]:
     import http.client  # imported lazily: few programs need it
 
     authority = endpoint.partition("://")[2]
     host, _, port = authority.rpartition(":")
+    host = host.strip("[]")
     try:
-        connection = http.client.HTTPConnection(host.strip("[]"), int(port), timeout=SECONDS_MAX)
+        connection = http.client.HTTPConnection(host, int(port), timeout=SECONDS_MAX)
         try:
+            connection.sock = create_connection((ip_address or host, int(port)), SECONDS_MAX)
+            connection.sock.setsockopt(IPPROTO_TCP, TCP_NODELAY, 1)
             connection.request("POST", "/v3/kvorum/hello", json.dumps({"protocol": PROTOCOL}).encode())
             answer = connection.getresponse()
             body = answer.read(ANSWER_BYTES_MAX)
         finally:
             connection.close()
     except (http.client.HTTPException, ConnectionResetError, BrokenPipeError):
-        raise _without_http1(endpoint, _greeting(host.strip("[]"), int(port))) from None
+        raise _without_http1(endpoint, _greeting(ip_address or host, int(port))) from None
     except (OSError, ValueError) as error:
         raise NotFound(str(error)) from None
     try:
@@ -129,10 +157,10 @@ def _contradicts_lookup(connection: Connection, hello: bytes) -> bool:
 
 
 class _Lookup(Lookup[tuple[str, Identity]]):
-    """Runs look_up(). `before` is the reason why the preceding dial failed, or ""."""
+    """Runs look_up_any(). `before` is the reason why the preceding dial failed, or ""."""
 
-    def __init__(self, endpoint: str, before: str) -> None:
-        super().__init__(look_up, endpoint)
+    def __init__(self, resolver: Resolver, endpoint: str, before: str) -> None:
+        super().__init__(partial(look_up_any, resolver), endpoint)
         self.before = before
 
 
@@ -153,6 +181,7 @@ class CallTransport(Transport[Connection]):
         self._referred: set[Connection] = set()
         self._lookups: dict[Connection, _Lookup] = {}
         self._looked_up_again: Connection | None = None  # a channel dials one connection at a time
+        self._contradicted: Connection | None = None  # it is about to be looked up again
 
     def pump(self, now: float) -> None:
         if self._lookups:
@@ -203,7 +232,8 @@ class CallTransport(Transport[Connection]):
             if not failed:
                 self._keys.found = socket.curve
         if connection is not self._looked_up_again and _contradicts_lookup(connection, batch):
-            socket.abandon(_OTHER_NODE)
+            self._contradicted = connection
+            socket.abandon("is another node than the lookup has named")
             return
         self._hello_received(connection, socket, batch, now)
 
@@ -233,7 +263,8 @@ class CallTransport(Transport[Connection]):
             connection.phase = Phase.DIALING
             self._dial(connection, *self._redials.pop(connection), now)
             return
-        if reason == _OTHER_NODE:
+        if connection is self._contradicted:
+            self._contradicted = None
             self._close_socket(self._sockets.pop(connection))
             connection.phase, connection.found, connection.expected = Phase.DIALING, "", None
             self._looked_up_again = connection
@@ -251,7 +282,7 @@ class CallTransport(Transport[Connection]):
         super()._ended(connection, now, reason, foreign=foreign)
 
     def _look_up(self, connection: Connection, before: str) -> None:
-        lookup = self._lookups[connection] = _Lookup(connection.endpoint, before)
+        lookup = self._lookups[connection] = _Lookup(self._resolver, connection.endpoint, before)
         self._watch(lookup.done.fileno())
 
     def _collect(self, now: float) -> None:

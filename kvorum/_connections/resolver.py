@@ -1,15 +1,26 @@
-"""Finds the addresses of host names. ZeroMQ would try only the first, and block its I/O thread meanwhile."""
+"""Finds the addresses of host names, and the order in which to dial them, for ZeroMQ, gRPC and HTTP alike.
+
+ZeroMQ would try only the first address, and block its I/O thread meanwhile. Python's libraries always take the first
+that accepts a connection, even if its member is frozen or has no leader.
+"""
 
 from __future__ import annotations
 
 import ipaddress
+import queue
 import socket
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from random import SystemRandom
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
+
+NEXT_ADDRESS_SECONDS = 0.25
+"""After this time without a response, gRPC and HTTP dial the next address too (RFC 8305)."""
+LAST_RESORT_SECONDS = 1.0
+"""The same for the address that the client has just left. A near member without a leader must not outrun the others."""
 
 
 class NotFound(Exception):
@@ -43,15 +54,101 @@ def has_name(address: str) -> bool:
     return False
 
 
-def resolve(address: str) -> list[str]:
-    """The endpoint with each IP address of its host name. Blocking. Raises NotFound."""
-    host, _, port = address[6:].rpartition(":")
+def addresses_of(host: str, port: int) -> list[str]:
+    """The IP addresses of a host, in the system's order. Blocking. Raises OSError or ValueError."""
+    addresses = []
+    for *_, where in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+        scope = where[3] if len(where) == 4 else 0
+        addresses.append(f"{where[0]}%{scope}" if scope else str(where[0]))
+    return list(dict.fromkeys(addresses))
+
+
+def at_address(endpoint: str, address: str) -> str:
+    """A "tcp://" endpoint with this IP address in place of its host."""
+    host = f"[{address}]" if ":" in address else address
+    return f"tcp://{host}:{endpoint.rpartition(':')[2]}"
+
+
+def resolve(endpoint: str) -> list[str]:
+    """The endpoint with each IP address of its host name, IPv4 first. Blocking. Raises NotFound."""
+    host, _, port = endpoint[6:].rpartition(":")
     try:
-        found = socket.getaddrinfo(host, int(port), type=socket.SOCK_STREAM)
+        found = addresses_of(host, int(port))
     except (OSError, ValueError) as error:
         raise NotFound(f"cannot resolve {host}: {error}") from None
-    hosts = [f"[{where[0]}]" if family == socket.AF_INET6 else where[0] for family, _, _, _, where in found]
-    return [f"tcp://{one}:{port}" for one in dict.fromkeys(hosts)]
+    return [at_address(endpoint, one) for one in sorted(found, key=_is_ipv6)]
+
+
+def _is_ipv6(address: str) -> bool:
+    return address.removeprefix("tcp://").count(":") > 1
+
+
+class Rotation:
+    """The order in which one channel dials the addresses of one name. A channel dials again only after it has left a
+    connection, so the addresses take turns. An abandoned dial in another thread can at worst change the order."""
+
+    def __init__(self, spread: bool = False, preferred: str = "") -> None:
+        self.preferred = preferred
+        """The next dial starts at this address, if the name has it."""
+        self._spread = spread
+        self._tried: list[str] = []  # in the order of their last dials
+        self._reached = ""
+
+    def order(self, found: list[str]) -> list[str]:
+        """New addresses first, starting with the family of `found[0]`, and then those that were dialed longest ago."""
+        tried = self._tried = [one for one in self._tried if one in found]
+        new = [one for one in found if one not in tried]
+        if self._spread:
+            SystemRandom().shuffle(new)
+        new.sort(key=lambda one: _is_ipv6(one) != _is_ipv6(found[0]))
+        preferred, self.preferred = self.preferred, ""
+        return sorted(new + tried, key=lambda one: one != preferred)
+
+    def dialed(self, address: str) -> None:
+        self._tried = [one for one in self._tried if one != address] + [address]
+
+    def reached(self, address: str) -> None:
+        """This address has won a race."""
+        self.dialed(address)
+        self._reached = address
+
+    def head_start(self, address: str) -> float:
+        """How long the dials of a race run before this address joins them, in seconds."""
+        return LAST_RESORT_SECONDS if address == self._reached else NEXT_ADDRESS_SECONDS
+
+
+def race(rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple[str, T]:
+    """The first address for which `ask` returns, and the result. If all raise, this raises one of their errors.
+
+    Blocking. Each `ask` has a thread, and must end by itself.
+    """
+    outcomes: queue.Queue[tuple[str, T] | Exception] = queue.Queue()
+
+    def run(address: str) -> None:
+        try:
+            outcomes.put((address, ask(address)))
+        except Exception as error:
+            outcomes.put(error)
+
+    untried = rotation.order(found)
+    failures: list[Exception] = []
+    while True:
+        if untried:
+            rotation.dialed(untried[0])
+            threading.Thread(target=run, args=(untried.pop(0),), name="kvorum-lookup", daemon=True).start()
+        with suppress(queue.Empty):
+            outcome = outcomes.get(timeout=rotation.head_start(untried[0]) if untried else None)
+            if not isinstance(outcome, Exception):
+                rotation.reached(outcome[0])
+                return outcome
+            failures.append(outcome)
+            if len(failures) == len(found):
+                raise min(failures, key=is_closed_port)
+
+
+def is_closed_port(failure: BaseException) -> bool:
+    """That says least about a name, because many servers listen on only one of its addresses."""
+    return isinstance(failure, ConnectionRefusedError) or isinstance(failure.__context__, ConnectionRefusedError)
 
 
 class Resolver:
@@ -61,7 +158,11 @@ class Resolver:
     def __init__(self, spread: bool) -> None:
         self._spread = spread
         self._lookups: dict[str, Lookup[list[str]]] = {}
-        self._tried: dict[str, list[str]] = {}  # for each name, its addresses in the order of their last dials
+        self._rotations: dict[str, Rotation] = {}
+
+    def rotation(self, name: str, first: str = "") -> Rotation:
+        """If the name has not been dialed yet, its rotation starts at the address `first`."""
+        return self._rotations.setdefault(name, Rotation(self._spread, first))
 
     def start(self, name: str) -> Lookup[list[str]]:
         if name not in self._lookups:
@@ -69,22 +170,17 @@ class Resolver:
         return self._lookups[name]
 
     def take(self, name: str) -> list[str]:
-        """The result of a finished lookup, in the order to dial: new addresses first, with IPv4 before IPv6, and then
-        those that were dialed longest ago. Raises NotFound."""
+        """The result of a finished lookup, in the order to dial. Raises NotFound."""
         lookup = self._lookups.pop(name)
         lookup.done.close()
         found = lookup.result
         assert found is not None
         if isinstance(found, NotFound):
             raise found
-        tried = self._tried[name] = [one for one in self._tried.get(name, ()) if one in found]
-        new = [one for one in found if one not in tried]
-        if self._spread:
-            SystemRandom().shuffle(new)
-        return sorted(new, key=lambda one: "[" in one) + tried
+        return self.rotation(name).order(found)
 
     def dialed(self, name: str, address: str) -> None:
-        self._tried[name] = [one for one in self._tried[name] if one != address] + [address]
+        self.rotation(name).dialed(address)
 
     def close(self) -> None:
         while self._lookups:

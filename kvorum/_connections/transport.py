@@ -56,12 +56,12 @@ def has_green_threads() -> bool:
     return not isinstance(threading.get_ident, BuiltinFunctionType)
 
 
-def _socket(address: str, curve: Curve | None) -> AnySocket:
+def _socket(address: str, curve: Curve | None, resolver: Resolver) -> AnySocket:
     if not isinstance(address, ClientUrl):
         return Socket(address, curve)
     from kvorum._connections.grpc.socket_thread import GrpcSocket
 
-    return GrpcSocket(address)
+    return GrpcSocket(address, resolver.rotation(address, address.reached))
 
 
 def _close_dropped(sockets: dict[int, AnySocket], pid: int) -> None:
@@ -293,7 +293,7 @@ class Transport(Generic[C]):
             self._lost(connection, now, NO_GREEN_GRPC)
             return
         try:
-            socket = _socket(address, curve)
+            socket = _socket(address, curve, self._resolver)
         except zmq.ZMQError as error:
             self._lost(connection, now, str(error))
             return

@@ -15,7 +15,9 @@ from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient
 from kvorum.core.recovery import INTERRUPTED
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
+from kvorum.core.watch_doubts import is_verdict
 from kvorum.errors import KvorumError
 from kvorum.keys import Keyring
 from kvorum.results import Event, WatchResponse
@@ -34,7 +36,7 @@ class Watcher:
         self._calls = calls
         self._login = calls.login
         self._discover = discover
-        self._channel = WatchChannel(Random(), has_user=calls.login is not None, on_leaderless=calls.avoid)
+        self._channel = WatchChannel(Random(), has_user=calls.login is not None, on_leaderless=calls.avoid, calls=calls)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._deliver, self._abort, keys, WatchTransport
         )
@@ -148,7 +150,7 @@ class Watcher:
                 try:
                     await self._learn(HELLO_SECONDS)
                 except errors.Refused as refusal:
-                    self._channel.refuse(refusal)
+                    self._channel.hello_refused(refusal, self._driver.loop().time())
                 except KvorumError:
                     pass  # the watches keep waiting until the next attempt
                 self._driver.schedule()
@@ -164,10 +166,11 @@ class Watcher:
                 check = channel.check()
                 try:
                     channel.checked(check, await self._client.call(check.request(self._client.timeout)))
-                except errors.Refused as refusal:
-                    channel.checked(check, refusal)
-                except KvorumError:
-                    await asyncio.sleep(HELLO_SECONDS)
+                except KvorumError as error:
+                    if is_verdict(error):
+                        channel.checked(check, error)
+                    else:
+                        await asyncio.sleep(HELLO_SECONDS)
                 self._driver.schedule()
         finally:
             self._checking = None

@@ -181,7 +181,7 @@ class Channel:
         if self._avoided:
             avoided, self._avoided = self._avoided, 0
             if self.current is not None and self.current.member_id == avoided:
-                self._suspect(self.current, now, errors.NoLeader.text)
+                self._suspect(self.current, now, errors.NoLeader())
         if len(call.payload) > self._sender.request_bytes_max:
             self._finish(call, errors.RequestTooLarge())
             return
@@ -229,7 +229,7 @@ class Channel:
 
     def avoid(self, member_id: int) -> None:
         """A watch has found this member without a leader: leave it before the next call. Any thread may call this."""
-        self._avoided = member_id
+        self._avoided = member_id or self._avoided
 
     def cancel(self, call: Call, error: KvorumError | None = None) -> None:
         """Stop waiting for a call. If it was sent, the node can still execute it. Any thread may call this."""
@@ -348,12 +348,13 @@ class Channel:
 
     # ---- the connection's side
 
-    def connected(self, connection: Connection, _now: float) -> None:
+    def connected(self, connection: Connection, now: float) -> None:
         """ZeroMQ's handshake is done. next_batch() returns Hello now."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
-            connection.give_up_at += self._dial_seconds - connection.limit_seconds
-            connection.limit_seconds = self._dial_seconds
+            limit_seconds = self.endpoints.hello_seconds(now, self._dial_seconds)
+            connection.give_up_at += limit_seconds - connection.limit_seconds
+            connection.limit_seconds = limit_seconds
 
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""
@@ -478,7 +479,7 @@ class Channel:
         elif id == connection.probe_id:
             connection.probe_id = 0
             if not status and not pb.StatusResponse.FromString(payload).leader:
-                self._suspect(connection, now, errors.NoLeader.text)
+                self._suspect(connection, now, errors.NoLeader())
 
     # ---- GOAWAY
 
@@ -533,6 +534,7 @@ class Channel:
         self._set_wake()
 
     def _learn(self, connection: Connection, hello: pb.HelloResponse) -> None:
+        connection.member_id = connection.member_id or hello.header.member_id  # etcd tells it only to a user
         if self._discover:
             self.endpoints.learn(usable((member.native for member in hello.members), connection.endpoint))
 
@@ -552,7 +554,7 @@ class Channel:
             for call in self.outbox:
                 call.error = refusal  # reported if the deadline passes before the next attempt
         except KvorumError as error:
-            self._suspect(connection, now, error.text)
+            self._suspect(connection, now, error)
         self._set_wake()
 
     def _accept_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
@@ -564,6 +566,7 @@ class Channel:
             self._fail_if_refused_everywhere()
             return False
         self.cluster = self.cluster or header.cluster_id
+        connection.member_id = connection.member_id or header.member_id
         return True
 
     # ---- the session
@@ -593,14 +596,15 @@ class Channel:
 
     def _after_error(self, connection: Connection, error: KvorumError, now: float) -> None:
         if error.code is Code.UNAVAILABLE:
-            self._suspect(connection, now, error.text)
+            self._suspect(connection, now, error)
         self._set_wake()
 
-    def _suspect(self, connection: Connection, now: float, reason: str, *, move: bool = True) -> None:
+    def _suspect(self, connection: Connection, now: float, cause: str | KvorumError, *, move: bool = True) -> None:
         """The node is connected but does not serve. Send new calls to another node, if there may be one. With `move`,
         also the pending calls that are safe to repeat."""
         if connection is not self.current or connection.phase is not Phase.READY:
             return
+        reason = cause if isinstance(cause, str) else cause.text
         self._failed(connection, now, reason)
         if connection.direct and not self.endpoints.others(connection.endpoint, now):
             return
@@ -609,7 +613,7 @@ class Channel:
         self._leave_current()
         if move:
             # A node that has a leader may only be slow. Moving a call from there again and again would starve it.
-            leaderless = reason == errors.NoLeader.text
+            leaderless = isinstance(cause, errors.NoLeader)
             calls = [
                 call for call in connection.pending.values() if (leaderless or not call.attempts) and movable(call)
             ]
@@ -629,7 +633,7 @@ class Channel:
         for address in connection.advertised:
             if address != connection.endpoint and address in self.endpoints:
                 self.endpoints.failed(address, now, reason)
-        self.endpoints.failed(connection.endpoint, now, reason, refusal, again=again)
+        self.endpoints.failed(connection.endpoint, now, reason, refusal, again=again, timed_out=connection.timed_out)
 
     def _send_again(self, calls: list[Call]) -> None:
         """Queue calls whose last attempt has no known outcome."""
@@ -663,8 +667,7 @@ class Channel:
             assert connection is self.current
             self._parts.interrupt(connection, reason)
             self._leave_current()
-            leaves = self.endpoints.should_leave(connection.endpoint, timed_out=connection.timed_out)
-            self._failed(connection, now, reason, refusal, again=not (connection.direct or leaves))
+            self._failed(connection, now, reason, refusal, again=not connection.direct)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
         calls, connection.pending = connection.pending.values(), {}

@@ -55,10 +55,13 @@ class ClientUrl(Chosen):
     """A URL with the scheme http, https, unix or unixs."""
 
     options: GrpcOptions
+    reached: str
+    """The IP address of the latest connection. Watches and renewals start there, at the member of the calls."""
 
     def __new__(cls, url: str, options: GrpcOptions) -> Self:
         self = super().__new__(cls, url)
         self.options = options
+        self.reached = ""
         return self
 
     def __reduce__(self) -> tuple[type[Self], tuple[str, GrpcOptions]]:
@@ -83,6 +86,13 @@ class NativeFirst(Chosen):
 
     def __reduce__(self) -> tuple[type[Self], tuple[str, ClientUrl, bool]]:
         return type(self), (str(self), self.url, self.may_look_up)
+
+
+def url_of(endpoint: str) -> ClientUrl | None:
+    """The URL at which gRPC may be tried for this endpoint, if there is one."""
+    if isinstance(endpoint, NativeFirst) and not endpoint.is_native:
+        return endpoint.url
+    return endpoint if isinstance(endpoint, ClientUrl) else None
 
 
 def with_argument_names(text: str) -> str:

@@ -14,6 +14,10 @@ UNPROCESSED = 0x100
 GOING_AWAY = 0x101
 """The status of a reply with ID 0 from kvorum._connections.grpc: the connection takes no new calls, but completes the
 others. The payload lists its open snapshots, and the record comes again when one of them ends."""
+HANDSHAKE_REFUSED = 0x102
+"""The status of Hello from kvorum._connections.grpc: the two ends disagree about TLS or the protocol."""
+NOT_KVORUM = 0x103
+"""The status of Hello from kvorum._connections.grpc: the server lacks kvorum's methods, which this client needs."""
 SNAPSHOT_ID = struct.Struct("<Q")
 
 

@@ -1,4 +1,4 @@
-"""The endpoints of a cluster, and which one to try next.
+"""The endpoints of a cluster, and which one to try next: the rule for calls, watches and renewals.
 
     usable ──(refused, lost, silent)──▶ backing off ──(time)──▶ usable
 
@@ -12,6 +12,9 @@ A firewall may hide the discovered addresses, so that only a given one works, su
 keep a reconnect short then. A lost connection to an endpoint that may be a balancer is first made again. After each
 failure of an endpoint that was not given and has never worked, the client returns to one of the others, the *proven*
 ones. And the first dials get little time to connect.
+
+A connection that has timed out is not made again first, because its member may be silent. But the fault may as well be
+that connection's alone, and the other endpoints hidden. So the next dials also get little time for Hello.
 
 Pure: the caller passes in the time and a `random.Random`.
 """
@@ -133,6 +136,7 @@ class Endpoints:
         self._turn = 0
         self._given = len(self._list)
         self._has_worked = False
+        self._has_timed_out = False  # the last connection that has worked
         self._reconnect_at = self._dialed_at = -math.inf  # of the first and the latest dial since an endpoint worked
         self.spread = spread
         self.draw()
@@ -147,10 +151,14 @@ class Endpoints:
         """The endpoints that were given or have worked."""
         return [e.address for e in self._list if e.proven]
 
-    def learn(self, addresses: Iterable[str]) -> None:
-        """Append discovered addresses that are not in the list yet."""
+    def given(self) -> list[str]:
+        """The endpoints that the user has listed. Any thread may call this."""
+        return [e.address for e in self._list[: self._given]]
+
+    def learn(self, addresses: Iterable[str], *, proven: bool = False) -> None:
+        """Append the addresses that are not in the list yet."""
         known = {e.address for e in self._list}
-        self._list += [_Endpoint(address) for address in addresses if address not in known]
+        self._list += [_Endpoint(address, proven=proven) for address in addresses if address not in known]
         if not known:
             self.draw()
 
@@ -177,6 +185,10 @@ class Endpoints:
         self._dialed_at = now
         return min(longest, max(REDIAL_SECONDS, (now - self._reconnect_at) / 2))
 
+    def hello_seconds(self, now: float, longest: float) -> float:
+        """The time for a dial including Hello. Over gRPC, Hello also waits for the handshakes."""
+        return self.handshake_seconds(now, longest) if self._has_timed_out else longest
+
     def next(self) -> str:
         """The endpoint at the position, even if it is backing off."""
         return self._list[self._turn].address
@@ -194,18 +206,30 @@ class Endpoints:
         e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
         e.note = e.symptom = ""
         e.proven = self._has_worked = True
+        self._has_timed_out = False
         self._dialed_at = -math.inf
 
     def failed(
-        self, address: str, now: float, reason: str, refusal: KvorumError | None = None, *, again: bool = False
+        self,
+        address: str,
+        now: float,
+        reason: str,
+        refusal: KvorumError | None = None,
+        *,
+        again: bool = False,
+        timed_out: bool = False,
     ) -> None:
-        """Record a failure and start the backoff.
+        """Record a failure, start the backoff, and choose the next endpoint.
 
         Args:
           refusal: set if it is permanent (wrong version or cluster).
           again: the endpoint has worked until now, and a new connection may lead to another member.
+          timed_out: the connection has ended because the other end was silent.
         """
         e = self._find(address)
+        if timed_out and any(other is not e and not other.failures for other in self._list):
+            self._has_timed_out = True
+            again = False
         again &= now >= e.failed_at + BACKOFF_MAX
         backoff = 0.0 if again else min(BACKOFF_MIN * 2**e.failures, BACKOFF_MAX)
         e.failures = min(e.failures + 1, 16)
@@ -237,10 +261,6 @@ class Endpoints:
     def has_failed(self, address: str) -> bool:
         """Whether the last attempt at this endpoint has failed."""
         return self._find(address).failures > 0
-
-    def should_leave(self, address: str, *, timed_out: bool) -> bool:
-        """Whether another endpoint is more promising than a redial, which a silent member would let time out too."""
-        return timed_out and any(e.address != address and not e.failures for e in self._list)
 
     def all_failed(self) -> bool:
         """Whether the last attempt at each endpoint has failed."""

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.connection import Connection, Identity
+from kvorum.core.connection import HANDSHAKE_REFUSED, NOT_KVORUM, Connection, Identity
 from kvorum.wire import PROTOCOL
+
+
+class HandshakeFailed(Exception):
+    """The cause of a Refused that no member has sent. During a rotation of certificates, it passes."""
+
+
+def is_from_handshake(error: errors.KvorumError) -> bool:
+    return isinstance(error.__cause__, HandshakeFailed)
 
 
 def hello_request(client: str) -> bytes:
@@ -50,7 +58,7 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
       DecodeError: the response is malformed.
     """
     if status:
-        raise errors.from_wire(status, payload.decode("utf-8", "replace"))
+        raise _failure(status, payload.decode("utf-8", "replace"))
     hello = pb.HelloResponse.FromString(payload)
     if hello.protocol != PROTOCOL:
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
@@ -58,3 +66,12 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
         raise errors.Unavailable(f"kvorum: names {connection.found} for kvorum clients, but another node is there")
     require_cluster(cluster, hello.header)
     return hello
+
+
+def _failure(status: int, text: str) -> errors.KvorumError:
+    if status not in (HANDSHAKE_REFUSED, NOT_KVORUM):
+        return errors.from_wire(status, text)
+    refusal = errors.Refused(text, errors.Code.FAILED_PRECONDITION)
+    if status == HANDSHAKE_REFUSED:
+        refusal.__cause__ = HandshakeFailed("the client and the server disagree about TLS or the protocol")
+    return refusal

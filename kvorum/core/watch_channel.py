@@ -49,13 +49,15 @@ from google.protobuf.message import DecodeError
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import publications
-from kvorum.core.channel import DIAL_SECONDS
+from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.connection import Phase
-from kvorum.core.endpoints import of_same_host
-from kvorum.core.hello import is_other_cluster
+from kvorum.core.endpoints import Endpoints, of_same_host
+from kvorum.core.hello import is_from_handshake, is_other_cluster
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
+from kvorum.core.watch_connection import Connection, Topic
 from kvorum.core.watch_doubts import Check
+from kvorum.core.watch_refusals import Refusals
 from kvorum.core.watch_routes import HELLO, Routes
 from kvorum.errors import KvorumError
 from kvorum.results import WatchResponse
@@ -74,51 +76,13 @@ _OPTIONS = pb.WatchStreamOptions(require_leader=True, chunks=True).SerializeToSt
 _PROGRESS_OF_ALL = pb.WatchRequest(progress_request=pb.WatchProgressRequest(all_streams=True)).SerializeToString()
 
 
-class Topic:
-    """A topic and the watches that are subscribed to it."""
-
-    __slots__ = ("published_at", "watches")
-
-    def __init__(self, now: float) -> None:
-        self.watches: dict[Watch, None] = {}
-        self.published_at = now
-
-
-class Connection:
-    """One connection for streams, to a node's watch port or request port, and one to its broadcasts."""
-
-    __slots__ = (
-        "answered",
-        "broadcast",
-        "endpoint",
-        "give_up_at",
-        "phase",
-        "probe_at",
-        "probe_stream",
-        "probes",
-        "progress_at",
-        "timed_out",
-    )
-
-    def __init__(self, endpoint: str, give_up_at: float) -> None:
-        self.endpoint = endpoint
-        self.phase = Phase.DIALING
-        self.timed_out = False  # it has ended because the other end was silent
-        self.give_up_at = give_up_at  # when dialing or a probe has taken too long
-        self.probe_at = NEVER
-        self.progress_at = NEVER
-        self.probe_stream = 0  # the stream without a watch; 0 if it is not open
-        self.probes: deque[list[int]] = deque()  # for each of its unanswered requests, the streams that were live
-        self.answered = False  # whether a message of the node has made its endpoint count as working
-        self.broadcast = ""  # the address of its broadcasts, once it is known
-
-
 class WatchChannel:
     """The watch state machine of one client. Not thread-safe.
 
     Args:
       has_user: the client can log in.
       on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
+      calls: the channel of the client's calls. Only its listed endpoints and its cluster's ID are read.
     """
 
     def __init__(
@@ -128,9 +92,12 @@ class WatchChannel:
         dial_seconds: float = DIAL_SECONDS,
         has_user: bool = False,
         on_leaderless: Callable[[int], None] | None = None,
+        calls: Channel | None = None,
     ) -> None:
         self._rng = rng
-        self._routes = Routes(rng)
+        self._calls = calls or Channel(Endpoints([], rng), rng)
+        self._routes = Routes(rng, self._calls.endpoints)
+        self._refusals = Refusals()
         self.endpoints = self._routes.endpoints
         self.needs_endpoints = True
         """No known endpoint works: the client must send Hello and call learn()."""
@@ -177,7 +144,8 @@ class WatchChannel:
         """Learn the watch endpoints from a response to Hello, which came over `via`. With `others`, include the other
         members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
         `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
-        self._cluster = hello.header.cluster_id
+        self._cluster = hello.header.cluster_id or self._calls.cluster or self._cluster
+        self._refusals = Refusals()
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
         if token != self.refused_token or token == replaces:
@@ -200,6 +168,14 @@ class WatchChannel:
                 self.wake_at = 0.0
             else:
                 self._fail(watch, error)
+
+    def hello_refused(self, error: KvorumError, now: float) -> None:
+        """Like refuse(), but running watches outlast a rotation of certificates."""
+        self._refusals.add(now)
+        if self._refusals.are_permanent or not is_from_handshake(error):
+            self.refuse(error)
+        for watch in [watch for watch in self._watches if watch.state is State.WAITING and not watch.seen]:
+            self._fail(watch, error)
 
     def check(self) -> Check:
         return Check(dict(self.doubts))
@@ -262,8 +238,9 @@ class WatchChannel:
 
     def tick(self, now: float) -> None:
         if self._routes.has_new:
-            if self.current is not None and self._is_last_resort(self.current, now):
-                self._leave(self.current)
+            current = self.current
+            if current and self._routes.is_last_resort(current.endpoint, now, is_ready=current.phase is Phase.READY):
+                self._leave(current)
             self._routes.pass_over_leaderless(now)
         current = self.current
         if current is None:
@@ -295,14 +272,6 @@ class WatchChannel:
             silent = min((topic.published_at for topic in self._topics.values()), default=NEVER) + SILENCE_SECONDS
             self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle, silent)
 
-    def _is_last_resort(self, connection: Connection, now: float) -> bool:
-        """Whether its endpoint is tried again only for lack of others."""
-        if self._routes.is_leaderless(connection.endpoint, now):
-            return True
-        if connection.phase is Phase.READY or connection.endpoint not in self._routes.request_ports:
-            return False
-        return self.endpoints.has_failed(connection.endpoint)
-
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
@@ -328,7 +297,8 @@ class WatchChannel:
         if connection.phase is not Phase.DIALING:
             return
         if connection.endpoint in self._routes.request_ports:
-            connection.phase, connection.give_up_at = Phase.HELLO_SENT, now + self._dial_seconds
+            connection.phase = Phase.HELLO_SENT
+            connection.give_up_at = now + self.endpoints.hello_seconds(now, self._dial_seconds)
             self._outbox.append(HELLO)
         else:
             self._ready(connection, now)
@@ -514,6 +484,9 @@ class WatchChannel:
             watch.state, watch.renewed = State.LIVE, False
             watch.next = watch.next or response.header.revision + 1
             self._header = response.header
+            self._cluster = self._cluster or response.header.cluster_id  # etcd tells its IDs only to a user
+            if not self._routes.member_ids.get(connection.endpoint):
+                self._routes.member_ids[connection.endpoint] = response.header.member_id
             if watch.progress_requested:
                 self._request_progress(stream)
             if len(response.topic) == TOPIC_BYTES and response.broadcast and response.topic != watch.topic:
@@ -643,6 +616,7 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
-        leaves = self.endpoints.should_leave(connection.endpoint, timed_out=connection.timed_out)
-        self._routes.failed(connection.endpoint, now, reason, may_redial=connection.answered and not leaves)
+        self._routes.failed(
+            connection.endpoint, now, reason, has_worked=connection.answered, timed_out=connection.timed_out
+        )
         self.needs_endpoints |= self.endpoints.all_failed()

@@ -7,12 +7,13 @@ that the cluster has ever shown, unless the cluster has lost them. Pure.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import NamedTuple, TypeGuard
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.api import Request
+from kvorum.core.hello import is_from_handshake
 from kvorum.core.watch import Watch
 from kvorum.errors import Code, KvorumError
 
@@ -33,6 +34,11 @@ class Check(NamedTuple):
             return {next(iter(self.seen)): outcome}
         revision = outcome.header.revision
         return {watch: _gone_back(seen, revision) if revision < seen else None for watch, seen in self.seen.items()}
+
+
+def is_verdict(error: KvorumError) -> TypeGuard[errors.Refused]:
+    """Whether this failure of the read is its outcome. Otherwise the read is repeated."""
+    return isinstance(error, errors.Refused) and not is_from_handshake(error)
 
 
 def _gone_back(seen: int, revision: int) -> KvorumError:

@@ -3,7 +3,9 @@
 The request port is used if it is forwarded, that is, if its number differs from the one that the member advertises. It
 is also tried if the watch port of the member that has just responded to Hello does not work, and is kept if it has
 served watches. A node of 0.2.0 serves none there, and then the watch ports are used. A client URL counts as a
-request port. Pure.
+request port.
+
+Watches can leave for any member that the user has listed, also while the calls stay where they are. Pure.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from random import Random
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core.client_urls import ClientUrl
+from kvorum.core.client_urls import ClientUrl, url_of
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
@@ -32,9 +34,10 @@ HELLO = encode(
 
 
 class Routes:
-    """The endpoints for watches, and what is known about each."""
+    """The endpoints for watches, and what is known about each. `listed` are the endpoints of the calls."""
 
-    def __init__(self, rng: Random) -> None:
+    def __init__(self, rng: Random, listed: Endpoints) -> None:
+        self._listed = listed
         self.endpoints = Endpoints([], rng)
         self.request_ports: set[str] = set()
         self.member_ids: dict[str, int] = {}  # by endpoint
@@ -52,10 +55,13 @@ class Routes:
         own = usable([of_same_host(this.watch, via)], via)
         self.member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
         self.member_ids |= dict.fromkeys(own, hello.header.member_id)
-        self._watch_ports = own + usable([member.watch for member in members if others], via)
+        given = self._listed.given()
+        self._watch_ports = own + usable([one.watch for one in members if others or one.native in given], via)
         known = len(self.endpoints)
         has_served = via in self.request_ports and via in self.endpoints.proven()
-        if isinstance(via, ClientUrl) or (this.native and (not own or has_served or _is_forwarded(via, this.native))):
+        if isinstance(via, ClientUrl):
+            self._use_client_urls(via)
+        elif this.native and (not own or has_served or _is_forwarded(via, this.native)):
             self._knows_all, self._fallback = False, {}
             self._use_request_port(via)
         else:
@@ -69,6 +75,15 @@ class Routes:
         if ports and ports[0] not in self.endpoints and (not len(self.endpoints) or self.request_ports):
             self.endpoints.prefer(ports[0])
         self.endpoints.learn(dict.fromkeys(ports))
+
+    def _use_client_urls(self, via: ClientUrl) -> None:
+        urls = dict.fromkeys(filter(None, map(url_of, self._listed.given())))
+        self._knows_all = len(urls) > 1
+        self._fallback = {}
+        self.request_ports.update(urls)
+        self.endpoints.spread = self._listed.spread
+        self.endpoints.learn(urls, proven=True)
+        self._use_request_port(via)
 
     def _use_request_port(self, address: str) -> None:
         self.request_ports.add(address)
@@ -86,10 +101,17 @@ class Routes:
         self.endpoints.succeeded(endpoint)
         return True
 
-    def failed(self, endpoint: str, now: float, reason: str, *, may_redial: bool) -> None:
-        self.endpoints.failed(endpoint, now, reason, again=may_redial and endpoint in self.request_ports)
+    def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool, timed_out: bool) -> None:
+        again = has_worked and endpoint in self.request_ports
+        self.endpoints.failed(endpoint, now, reason, again=again, timed_out=timed_out)
         if endpoint in self._fallback:
             self._use_request_port(self._fallback.pop(endpoint))
+
+    def is_last_resort(self, endpoint: str, now: float, *, is_ready: bool) -> bool:
+        """Whether the endpoint of a connection is tried again only for lack of others."""
+        if self.is_leaderless(endpoint, now):
+            return True
+        return not is_ready and endpoint in self.request_ports and self.endpoints.has_failed(endpoint)
 
     def is_leaderless(self, endpoint: str, now: float) -> bool:
         return now < self._leaderless.get(endpoint, 0.0)

@@ -23,6 +23,7 @@ from h2.errors import ErrorCodes
 from h2.exceptions import ProtocolError
 
 from kvorum import errors
+from kvorum._connections.resolver import Rotation, addresses_of, race
 from kvorum.errors import Code
 from kvorum.migration.json_api import confirm_json
 from kvorum.migration.urls import Url
@@ -54,8 +55,16 @@ def serves_only_json(url: Url, seconds: float) -> bool:
 def serves_grpc(url: Url, seconds: float) -> bool:
     """False if the server declines gRPC. Raises Unavailable or Ambiguous if the attempt decides nothing."""
     try:
+        addresses = addresses_of(url.host, url.port)
+    except (OSError, ValueError) as error:
+        raise url.failure(error) from None
+    return race(Rotation(), addresses, lambda address: _serves_grpc_at(url, address, seconds))[1]
+
+
+def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:
+    try:
         with ExitStack() as stack:
-            line = stack.enter_context(socket.create_connection((url.host, url.port), seconds))
+            line = stack.enter_context(socket.create_connection((address, url.port), seconds))
             try:
                 if url.scheme == "https":
                     line = stack.enter_context(url.tls.grpc_context.wrap_socket(line, server_hostname=url.host))

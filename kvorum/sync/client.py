@@ -479,6 +479,7 @@ class Client(WatchMethods, BrowseMethods):
                     curve=self._keys,
                     on_leaderless=self._channel.avoid,
                     call=self.call,
+                    calls=self._channel,
                 )
             return self._watches
 

@@ -21,9 +21,12 @@ from kvorum import etcd_pb2 as pb
 from kvorum._callbacks import report
 from kvorum._connections.transport import FORKED, WatchTransport
 from kvorum.core.api import Request
+from kvorum.core.channel import Channel
 from kvorum.core.ending import ClientClosed
 from kvorum.core.watch import CLOSED, Delivery, State, Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
+from kvorum.core.watch_doubts import is_verdict
 from kvorum.errors import KvorumError
 from kvorum.keys import Curve, Keyring
 from kvorum.sync.callbacks import CallbackThread
@@ -47,11 +50,12 @@ class WatchThread:
     Args:
       hello: called with a timeout in seconds and the refused token, if any. Sends Hello to any node, and returns the
         response, its endpoint, and the client's token, which is renewed if it was the refused one.
-      discover: watch on any member. False: only on the member that responds to Hello.
+      discover: watch on any member. False: only on the listed ones, and the one that responds to Hello.
       has_user: the client can log in.
       curve: the client's keys.
       on_leaderless: see WatchChannel. It is called in this thread.
       call: sends a read, to find out whether the cluster has gone back. Without it, that goes unnoticed.
+      calls: see WatchChannel.
     """
 
     def __init__(
@@ -63,12 +67,13 @@ class WatchThread:
         curve: Keyring | Curve | None,
         on_leaderless: Callable[[int], None] | None = None,
         call: Callable[[Request[pb.RangeResponse]], pb.RangeResponse] | None = None,
+        calls: Channel | None = None,
     ) -> None:
         self.callbacks = CallbackThread()
         self._call = call
         self._hello = hello
         self._discover = discover
-        self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless)
+        self._channel = WatchChannel(Random(), has_user=has_user, on_leaderless=on_leaderless, calls=calls)
         self._poller = Poller()
         keys = curve if isinstance(curve, Keyring) else Keyring()
         if isinstance(curve, Curve):
@@ -235,15 +240,16 @@ class WatchThread:
             check = channel.check()
             try:
                 channel.checked(check, self._call(check.request(CHECK_SECONDS)))
-            except errors.Refused as refusal:
-                channel.checked(check, refusal)
-            except KvorumError:
-                self._check_at = monotonic() + HELLO_SECONDS
+            except KvorumError as error:
+                if is_verdict(error):
+                    channel.checked(check, error)
+                else:
+                    self._check_at = monotonic() + HELLO_SECONDS
             return
         try:
             self._ask_hello(HELLO_SECONDS)()
         except errors.Refused as refusal:
-            channel.refuse(refusal)
+            channel.hello_refused(refusal, monotonic())
         except KvorumError:
             pass
         self._hello_at = monotonic() + HELLO_SECONDS

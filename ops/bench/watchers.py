@@ -29,7 +29,8 @@ from kvorum import Client, KvorumError
 from kvorum._connections import sockets
 from kvorum._connections.transport import WatchTransport
 from kvorum.core.watch import Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
 from kvorum.results import WatchResponse
 
 CATCH_UP_SECONDS_MAX = 60.0

@@ -7,7 +7,8 @@ from random import Random
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
 from kvorum.results import WatchResponse
 from kvorum.wire import Kind, Method, Record
 

@@ -24,7 +24,8 @@ from dataclasses import dataclass, field
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import Delivery, State, Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
 from kvorum.results import DeleteEvent, Event, WatchResponse
 from tests.checkers.model import inside
 from tests.simulation.pubsub import Publisher, Subscriber

@@ -9,7 +9,8 @@ from cluster.ipc.message_types import History
 from cluster.watch.broadcast import HEAD, Groups, ParsedChange
 from cluster.watch.session import ApplySession
 from kvorum.core.watch import Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
 from kvorum.results import WatchResponse
 from storage.keyspace import Keyspace, WriteTxn
 from storage.mvcc.range_tombstones import RangeTombstone

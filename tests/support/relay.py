@@ -15,10 +15,10 @@ PIECE_BYTES = 16 << 10
 class Relay:
     """Forwards each new connection to `target`. `bytes_per_second` limits each direction of each one."""
 
-    def __init__(self, target: str) -> None:
+    def __init__(self, target: str, host: str = "127.0.0.1", port: int = 0) -> None:
         self.target, self.bytes_per_second, self.accepted = target, 0, 0
-        self._listener = socket.create_server(("127.0.0.1", 0))
-        self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        self._listener = socket.create_server((host, port))
+        self.address = f"{host}:{self._listener.getsockname()[1]}"
         self._open: list[socket.socket] = []
         self._refuses = False
         self._flows = threading.Event()

@@ -12,7 +12,8 @@ from cluster.watch.watchd import Watchd
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.watch import State, Watch
-from kvorum.core.watch_channel import Connection, WatchChannel
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.core.watch_connection import Connection
 from kvorum.results import Event, WatchResponse
 from tests.watch.harness import Link, Node, World, new_board
 

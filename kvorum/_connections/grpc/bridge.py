@@ -15,13 +15,17 @@ from kvorum._connections.grpc.snapshots import Snapshots
 from kvorum._connections.grpc.statuses import NOT_GRPC, Unprocessed
 from kvorum._connections.grpc.watches import Watches
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import GOING_AWAY, SNAPSHOT_ID, UNPROCESSED
+from kvorum.core.connection import GOING_AWAY, NOT_KVORUM, SNAPSHOT_ID, UNPROCESSED
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
 _NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
 _LEARNER = "rpc not supported for learner"
+
+
+class _NotKvorum(errors.Refused):
+    """The client needs kvorum's own methods, and the server lacks them."""
 
 
 class _Running(NamedTuple):
@@ -178,8 +182,10 @@ class Bridge:
             else:
                 return pb.HelloResponse.FromString(response)
         if self._url.options.needs_kvorum:
-            text = f"this command needs kvorum, but {self._url} is etcd, a gRPC proxy, or a kvorum before 0.5.0"
-            raise errors.Refused(text, Code.FAILED_PRECONDITION)
+            found = f"{self._url} is etcd, a gRPC proxy, or a kvorum before 0.5.0"
+            if self._url.options.is_default:
+                raise _NotKvorum(f"{found}: to use it, name it with --endpoints")
+            raise _NotKvorum(f"this command needs kvorum, but {found}")
         return None
 
     async def _etcds_header(self, metadata: Metadata) -> pb.ResponseHeader:
@@ -199,6 +205,8 @@ class Bridge:
 def _status_of(error: KvorumError) -> int:
     if isinstance(error, Unprocessed):
         return UNPROCESSED
+    if isinstance(error, _NotKvorum):
+        return NOT_KVORUM
     if error.text.endswith(_LEARNER):  # etcd 3.4 reports this refusal as an outage
         return Code.FAILED_PRECONDITION
     return error.code

@@ -3,6 +3,9 @@
 A mistake in the settings raises Misconfigured, so that the command ends at once. Whatever an outage can also cause
 raises OSError or EOFError, and is retried. A connection that is closed at once can be either. Then the other scheme is
 tried, without credentials or a request: if the server speaks that, the URL is wrong.
+
+The addresses of a host name race, in the order of kvorum._connections.resolver. The first to complete all handshakes
+wins, so neither a frozen member nor one with a wrong certificate hides the others. TLS verifies the name.
 """
 
 from __future__ import annotations
@@ -17,12 +20,11 @@ from urllib.parse import urlsplit
 
 from kvorum._connections import tls_causes, tls_contexts
 from kvorum._connections.grpc.http2 import Http2, NotHttp2
+from kvorum._connections.resolver import Rotation, addresses_of, is_closed_port
 from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
 
 DIAGNOSIS_SECONDS = 1.0
 KEY_BYTES_MAX = 1 << 20
-NEXT_ADDRESS_SECONDS = 0.25
-"""After this time, the next address of a host name is dialed too (RFC 8305)."""
 
 _ENCRYPTED = re.compile(rb"BEGIN ENCRYPTED PRIVATE KEY|Proc-Type: 4,ENCRYPTED")
 _CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHttp2)
@@ -52,35 +54,85 @@ def _context_for(options: GrpcOptions) -> ssl.SSLContext:
     return tls_context(options.tls)
 
 
-async def dial(url: ClientUrl) -> Http2:
-    """Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal."""
-    tls = url.options.tls
+async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
+    """Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal.
+
+    Resolving a name blocks the loop: the program's exit would wait for an executor, and so for a silent name server.
+    """
     if not (url.startswith("unix") or _is_host_and_port(url)):
         raise Misconfigured("expected HOST:PORT without a user, and an IPv6 address in brackets, as in [::1]:2379")
     try:
         context = _context_for(url.options) if url.startswith(TLS_SCHEMES) else None
     except ValueError as error:
         raise Misconfigured(str(error)) from None
+    if url.startswith("unix"):
+        return await _dial_address(url, url.partition(":")[2].removeprefix("//"), context)
+    return await _race(url, rotation or Rotation(), context)
+
+
+async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | None) -> Http2:
+    parts = urlsplit(url)
+    untried = rotation.order(addresses_of(parts.hostname or "", parts.port or 0))
+    running: dict[asyncio.Task[Http2], str] = {}
+    failures: list[BaseException] = []
     try:
-        return await _handshake(url, context)
+        while untried or running:
+            if untried:
+                address = untried.pop(0)
+                rotation.dialed(address)
+                running[asyncio.create_task(_dial_address(url, address, context))] = address
+            patience = DIAGNOSIS_SECONDS if any(isinstance(one, Misconfigured) for one in failures) else None
+            timeout = rotation.head_start(untried[0]) if untried else patience
+            done, _ = await asyncio.wait(running, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            if not (done or untried):
+                break  # a silent address must not hide a mistake
+            for task in done:
+                address = running.pop(task)
+                if (failure := task.exception()) is None:
+                    rotation.reached(address)
+                    url.reached = address
+                    return task.result()
+                failures.append(failure)
+    finally:
+        for task in running:
+            task.cancel()
+            task.add_done_callback(_discard)
+    raise max(failures, key=lambda one: (isinstance(one, Misconfigured), not is_closed_port(one)))
+
+
+def _discard(loser: asyncio.Task[Http2]) -> None:
+    if not loser.cancelled() and loser.exception() is None:
+        loser.result().close()
+
+
+async def _dial_address(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:
+    """`address` is an IP address, or the path of a Unix socket."""
+    tls = url.options.tls
+    try:
+        return await _handshake(url, address, context)
     except ssl.SSLCertVerificationError as error:
-        raise Misconfigured(await _unverified(error, url, context)) from None
+        raise Misconfigured(await _unverified(error, url, address, context)) from None
     except _CLOSED as error:
-        alert = (getattr(error, "reason", None) or "").partition("_ALERT_")[2].lower().replace("_", " ")
+        alert = _alert(error)
         if "certificate" in alert or alert == "unknown ca":
             raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert})") from None
         if alert == "handshake failure":  # TLS 1.2 has no alert for a missing certificate
             raise Misconfigured(f"{_rejected(tls)} (TLS alert: {alert}; or it shares no cipher suite)") from None
-        if await _speaks_tls(url):
+        if await _speaks_tls(url, address):
             if context is None:
                 raise Misconfigured("the server uses TLS: use an https:// URL, and --cacert") from None
             if not isinstance(error, NotHttp2):
                 raise ConnectionError(f"closed during the TLS handshake; probably {_rejected(tls)}") from None
-        elif context is not None and await _speaks_plain_grpc(url):
+        elif context is not None and await _speaks_plain_grpc(url, address):
             raise Misconfigured("the server does not use TLS: use an http:// URL") from None
         if isinstance(error, NotHttp2) or getattr(error, "reason", None) == "WRONG_VERSION_NUMBER":
             raise Misconfigured("the server does not speak gRPC: use one of its --listen-client-urls") from None
         raise
+
+
+def _alert(error: BaseException) -> str:
+    """The name of the TLS alert that the server has sent, from OpenSSL's reason code. Empty without one."""
+    return (getattr(error, "reason", None) or "").partition("_ALERT_")[2].lower().replace("_", " ")
 
 
 def _is_host_and_port(url: str) -> bool:
@@ -91,27 +143,25 @@ def _is_host_and_port(url: str) -> bool:
         return False
 
 
-async def _connect(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
+async def _connect(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:
     if context is not None:
         context.set_alpn_protocols(["h2"])
     if url.startswith("unix"):
-        path = url.partition(":")[2].removeprefix("//")
-        name = os.path.basename(path).partition(":")[0]  # as clientv3 derives it
-        streams = await asyncio.open_unix_connection(path, ssl=context, server_hostname=name if context else None)
+        name = os.path.basename(address).partition(":")[0]  # as clientv3 derives it
+        streams = await asyncio.open_unix_connection(address, ssl=context, server_hostname=name if context else None)
         return Http2(*streams, "localhost", url.options)
     parts = urlsplit(url)
     streams = await asyncio.open_connection(
-        parts.hostname,
+        address,
         parts.port,
         ssl=context,
         server_hostname=(parts.hostname or "").removesuffix(".") if context else None,  # RFC 6066, section 3
-        happy_eyeballs_delay=NEXT_ADDRESS_SECONDS,
     )
     return Http2(*streams, parts.netloc, url.options)
 
 
-async def _handshake(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
-    connection = await _connect(url, context)
+async def _handshake(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:
+    connection = await _connect(url, address, context)
     try:
         await connection.handshake()
     except BaseException:
@@ -120,35 +170,42 @@ async def _handshake(url: ClientUrl, context: ssl.SSLContext | None) -> Http2:
     return connection
 
 
-async def _speaks_tls(url: ClientUrl) -> bool:
+async def _connect_unverified(url: ClientUrl, address: str) -> Http2:
+    """Only for a diagnosis, which sends nothing."""
+    return await asyncio.wait_for(_connect(url, address, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)
+
+
+async def _speaks_tls(url: ClientUrl, address: str) -> bool:
     try:
-        (await asyncio.wait_for(_connect(url, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)).close()
+        (await _connect_unverified(url, address)).close()
     except OSError as error:
-        return "_ALERT_" in str(error)
+        return bool(_alert(error))
     return True
 
 
-async def _speaks_plain_grpc(url: ClientUrl) -> bool:
+async def _speaks_plain_grpc(url: ClientUrl, address: str) -> bool:
     try:
-        (await asyncio.wait_for(_handshake(url, None), DIAGNOSIS_SECONDS)).close()
+        (await asyncio.wait_for(_handshake(url, address, None), DIAGNOSIS_SECONDS)).close()
     except (OSError, EOFError):
         return False
     return True
 
 
-async def _server_certificate(url: ClientUrl) -> bytes:
+async def _server_certificate(url: ClientUrl, address: str) -> bytes:
     """In DER, and not verified. Empty if the server does not show it to a client without a certificate."""
     try:
-        connection = await asyncio.wait_for(_connect(url, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)
+        connection = await _connect_unverified(url, address)
     except OSError:
         return b""
     connection.close()
     return connection.server_certificate
 
 
-async def _unverified(error: ssl.SSLCertVerificationError, url: ClientUrl, context: ssl.SSLContext | None) -> str:
+async def _unverified(
+    error: ssl.SSLCertVerificationError, url: ClientUrl, address: str, context: ssl.SSLContext | None
+) -> str:
     assert context is not None
-    certificate = await _server_certificate(url) if error.verify_code in tls_causes.NO_ISSUER else b""
+    certificate = await _server_certificate(url, address) if error.verify_code in tls_causes.NO_ISSUER else b""
     remedy = tls_causes.explain(error, url.options.tls.ca_file, context, certificate)
     return f"cannot verify the server's certificate ({error.verify_message.rstrip('.')}): {remedy}"
 

@@ -26,10 +26,10 @@ from kvorum import wire
 from kvorum._connections.grpc.bridge import Bridge
 from kvorum._connections.grpc.dialing import Misconfigured, dial
 from kvorum._connections.grpc.statuses import Unprocessed
+from kvorum._connections.resolver import Rotation
 from kvorum._waiting import Wakeup
 from kvorum.core.client_urls import ClientUrl
-from kvorum.core.connection import UNPROCESSED
-from kvorum.errors import Code
+from kvorum.core.connection import HANDSHAKE_REFUSED, UNPROCESSED
 from kvorum.keys import Curve
 
 
@@ -50,12 +50,12 @@ class _Loop(asyncio.SelectorEventLoop):
 class GrpcSocket:
     """The owner's thread calls the public methods."""
 
-    def __init__(self, url: ClientUrl) -> None:
+    def __init__(self, url: ClientUrl, rotation: Rotation | None = None) -> None:
         self.curve: Curve | None = None
         self.up = self.foreign = False
         self.unread = self.monitor_unread = True
         self.reason = ""
-        self._worker = _Worker(url)
+        self._worker = _Worker(url, rotation)
         self.fds: tuple[int, ...] = (self._worker.readable.fileno(),)
         self._finalizer = weakref.finalize(self, self._worker.close)
         self._finalizer.atexit = False  # exit handlers and daemon threads may still use the socket
@@ -92,7 +92,7 @@ class GrpcSocket:
 class _Worker:
     """The thread's side. It does not refer to the GrpcSocket, which could otherwise never be collected."""
 
-    def __init__(self, url: ClientUrl) -> None:
+    def __init__(self, url: ClientUrl, rotation: Rotation | None) -> None:
         self.readable, self._bell = socket.socketpair()
         self.readable.setblocking(False)
         self._bell.setblocking(False)
@@ -101,6 +101,7 @@ class _Worker:
         """Why the connection has ended. It is set after the last response."""
         self.timed_out = False
         self._url = url
+        self._rotation = rotation
         self._pid = os.getpid()
         self._requests: deque[bytes] = deque()
         self._has_requests = asyncio.Event()
@@ -156,12 +157,12 @@ class _Worker:
 
     async def _serve(self) -> None:
         try:
-            connection = await dial(self._url)
+            connection = await dial(self._url, self._rotation)
         except Misconfigured as mistake:
             await self._has_requests.wait()
             hello = next(self._records())
             text = f"{self._url}: {mistake}".encode(errors="replace")
-            self._respond(wire.encode(hello.method, wire.Kind.REPLY, Code.FAILED_PRECONDITION, hello.id, text))
+            self._respond(wire.encode(hello.method, wire.Kind.REPLY, HANDSHAKE_REFUSED, hello.id, text))
             return
         with closing(connection):
             async with asyncio.TaskGroup() as tasks:

@@ -1,0 +1,48 @@
+"""A watch channel's connection to a node, and its topics (kvorum.core.watch_channel). Pure."""
+
+from __future__ import annotations
+
+from collections import deque
+
+from kvorum.core.connection import Phase
+from kvorum.core.login import NEVER
+from kvorum.core.watch import Watch
+
+
+class Topic:
+    """A topic and the watches that are subscribed to it."""
+
+    __slots__ = ("published_at", "watches")
+
+    def __init__(self, now: float) -> None:
+        self.watches: dict[Watch, None] = {}
+        self.published_at = now
+
+
+class Connection:
+    """One connection for streams, to a node's watch port or request port, and one to its broadcasts."""
+
+    __slots__ = (
+        "answered",
+        "broadcast",
+        "endpoint",
+        "give_up_at",
+        "phase",
+        "probe_at",
+        "probe_stream",
+        "probes",
+        "progress_at",
+        "timed_out",
+    )
+
+    def __init__(self, endpoint: str, give_up_at: float) -> None:
+        self.endpoint = endpoint
+        self.phase = Phase.DIALING
+        self.timed_out = False  # it has ended because the other end was silent
+        self.give_up_at = give_up_at  # when dialing or a probe has taken too long
+        self.probe_at = NEVER
+        self.progress_at = NEVER
+        self.probe_stream = 0  # the stream without a watch; 0 if it is not open
+        self.probes: deque[list[int]] = deque()  # for each of its unanswered requests, the streams that were live
+        self.answered = False  # whether a message of the node has made its endpoint count as working
+        self.broadcast = ""  # the address of its broadcasts, once it is known

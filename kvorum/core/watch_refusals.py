@@ -1,0 +1,29 @@
+"""How long running watches outlast refused handshakes.
+
+While certificates are rotated, the two ends can disagree for a while, or a file can be half written. That looks like a
+mistake in the settings, and only time tells the two apart. Pure.
+"""
+
+from __future__ import annotations
+
+import math
+
+PATIENCE_SECONDS = 60.0
+GAP_SECONDS = 15.0
+"""A client that is refused asks again about once a second. After this time, a refusal begins a new series."""
+
+
+class Refusals:
+    """The latest series of refused handshakes."""
+
+    def __init__(self) -> None:
+        self._first_at = self._last_at = -math.inf
+
+    def add(self, now: float) -> None:
+        if now > self._last_at + GAP_SECONDS:
+            self._first_at = now
+        self._last_at = now
+
+    @property
+    def are_permanent(self) -> bool:
+        return self._last_at >= self._first_at + PATIENCE_SECONDS
