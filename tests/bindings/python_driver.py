@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import operator
+import socket
 import sys
 import threading
 import time
@@ -19,6 +20,7 @@ from kvorum.core.client_urls import ClientUrl, GrpcOptions
 from kvorum.recipes import Leader
 from kvorum.recipes import aio as aio_recipes
 from kvorum.results import DeleteEvent, Event
+from tests.support import shared_name
 
 Json = dict[str, Any]
 
@@ -167,6 +169,8 @@ class Commands:
             options["timeout"] = timeout(command)
         options["spread"] = command.get("spread", False)
         endpoints = command["endpoints"]
+        if command.get("shared_name"):
+            socket.getaddrinfo = shared_name.getaddrinfo
         if command.get("grpc"):
             endpoints = [grpc_only(endpoint) for endpoint in endpoints]
         client = self._roots[command["client"]] = self.client_class(endpoints, **options)
