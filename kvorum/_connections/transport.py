@@ -2,8 +2,6 @@
 
     Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
     between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
-
-Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
@@ -23,8 +21,6 @@ from kvorum.core.client_urls import ClientUrl
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.publications import joined
 from kvorum.keys import Curve, Keyring
-
-__all__: list[str] = []
 
 FORKED = "this client was used before the process forked, so the forked child cannot use it: make a new one there"
 NO_GREEN_GRPC = "gRPC does not work after the monkey patch of gevent or eventlet: use a native port of kvorum"
