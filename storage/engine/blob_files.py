@@ -5,6 +5,7 @@
     footer   u32 magic | u64 number of records | 16 bytes 0 | u32 checksum
 
 The header says whether the file is compressed. Each value is then its uncompressed length as a varint, and LZ4 data.
+The header has no checksum, so it is compared with the values.
 
 RocksDB opens a blob file only when it reads a value, so it does not notice a missing one when it opens the store. Its
 errors for a damaged one do not name the file. `check` and `located` make up for both.
@@ -22,6 +23,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from native._wal import lib
+from storage import row_keys
 from storage.engine.blob_garbage import BlobFile
 from storage.engine.rocks_errors import StoreDamaged
 
@@ -35,7 +37,11 @@ _BLOB_LINE = re.compile(
     r"\nblob_file_number: (\d+) total_blob_count: (\d+) total_blob_bytes: (\d+) .* garbage_blob_bytes: (\d+)$", re.M
 )
 _TABLE_LINE = re.compile(r"^ (\d+):\d+\[.*\] blob_file:(\d+)", re.M)
-_BLOB_ERROR = re.compile(r"(?i)\bblob (?:file|log|record|crc|size|offset)|reading blob|column family ID mismatch")
+_BLOB_ERROR = re.compile(
+    r"(?i)\bblob (?:file|log|record|crc|size|offset)|(?:reading|reading a|uncompress) blob|column family ID mismatch"
+)
+_TAGGED_ROWS = (row_keys.LATEST, row_keys.REVISIONS, *row_keys.PADDING_KEYS)
+"""The tables whose values begin with a byte below 0x80: a protobuf tag, or the 0 of padding."""
 _FILE_NAME = re.compile(r"\d\.(?:blob|sst)")
 
 
@@ -146,7 +152,8 @@ def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDam
 def _first_damage(file: BinaryIO) -> int | None:
     """The offset of the first part of a blob file that is damaged."""
     end = os.fstat(file.fileno()).st_size - _FOOTER.size
-    if file.read(len(_HEADER)) not in (_HEADER, _LZ4_HEADER):
+    header = file.read(len(_HEADER))
+    if header not in (_HEADER, _LZ4_HEADER):
         return 0
     at, records = len(_HEADER), 0
     while at < end:
@@ -155,10 +162,22 @@ def _first_damage(file: BinaryIO) -> int | None:
         size = key_size + value_size
         if head_checksum != checksum(head[:-8]) or at + _RECORD.size + size > end:
             return at
-        if body_checksum != checksum(file.read(size)):
+        body = file.read(size)
+        if body_checksum != checksum(body):
             return at
+        if _contradicts(header, body, key_size):
+            return 0
         at, records = at + _RECORD.size + size, records + 1
     return None if file.read() == _footer(records) else at
+
+
+def _contradicts(header: bytes, body: bytes, key_size: int) -> bool:
+    """Whether an intact record proves the header wrong about compression. The length with which a compressed value
+    begins is at least LARGE_BYTES, so its first byte is at least 0x80."""
+    can_be_compressed = body[key_size : key_size + 1] >= b"\x80"
+    if header == _LZ4_HEADER:
+        return not can_be_compressed
+    return can_be_compressed and body.startswith(_TAGGED_ROWS)
 
 
 def _footer(records: int) -> bytes:
