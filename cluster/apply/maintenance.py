@@ -20,7 +20,6 @@ from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
-from cluster.apply.space.defragmenter import sizes
 from cluster.ipc.message_types import MoveLeader
 from cluster.runtime import log
 from kvorum import errors, wire
@@ -62,6 +61,7 @@ class Maintenance:
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
+        self.sizes = space.defragmenter.sizes
         self.is_published = False
         self.readiness = Readiness(
             session, reads.pending, space, catch_up, root, lambda: self.is_published, share_trouble, promotes_itself
@@ -95,7 +95,8 @@ class Maintenance:
         is_learner = self._raft.is_learner
         if is_learner is None:
             raise errors.Unavailable("kvorum: this member has not heard from its cluster yet")
-        applied, (size, in_use) = keyspace.applied[0], sizes(keyspace)
+        applied = keyspace.applied[0]
+        size, in_use = self.sizes.measure()
         problems = [errors.NoLeader.text] if not raft.leader else []
         problems += [*map(alarm_text, keyspace.alarms.listed()), *self._reclaimer.status(), *self._catch_up.status()]
         availability = self.readiness.availability

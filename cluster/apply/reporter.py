@@ -7,7 +7,6 @@ from collections.abc import Callable
 from cluster.apply.maintenance import Maintenance
 from cluster.apply.proposer.raft_client import RaftClient
 from cluster.apply.reads.range_streams import RangeStreams
-from cluster.apply.space.defragmenter import sizes
 from cluster.apply.space.flushes import Flushes
 from cluster.runtime import log
 from cluster.runtime.etcd_requests import APPLIED_TYPES
@@ -141,10 +140,11 @@ class Reporter:
         if same and self._raft.ticks % SLOW_TICKS != 1:
             return
         self._alarms, self._membership, self._version = alarms, keyspace.membership, version
-        size, in_use = sizes(keyspace)
+        size, in_use = self._maintenance.sizes.measure()
         metrics.db_size_bytes.set(size)
         metrics.db_size_bytes_of_old_name.set(size)
         metrics.db_size_in_use_bytes.set(in_use)
+        metrics.store_size_bytes.set(keyspace.engine.size_bytes())
         metrics.durable_index.set(self._flushes.durable)
         metrics.set_cluster_version(version)
         metrics.range_streams.set(len(self._ranges))

@@ -199,16 +199,19 @@ class ApplyMetrics(MemberMetricSet):
         )
         self.db_size_bytes = self.gauge(
             "etcd_mvcc_db_total_size_in_bytes",
-            "Size of the store in bytes, before the compression of large values, with the space that "
-            "defragmentation would reclaim.",
+            "Size of the data in bytes, plus the disk space that a defragmentation would free, up to half of the free "
+            "quota.",
         )
         self.db_size_bytes_of_old_name = self.gauge(
             "etcd_debugging_mvcc_db_total_size_in_bytes",
-            "Size of the store in bytes: etcd 3.3's name for etcd_mvcc_db_total_size_in_bytes.",
+            "Size in bytes: etcd 3.3's name for etcd_mvcc_db_total_size_in_bytes.",
         )
         self.db_size_in_use_bytes = self.gauge(
             "etcd_mvcc_db_total_size_in_use_in_bytes",
             "Logical size of the data in bytes. The quota applies to this size.",
+        )
+        self.store_size_bytes = self.gauge(
+            "kvorum_store_size_bytes", "Size in bytes of the store's files and unflushed writes, without the WAL."
         )
         self.backend_commit_seconds = self.histogram(
             "etcd_disk_backend_commit_duration_seconds",

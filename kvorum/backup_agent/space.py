@@ -44,13 +44,15 @@ class Need(NamedTuple):
 
     least: int = 0
     wanted: int = 0
-    store: int = 0
-    """The size of the member's store, which is about that of a snapshot."""
+    snapshot: int = 0
+    """About the size of a snapshot file, which holds the data without compression and without garbage."""
 
 
 def need_of(status: pb.StatusResponse) -> Need:
-    metrics, store = {one.name: one.value for one in status.metrics}, status.dbSize
-    growth = min(store, status.dbSizeQuota - status.dbSizeInUse) if status.dbSizeQuota > 0 else store
+    metrics = {one.name: one.value for one in status.metrics}
+    data = max(status.dbSizeInUse, 1)
+    store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)  # members before 0.7.0 do not report it
+    growth = min(store, store * (status.dbSizeQuota - data) // data) if status.dbSizeQuota > 0 else store
     growth = max(growth, RESERVE_BYTES)
     reserved = RESERVE_BYTES + store  # members before 0.3.0 report no headroom
     if (headroom := metrics.get("kvorum_disk_headroom_bytes")) is not None:
@@ -58,7 +60,7 @@ def need_of(status: pb.StatusResponse) -> Need:
         reported = int(metrics[_FREE.format("data")] - headroom)
         reserved = min(max(reported, RESERVE_BYTES), RESERVE_BYTES + 2 * store)
     # The grown store must not be reported either: neither for its reserve, nor for the space of a peer's snapshot.
-    return Need(reserved + growth, growth + max(reserved, store) + growth + 2 * DISK_SPARE_BYTES, store)
+    return Need(reserved + growth, growth + max(reserved, store) + growth + 2 * DISK_SPARE_BYTES, data)
 
 
 class MemberSpace:
@@ -96,7 +98,11 @@ class MemberSpace:
             raise failure
         self._endpoints = self._given + [each.endpoint for each in entries if each.endpoint]
         sharing += [max(needs)] * silent
-        self.need = Need(*map(sum, zip(*sharing, strict=True)))
+        self.need = Need(
+            least=sum(need.least for need in sharing),
+            wanted=sum(need.wanted for need in sharing),
+            snapshot=max((need.snapshot for need in sharing), default=0),
+        )
 
     def _compare(self, ask: Ask, endpoint: str) -> tuple[pb.StatusResponse, bool]:
         """A member's status, and whether its data or its WAL is on this disk."""
@@ -114,7 +120,7 @@ class MemberSpace:
 
     def is_short(self) -> bool:
         """Whether the next snapshot would leave a member less than it wants."""
-        return self.free_bytes() < self.need.wanted + self.need.store
+        return self.free_bytes() < self.need.wanted + self.need.snapshot
 
     def check(self, count: int) -> None:
         """Raise OSError unless `count` more bytes fit, and leave the members what they need."""

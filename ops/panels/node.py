@@ -140,7 +140,7 @@ GRAPHS = (
         "The quota applies to the size in use.",
         "bytes",
         {
-            "on disk": "etcd_mvcc_db_total_size_in_bytes",
+            "on disk": q.STORE_SIZE,
             "in use": "etcd_mvcc_db_total_size_in_use_in_bytes",
             "quota": "etcd_server_quota_backend_bytes",
         },

@@ -261,7 +261,7 @@ GRAPHS = (
     ),
     graph(
         "Database size in use",
-        "Database size, excluding the space that defragmentation would reclaim.",
+        "Uncompressed size of the data and its history. The quota applies to it.",
         "bytes",
         {"{{name}}": named("etcd_mvcc_db_total_size_in_use_in_bytes")},
     ),

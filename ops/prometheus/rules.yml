@@ -308,7 +308,8 @@ groups:
             kvorum_disk_headroom_bytes{job=~".*kvorum.*"} < 536870912 and
             etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"} > 0 or
             kvorum_disk_free_bytes{job=~".*kvorum.*", directory="data"} - ignoring (directory)
-            etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"} < 536870912))
+            (kvorum_store_size_bytes{job=~".*kvorum.*"} or etcd_mvcc_db_total_size_in_bytes{job=~".*kvorum.*"}) <
+            536870912))
           or kvorum_disk_free_bytes{job=~".*kvorum.*"} < 20000000000
             and kvorum_disk_free_bytes{job=~".*kvorum.*"} / kvorum_disk_size_bytes{job=~".*kvorum.*"} < 0.1
         for: 10m

@@ -332,6 +332,24 @@ tests:
               summary: "a of cluster kvorum-etcd: 2.5GiB free on the disk of its data directory"
               runbook_url: docs/monitoring.md#kvorumdisknearlyfull
 
+  - name: a second copy of the store has the size of its files, not that of its data
+    interval: 1m
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="a"}', values: "1.2e9x20"}
+      - {series: 'kvorum_store_size_bytes{job="kvorum-etcd", instance="a"}', values: "2.3e9x20"}
+      - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="a", directory="data"}', values: "2684354560x20"}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="kvorum-etcd", instance="b"}', values: "2.3e9x20"}
+      - {series: 'kvorum_store_size_bytes{job="kvorum-etcd", instance="b"}', values: "2e8x20"}
+      - {series: 'kvorum_disk_free_bytes{job="kvorum-etcd", instance="b", directory="data"}', values: "2684354560x20"}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: KvorumDiskNearlyFull
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: a, directory: data}
+            exp_annotations:
+              summary: "a of cluster kvorum-etcd: 2.5GiB free on the disk of its data directory"
+              runbook_url: docs/monitoring.md#kvorumdisknearlyfull
+
   - name: the quota and the disk are nearly used up, few file descriptors are left, and a certificate expires
     interval: 1m
     input_series:

@@ -102,16 +102,27 @@ def test_only_snapshots_and_abandoned_partial_files_are_removed(tmp_path):
     assert sorted(os.listdir(tmp_path)) == ["alive.db.part", "folder.db", "new.db", "notes.txt"]
 
 
-def member(store, free, quota=2 * GIB):
+def member(store, free, quota=2 * GIB, ratio=1):
+    """`store` is the size of its files, and its data is `ratio` times as large."""
     reserved = DiskSizes().reserve_bytes + rewrite_bytes(store, 0)
-    metrics = {DISK: free, "kvorum_disk_headroom_bytes": free - reserved}
-    return seen(1, metrics=metrics, dbSize=store, dbSizeInUse=store, dbSizeQuota=quota)
+    metrics = {DISK: free, "kvorum_disk_headroom_bytes": free - reserved, "kvorum_store_size_bytes": store}
+    data = int(store * ratio)
+    return seen(1, metrics=metrics, dbSize=data, dbSizeInUse=data, dbSizeQuota=quota)
 
 
-@pytest.mark.parametrize("store", [MIB, 100 * MIB, GIB, 3 * GIB // 2, 2 * GIB])
-def test_what_is_left_lets_a_member_grow(store):
-    least, wanted, _ = need_of(member(store, 3 * GIB).status)
-    growth = min(store, 2 * GIB - store)
+def test_a_member_that_does_not_report_its_files_is_judged_by_db_size():
+    earlier = seen(1, dbSize=GIB, dbSizeInUse=GIB // 2).status
+    assert need_of(earlier).least == 2 * GIB + spaces.RESERVE_BYTES
+
+
+@pytest.mark.parametrize("ratio", [0.5, 1, 16])
+@pytest.mark.parametrize("data", [MIB, 100 * MIB, GIB, 3 * GIB // 2, 2 * GIB])
+def test_what_is_left_lets_a_member_grow(data, ratio):
+    store = int(data / ratio)
+    least, wanted, snapshot = need_of(member(store, 3 * GIB, ratio=ratio).status)
+    growth = int(min(data, 2 * GIB - data) / ratio)
+    assert snapshot == data
+    assert least <= 1.5 * store + 2 * spaces.RESERVE_BYTES + growth
     assert member(store, least - growth).metrics["kvorum_disk_headroom_bytes"] >= 0
     assert problems(Survey(1, [member(store + growth, wanted - growth, quota=0)])) == []
 
@@ -133,6 +144,17 @@ def test_only_members_on_this_disk_count(tmp_path, monkeypatch, free, silent_at,
     with pytest.raises(errors.Unreachable):
         space.measure()
     assert space.need == (need_of(status) if is_shared else Need())
+
+
+def test_members_that_share_a_disk_need_space_for_one_snapshot(tmp_path, monkeypatch):
+    status = member(GIB, 5 * GIB).status
+    entries = [Entry(pb.Member(), name) for name in ("n1", "n2", "n3")]
+    monkeypatch.setattr(spaces, "RollCall", lambda *_: Mock(take=lambda: Roster(1, entries, [])))
+    space = MemberSpace(tmp_path, ["n1"], lambda: nullcontext(Mock(return_value=status.SerializeToString())))
+    space.free_bytes = lambda: 5 * GIB
+    space.measure()
+    each = need_of(status)
+    assert space.need == Need(3 * each.least, 3 * each.wanted, GIB)
 
 
 def test_an_archive_refuses_what_would_take_the_members_space(tmp_path):

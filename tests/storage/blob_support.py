@@ -28,14 +28,14 @@ def scale_down(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(blob_garbage, "STEP_BYTES", 512 << 10)
 
 
-def upgraded(path: Path) -> RocksEngine:
+def upgraded(path: Path, format: int = formats.STORE_DESCRIBED) -> RocksEngine:
     """Open a store, or create one that has blob files from the start."""
     engine = RocksEngine(path)
     if engine.get(row_keys.STATE) is None:
         batch = Batch()
-        batch.put(row_keys.STATE, store_state.pack_state(store_state.State(format=formats.STORE_DESCRIBED)))
+        batch.put(row_keys.STATE, store_state.pack_state(store_state.State(format=format)))
         engine.write(batch)
-        engine.share_values(formats.STORE_DESCRIBED)
+        engine.share_values(format)
     return engine
 
 
@@ -46,8 +46,8 @@ def values_in(engine: RocksEngine) -> dict[bytes, bytes]:
 class BlobStore:
     """Each change is flushed, so each call of `put` makes one blob file."""
 
-    def __init__(self, path: Path) -> None:
-        self.path, self.engine = path, upgraded(path)
+    def __init__(self, path: Path, format: int = formats.STORE_DESCRIBED) -> None:
+        self.path, self.engine = path, upgraded(path, format)
         self.keyspace = Keyspace(self.engine)
         self.model = values_in(self.engine)
         self.dice = random.Random(1)
@@ -63,8 +63,11 @@ class BlobStore:
         self.engine.flush()
         self.seen |= self.blob_files()
 
-    def put(self, numbers: Iterable[int], size: int = VALUE_BYTES) -> None:
-        values = {b"%06d" % number: self.dice.randbytes(size) for number in numbers}
+    def put(self, numbers: Iterable[int], size: int = VALUE_BYTES, ratio: int = 1) -> None:
+        """Compression makes the values about `ratio` times smaller."""
+        self.put_values({b"%06d" % number: self.dice.randbytes(size // ratio).ljust(size) for number in numbers})
+
+    def put_values(self, values: dict[bytes, bytes]) -> None:
         self.apply(*(pb.PutRequest(key=key, value=value) for key, value in values.items()))
         self.model |= values
 
@@ -76,6 +79,10 @@ class BlobStore:
 
     def compact(self) -> None:
         self.apply(pb.CompactionRequest(revision=self.keyspace.revision))
+
+    def measure(self) -> None:
+        """Wait until the uncompressed size of every blob file is known."""
+        self.engine._compactions._blob_sizes.wait()
 
     def collect(self) -> None:
         deadline = time.monotonic() + 120

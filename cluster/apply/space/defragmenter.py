@@ -1,11 +1,6 @@
-"""Reports the size of the store, and defragments it to reclaim unused disk space.
+"""Defragments the store to reclaim unused disk space.
 
     Defragment ──▶ wait for the sweep of the last compaction ──▶ engine.begin_defragment ──▶ respond when it is done
-
-The store holds the newest value of a key twice, so that reads are fast, unless the value is in a blob file. The second
-copy counts neither in dbSize nor in dbSizeInUse. So the two numbers mean what they mean in etcd: after a
-defragmentation they are about equal, and their difference is what the next one would reclaim. Blob files count as if
-they were not compressed, like the data in the quota.
 
 A full disk recovers without a Defragment call: a defragmentation starts automatically when a tenth of the data has been
 deleted and compacted, and the rest fits into the free space. Writes leave space for that
@@ -26,26 +21,18 @@ from cluster.apply.proposer.callers import Caller
 from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
+from cluster.apply.space.reported_sizes import ReportedSizes
 from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from storage.engine.base import Engine
 from storage.engine.rocks_errors import StoreDamaged
-from storage.keyspace import Keyspace
 from storage.sizes.disk import REWRITE_BYTES_MAX
 
 CALLERS_MAX = 1000
 """The limit for callers that wait for a defragmentation."""
 GARBAGE_BYTES_MIN = 4 << 20
 """The minimum of deleted data for an automatic defragmentation."""
-
-
-def sizes(keyspace: Keyspace) -> tuple[int, int]:
-    """dbSize and dbSizeInUse. They are never 0, because etcdctl divides by them."""
-    in_use = max(keyspace.size_bytes, 1)
-    engine = keyspace.engine
-    second_copies = max(0, in_use - engine.uncompressed_blob_bytes().live)
-    return max(engine.size_bytes() + _saved_bytes(engine) - second_copies, in_use), in_use
 
 
 def _saved_bytes(engine: Engine) -> int:
@@ -79,6 +66,7 @@ class Defragmenter:
         self._keyspace, self._quota, self._flushes = keyspace, quota, flushes
         self._replies, self._health, self._reserve = replies, health, reserve
         self._metrics, self._clock, self._began = session.metrics, session.clock, 0.0
+        self.sizes = ReportedSizes(keyspace, quota.quota_bytes)
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
         # The most data that the files can hold.
@@ -168,6 +156,7 @@ class Defragmenter:
                 self._fail(self._waiting, errors.NoSpace())
                 self._waiting = []
         else:
+            self.sizes.on_defragmented()
             self._metrics.defragment_seconds.observe(self._clock() - self._began)
             for caller in callers:
                 self._replies.send(caller, 0, b"")

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.apply.space.defragmenter import sizes
+from cluster.apply.space.reported_sizes import ReportedSizes
+from storage import formats
 from storage.engine import blob_garbage, rocks_compactions
 from storage.engine.blob_garbage import BlobFile
 from storage.engine.rocks_errors import StoreDamaged
@@ -71,6 +72,19 @@ def test_scattered_long_lived_values_do_not_keep_their_files(store: BlobStore) -
     assert values_in(store.engine) == store.model
 
 
+@pytest.mark.parametrize("ratio", [1, 12])
+def test_compressed_garbage_is_bounded_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ratio: int) -> None:
+    scale_down(monkeypatch)
+    with closing(BlobStore(tmp_path / "store", formats.STORE_COMPRESSED)) as store:
+        for round in range(12):
+            store.put([*range(39), 1000 + round], VALUE_BYTES * ratio, ratio)
+            store.compact()
+            store.measure()
+            store.collect()
+            assert store.engine.blob_bytes().total <= store.keyspace.size_bytes / ratio + 1.5 * ALLOWANCE
+        assert values_in(store.engine) == store.model
+
+
 def test_a_fill_rewrites_nothing(store: BlobStore) -> None:
     for file in range(20):
         store.put(range(40 * file, 40 * file + 40))
@@ -123,10 +137,10 @@ def test_large_rows_that_are_not_data_cause_one_compaction(store: BlobStore) -> 
 
 def test_db_size_shows_what_a_defragmentation_returns(store: BlobStore) -> None:
     half_dead(store)
-    size, in_use = sizes(store.keyspace)
+    size, in_use = ReportedSizes(store.keyspace, 0).measure()
     assert 1.9 * in_use < size < 2.2 * in_use
     store.defragment()
-    assert in_use <= sizes(store.keyspace)[0] < 1.1 * in_use
+    assert in_use <= ReportedSizes(store.keyspace, 0).measure().total < 1.1 * in_use
     eventually(lambda: sum(path.stat().st_size for path in store.path.glob("*.blob")) < 1.05 * in_use)
     assert values_in(store.engine) == store.model
     files = set(store.blob_files())

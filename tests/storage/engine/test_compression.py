@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.apply.space.defragmenter import sizes
+from cluster.apply.space.reported_sizes import ReportedSizes
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import filesystem
 from storage import formats, row_keys, store_state
@@ -120,17 +120,17 @@ def test_a_defragmentation_compresses_the_older_files_and_reclaims_what_the_size
             values |= fill(store, engine, seed, KEYS // 2)
         assert {blob_files.is_uncompressed(path) for path in tmp_path.glob("*.blob")} == {True, False}
         settle(store, engine)
-        size, in_use = sizes(store.keyspace)
+        size, in_use = ReportedSizes(store.keyspace, 0).measure()
         assert size == pytest.approx(in_use, rel=0.1)
         store.compact(store.keyspace.revision)
         store.sweep()
         engine.flush()
         settle(store, engine)
-        size, in_use = sizes(store.keyspace)
+        size, in_use = ReportedSizes(store.keyspace, 0).measure()
         assert size > 1.2 * in_use
 
         defragment(engine)
-        size, in_use = sizes(store.keyspace)
+        size, in_use = ReportedSizes(store.keyspace, 0).measure()
         assert size == pytest.approx(in_use, rel=0.1)
         assert engine.size_bytes() < 0.6 * in_use
         assert stored(store) == values
@@ -168,3 +168,21 @@ def test_damage_in_a_compressed_file_is_found_and_does_not_stop_the_measurement(
     with pytest.raises(StoreDamaged):
         verify(path)
     assert blob_files.saved_bytes(path) >= 0
+
+
+@pytest.mark.parametrize("format", [formats.STORE_DESCRIBED, formats.STORE_COMPRESSED])
+def test_a_flipped_compression_byte_is_found_and_located(tmp_path, format):
+    with closing(RocksEngine(tmp_path)) as engine:
+        fill(store_of(engine, format), engine, 1, 20)
+    (path,) = tmp_path.glob("*.blob")
+    verify(path)
+    content = bytearray(path.read_bytes())
+    content[13] ^= 4  # the other valid header
+    path.write_bytes(content)
+    with pytest.raises(StoreDamaged, match="offset 0"):
+        verify(path)
+    with pytest.raises(StoreDamaged) as raised, closing(RocksEngine(tmp_path)) as engine:
+        stored(Store(engine))
+    texts = ["Compression type mismatch when reading a blob", "Unable to uncompress blob"]
+    for damage in (raised.value, *map(StoreDamaged, texts)):
+        assert f"{path}, offset 0" in str(blob_files.located(tmp_path, damage))

@@ -310,6 +310,7 @@ def test_etcds_way_out_of_a_full_quota_works(tmp_path_factory: pytest.TempPathFa
             assert each.told(pb.DefragmentRequest()) == DONE
             status = each.answer(pb.StatusRequest())
             assert 1 << 20 < status.dbSizeInUse <= status.dbSize < 2 << 20
+            eventually(lambda each=each: 1 << 20 < store_size(each) < 3 << 20)
             each.close()
         for alarm in at.answer(LIST).alarms:
             assert at.told(Alarm(action=Alarm.DEACTIVATE, memberID=alarm.memberID, alarm=alarm.alarm)) == DONE
@@ -394,3 +395,8 @@ def test_without_a_quorum_every_write_gets_an_error(pair: Cluster) -> None:
     pair.resume()
     eventually(lambda: at.told(Put(key=b"a", value=b"after")) == DONE, timeout=80, what="service")
     at.close()
+
+
+def store_size(gate: Gate) -> float:
+    metrics = gate.answer(pb.StatusRequest(metrics=True)).metrics
+    return next(one.value for one in metrics if one.name == "kvorum_store_size_bytes")

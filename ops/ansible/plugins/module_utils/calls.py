@@ -26,7 +26,7 @@ def view(client: Any, step: Json) -> Json:
             known = {"members": members(client, False), "revision": status.header.revision}
             return {"alone": known | {"keys": count_keys(client, step)}}
         time.sleep(0.2)
-    found: Json = {"leader": f"{status.leader:x}", "revision": status.header.revision, "size": status.db_size}
+    found: Json = {"leader": f"{status.leader:x}", "revision": status.header.revision, "size": status.db_size_in_use}
     if status.is_learner:
         return {"view": found}
     found["members"], found["keys"] = members(client, True), count_keys(client, step)

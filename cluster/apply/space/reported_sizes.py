@@ -1,0 +1,55 @@
+"""The sizes that a member reports, in Status and as metrics.
+
+    dbSizeInUse               the data, uncompressed: what the quota limits, and about the size of a snapshot file
+    kvorum_store_size_bytes   the store's files: what the disk holds, and what a peer receives to catch up
+    dbSize                    dbSizeInUse, plus the disk space that a defragmentation would free
+
+dbSize exists for etcd's alerts and tools, which draw two conclusions from it: a defragmentation frees its excess over
+dbSizeInUse, and writes fail when it reaches the quota. Here garbage takes no quota, so it counts for at most half of
+the free quota. Thus dbSize approaches the quota only together with the data.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from storage.keyspace import Keyspace
+
+
+class DbSizes(NamedTuple):
+    """dbSize and dbSizeInUse. They are never 0, because etcdctl divides by them."""
+
+    total: int
+    in_use: int
+
+
+class ReportedSizes:
+    """`quota_bytes` is 0 if there is no quota."""
+
+    def __init__(self, keyspace: Keyspace, quota_bytes: int) -> None:
+        self._keyspace = keyspace
+        self._quota_bytes = quota_bytes
+        self._unreclaimable_bytes = 0
+
+    def measure(self) -> DbSizes:
+        in_use = max(self._keyspace.size_bytes, 1)
+        excess = self._excess_bytes()
+        self._unreclaimable_bytes = min(self._unreclaimable_bytes, excess)
+        garbage = excess - self._unreclaimable_bytes
+        if self._quota_bytes:
+            garbage = min(garbage, max(0, self._quota_bytes - in_use) // 2)
+        return DbSizes(in_use + garbage, in_use)
+
+    def on_defragmented(self) -> None:
+        """The remaining excess is the error of the estimate. Reporting it would make tools defragment forever."""
+        self._unreclaimable_bytes = self._excess_bytes()
+
+    def _excess_bytes(self) -> int:
+        """An estimate of how much larger the files are than the data requires. A large value is stored once, and is
+        taken to compress like the others. A small one is stored twice."""
+        engine = self._keyspace.engine
+        uncompressed = engine.uncompressed_blob_bytes().live
+        large = min(self._keyspace.size_bytes, uncompressed)
+        small = self._keyspace.size_bytes - large
+        required = large * engine.blob_bytes().live // max(uncompressed, 1) + 2 * small
+        return max(0, engine.size_bytes() - required)
