@@ -27,9 +27,14 @@ class Ending:
         self._listeners: dict[Callable[[], object], None] = {}
         self._process = Ending.process
 
+    @property
+    def is_inherited(self) -> bool:
+        """Whether this process is a forked child of the one that made it."""
+        return self._process is not Ending.process
+
     def check_process(self) -> None:
         """Raises RuntimeError in a forked child, where no thread reports the end."""
-        if self._process is not Ending.process:
+        if self.is_inherited:
             raise RuntimeError("this lease or lock was taken before the process forked, so the child does not hold it")
 
     @property

@@ -7,16 +7,19 @@ DoubleBarrier   enter() waits until `count` processes have entered, leave() unti
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Callable
 from functools import partial
+from time import monotonic
 
 from kvorum import txn
 from kvorum.core import api
-from kvorum.core.ending import Ending
+from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
-from kvorum.errors import Compacted, LeaseNotFound
+from kvorum.errors import Ambiguous, Compacted, KvorumError, LeaseNotFound, PermissionDenied
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import Steps, run, within
+from kvorum.recipes.steps import CallDeadline, Deadline, Steps, run, within
+from kvorum.recipes.writes import Write, is_transient
 from kvorum.txn import AnyLease, Key, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
@@ -28,11 +31,29 @@ class BaseBarrier:
     def __init__(self, name: Key) -> None:
         self._key = to_bytes(name)
 
-    def _hold(self, lease: AnyLease | None) -> api.Request[bool]:
-        return api.put_if_not_exists(self._key, b"", lease)
+    def _hold(self, lease: AnyLease | None) -> Steps[bool]:
+        """The write is sent once (kvorum.recipes.writes). Its random value shows who has closed the barrier."""
+        mark = os.urandom(8).hex().encode()
+        began = monotonic()
+        try:
+            return bool((yield api.put_if_not_exists(self._key, mark, lease)))
+        except Ambiguous as doubt:
+            if is_transient(doubt):
+                yield Deadline((yield CallDeadline(began)))
+                with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
+                    if (yield api.get(self._key))[0] == mark:
+                        return True
+            raise
 
     def _release(self) -> Steps[None]:
-        yield api.delete(self._key)
+        try:
+            _, found = yield api.get(self._key)
+        except PermissionDenied:  # a user who may only write cannot compare either
+            yield api.delete(self._key)
+            return
+        if found is not None:
+            is_same_hold = txn.create(self._key) == found.create_revision
+            yield from Write(api.transaction([is_same_hold], [txn.delete(self._key)])).resolve()
 
     def _wait(self, until: float) -> Steps[bool]:
         found = first = yield api.get_response(self._key)
@@ -53,7 +74,7 @@ class Barrier(BaseBarrier):
 
     def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
-        return self._client.call(self._hold(lease))
+        return run(self._client, self._hold(lease))
 
     def release(self) -> None:
         """Open the barrier: all waiting processes continue."""
@@ -116,9 +137,11 @@ class BaseDoubleBarrier:
             raise LeaseNotFound("the lease is no longer renewed")
         there = yield api.get_prefix_response(self._waiting, count_only=True)
         if there.count >= self._count:
-            yield api.put(self._ready, b"")
+            opened, _ = yield from Write(api.transaction([entry.is_mine], [txn.put(self._ready, b"")])).resolve()
             yield None
-            return True
+            if not opened:
+                entry.ending.lose()
+            return bool(opened)
         entry.guard(entry.revision)
         return (yield from self._wait_ready(first.revision, until, entry.ending))
 
@@ -138,6 +161,8 @@ class BaseDoubleBarrier:
         Keys that were written after this participant has left belong to the next round."""
         if (entry := self._entry) is not None and entry.revision:
             try:
+                if not entry.ending.happened:  # by the time of a repeated delete, the next round may have begun
+                    entry.left_at = (yield api.get_response(entry.key, count_only=True)).header.revision
                 yield from entry.leave()
             finally:
                 entry.abandon()
@@ -146,7 +171,7 @@ class BaseDoubleBarrier:
             others = yield api.get_prefix_response(self._waiting, limit=1, max_create_revision=left_at)
             if not others.kvs:
                 is_of_this_round = txn.mod(self._ready) < (left_at or others.header.revision) + 1
-                yield api.transaction([is_of_this_round], [txn.delete(self._ready)])
+                yield from Write(api.transaction([is_of_this_round], [txn.delete(self._ready)])).resolve()
                 return True
             with contextlib.suppress(Compacted):
                 if not (yield from wait_deleted(others.kvs[0].key, others.header.revision + 1, until)):

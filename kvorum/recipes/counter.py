@@ -2,17 +2,22 @@
 
     Counter(client, "visits").add()
 
-The client's session makes each addition count once, across lost connections and leader changes. If add() still raises
-kvorum.Ambiguous, as after a timeout or through a client URL, which has no sessions, the addition may have been made.
-The counter does not repeat it, because that could count twice.
+No addition counts twice. If add() raises kvorum.Ambiguous, the addition may have been made. That happens after a
+timeout. Through a client URL, which has no sessions, it can also follow a lost response: the key does not show which
+client has written a number.
 """
 
 from __future__ import annotations
 
+from time import monotonic
+
 from kvorum import txn
 from kvorum.core import api
+from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import SyncClient
-from kvorum.recipes.steps import Steps, run
+from kvorum.errors import KvorumError
+from kvorum.recipes.steps import CallDeadline, Steps, WatchOnce, run
+from kvorum.recipes.writes import Write
 from kvorum.txn import Key, to_bytes
 
 __all__ = ["Counter"]
@@ -33,10 +38,24 @@ class BaseCounter:
         while True:
             new = int(text or b"0") + amount
             unchanged = txn.mod(self._key) == (meta.mod_revision if meta else 0)
-            done, answers = yield api.transaction([unchanged], [txn.put(self._key, str(new))], [txn.get(self._key)])
+            request = api.transaction([unchanged], [txn.put(self._key, str(new))], [txn.get(self._key)])
+            write = Write(request)
+            # The creation of the key is not safe to repeat (kvorum.recipes.writes).
+            done, responses = (yield from write.resolve()) if meta else (yield request)
             if done:
                 return new
-            text, meta = answers[0][0] if answers[0] else (None, None)
+            if write.doubt and (yield from self._may_have_become(new, meta.response_header.revision)):
+                raise write.doubt
+            text, meta = responses[0][0] if responses[0] else (None, None)
+
+    def _may_have_become(self, number: int, revision: int) -> Steps[bool]:
+        """False if the history shows that the key's first change after `revision` did not write `number`."""
+        until = yield CallDeadline(monotonic())
+        try:
+            changes = yield WatchOnce(self._key, until, {"start_revision": revision + 1})
+        except (KvorumError, ClientClosed):
+            return True
+        return changes is None or not changes.events or changes.events[0].value == b"%d" % number
 
 
 class Counter(BaseCounter):

@@ -19,7 +19,7 @@ from functools import partial
 from itertools import chain
 from typing import Any, NamedTuple, Self
 
-from kvorum import _waiting, txn
+from kvorum import _waiting
 from kvorum import etcd_pb2 as pb
 from kvorum._iterators import GuardedGenerator, generator_function
 from kvorum.core import api
@@ -80,8 +80,7 @@ class BaseElection:
 
     def _proclaim(self, value: Key) -> Steps[None]:
         entry = self._standing()
-        done = entry.holds and (yield api.transaction([entry.is_mine], [txn.put(entry.key, value, entry.lease)]))[0]
-        if not done:
+        if not (entry.holds and (yield from entry.update(value))):
             entry.ending.lose()
             entry.abandon()
             raise NotLeading("the lease has ended")

@@ -6,17 +6,17 @@ own.
     prefix/2b   created 12  <- watches prefix/3f
 
 An entry is a key on its owner's lease, so it is deleted when the owner dies. It is named after the lease (etcd's
-scheme, client/v3/concurrency); further contenders with the same lease add a random suffix. When an entry becomes the
-first, its owner checks that it still exists: the lease may have ended while it waited (Jepsen found this bug in etcd
-3.4.3).
+scheme, client/v3/concurrency). Further contenders with the same lease add a random suffix, as do those whose process
+has not granted it, so a repeated join that finds its key has created it. When an entry becomes the first, its owner
+checks that it still exists: the lease may have ended while it waited (Jepsen found this bug in etcd 3.4.3).
 
 No entry stays without an owner. abandon() can be called at any moment, and has the renewer remove whatever may exist:
 
     the entry's own lease      is revoked, which also refuses a join that is still on its way
     a known key                is deleted if it still has its create revision
-    a join without a response  its key is deleted until it has been seen, or for DOUBT_SECONDS. The entry has claimed
-                               the key in this process, and keeps the claim. It has also seen that no other process
-                               with the same lease had the key. One that joins during the doubt loses its place.
+    a join without a response  its key is deleted until each such attempt has been seen, or for DOUBT_SECONDS, also if
+                               a later attempt has succeeded. The entry has claimed the key in this process, and keeps
+                               the claim. It has also seen that no other client with the same lease had the key.
 
 Private (docs/reference/python.md).
 """
@@ -35,8 +35,9 @@ from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease
 from kvorum.core.lease import Cleanup, LeaseHandle
-from kvorum.errors import Compacted, KvorumError, LeaseNotFound, Refused, Unavailable
-from kvorum.recipes.steps import Grant, Pause, Steps, WatchOnce, is_outage
+from kvorum.errors import Compacted, KvorumError, LeaseNotFound
+from kvorum.recipes.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
+from kvorum.recipes.writes import Write
 from kvorum.txn import Key, to_bytes
 
 __all__: list[str] = []
@@ -45,8 +46,6 @@ WITHDRAW_SECONDS = 2.0
 """How long a failed wait tries to remove its entry before it leaves that to the renewer."""
 DOUBT_SECONDS = 120.0
 """How long a join without a response may still be applied."""
-PAUSE_SECONDS = 0.1
-"""The delay before a waiter reads again in an outage."""
 
 _claims: dict[bytes, QueueEntry] = {}
 """The keys that entries of this process use."""
@@ -67,10 +66,12 @@ class QueueEntry:
         self._keeper, self._prefix, self._ttl = keeper, prefix, ttl
         self._lease, self._owns_lease = lease, lease is None
         self._lease_ending = Ending()
-        self._in_doubt = self._removed = False
+        self._join: Write | None = None
+        self._modified = 0  # the key's last known mod revision
+        self._removed = False
         self.key, self.revision = b"", 0
         self.left_at = 0
-        """The revision of a successful leave()."""
+        """The revision of leave(). If its response is lost, an estimate that the owner has stored here stays."""
         self.ending = Ending()
         self.granted = False
         """Whether the entry has become the first, and its owner has not given it up. It may be lost."""
@@ -88,6 +89,10 @@ class QueueEntry:
     @property
     def _alive(self) -> bool:
         return not (self.ending.happened or self.lease.lost)
+
+    @property
+    def _joins_in_doubt(self) -> int:
+        return 0 if self._join is None else self._join.unanswered
 
     @property
     def is_mine(self) -> pb.Compare:
@@ -122,15 +127,16 @@ class QueueEntry:
 
     def join(self, value: Key) -> Steps[None]:
         if self._lease is None:
-            self._lease = yield Grant(self._ttl)
+            self._lease = yield from Write(Grant(self._ttl)).resolve()
         if isinstance(self._lease, LeaseHandle):
             self._lease_ending = self._lease._ending
         self._lease_ending.listen(self.ending.lose)
         self.ending.listen(self._detach)
-        suffix = b""
+        is_granted_here = isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
+        suffix = b"" if is_granted_here else _random_suffix()
         while not self.revision:
             self.key = key_of(self._prefix, self.lease) + suffix
-            suffix = b"-" + os.urandom(8).hex().encode()
+            suffix = _random_suffix()
             if _claims.setdefault(self._whole_key, self) is self:
                 yield from self._create(value)
 
@@ -138,18 +144,36 @@ class QueueEntry:
         if not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
             self._unclaim()
             return
-        request = api.transaction([txn.create(self.key) == 0], [txn.put(self.key, value, self.lease)])
-        self._in_doubt = True
-        try:
-            created, responses = yield request
-        except (Refused, Unavailable):
-            self._in_doubt = False
-            raise
+        self._join = join = self._put_if(txn.create(self.key) == 0, value)
+        created, responses = yield from join.resolve()
         if created:
             self.revision = responses.revision
-        self._in_doubt = False
-        if not created:
+        elif join.doubt and (found := responses[0][0][1]).lease_id == self.lease.id:
+            self.revision = found.create_revision
+            join.unanswered -= 1
+        self._modified = self.revision
+        if join.unanswered and not self._owns_lease:
+            self._keeper.finish(self._delete_when_created())
+        elif not self.revision:
             self._unclaim()
+
+    def update(self, value: Key) -> Steps[bool]:
+        """Change the entry's value. False if the entry is gone."""
+        while True:
+            write = self._put_if(txn.mod(self.key) == self._modified, value)
+            written, responses = yield from write.resolve()
+            if written:
+                self._modified = responses.revision
+                return True
+            current, found = responses[0][0] if responses[0] else (None, None)
+            if found is None or found.create_revision != self.revision:
+                return False
+            self._modified = found.mod_revision
+            if write.doubt and current == to_bytes(value):
+                return True
+
+    def _put_if(self, condition: pb.Compare, value: Key) -> Write:
+        return Write(api.transaction([condition], [txn.put(self.key, value, self.lease)], [txn.get(self.key)]))
 
     def _wait(self, until: float) -> Steps[int]:
         """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
@@ -196,15 +220,18 @@ class QueueEntry:
         self._give_up()
         if self._removed:
             return False
+        had_lease = not self.lease.lost
+        write = Write(self._delete(self.key))
         try:
-            deleted, responses = yield self._delete(self.key)
+            deleted, responses = yield from write.resolve()
         except ClientClosed:
             return False
-        self.left_at = responses.revision
+        if deleted or not self.left_at:
+            self.left_at = responses.revision
         if self._owns_lease:
             yield from self.withdraw()
         self._removed = True
-        return bool(deleted) and not self.ending.lost
+        return bool(deleted or (write.doubt and had_lease)) and not self.ending.lost
 
     def withdraw(self) -> Steps[None]:
         """Remove whatever exists of the entry. If that fails, the renewer does it."""
@@ -212,10 +239,10 @@ class QueueEntry:
         try:
             if self._owns_lease and self._lease is not None:
                 with contextlib.suppress(LeaseNotFound):
-                    yield api.revoke_lease(self._lease.id, timeout=WITHDRAW_SECONDS)
+                    yield from Write(api.revoke_lease(self._lease.id, timeout=WITHDRAW_SECONDS)).resolve()
                 self._removed = True
             elif self.revision:
-                yield self._delete(self.key, WITHDRAW_SECONDS)
+                yield from Write(self._delete(self.key, WITHDRAW_SECONDS)).resolve()
                 self._removed = True
         except (KvorumError, ClientClosed):
             pass  # see below
@@ -231,22 +258,29 @@ class QueueEntry:
             cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
         elif self.revision:
             cleanup = Cleanup(self._delete(self._whole_key), _is_response, lambda: not renewals.happened)
-        elif self._in_doubt:
+        elif self._joins_in_doubt:
             cleanup = self._delete_when_created()
         else:
             return
         self._keeper.finish(cleanup)
 
     def _delete_when_created(self) -> Cleanup:
-        request = api.transaction([txn.lease(self._whole_key) == self.lease.id], [txn.delete(self._whole_key)])
+        key = self._whole_key
+        request = api.transaction(
+            [txn.lease(key) == self.lease.id, txn.create(key) != self.revision], [txn.delete(key)]
+        )
+        unseen = self._joins_in_doubt
         first_response: list[float] = []
 
         def done(outcome: Any) -> bool:
+            nonlocal unseen
             if not _is_response(outcome):
                 return False
             if not first_response:
                 first_response.append(monotonic())
-            return bool(outcome[0]) or monotonic() > first_response[0] + DOUBT_SECONDS
+            if outcome.succeeded:
+                unseen -= 1
+            return not unseen or monotonic() > first_response[0] + DOUBT_SECONDS
 
         return Cleanup(request, done, lambda: not self._lease_ending.happened)
 
@@ -266,7 +300,7 @@ class QueueEntry:
 
     def _detach(self) -> None:
         self._lease_ending.forget(self.ending.lose)
-        if self._in_doubt:
+        if self._joins_in_doubt:
             self._lease_ending.listen(self._unclaim)
         else:
             self._unclaim()
@@ -283,6 +317,10 @@ class QueueEntry:
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:
     """The `undo` of a call (kvorum.recipes.steps). It must not touch an entry that a later call has made."""
     return None if entry is None else entry.abandon
+
+
+def _random_suffix() -> bytes:
+    return b"-" + os.urandom(8).hex().encode()
 
 
 def _is_response(outcome: object) -> bool:

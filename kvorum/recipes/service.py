@@ -17,8 +17,9 @@ from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import Keeper, SyncClient
 from kvorum.core.lease import LeaseHandle
 from kvorum.errors import KvorumError
-from kvorum.recipes.steps import Grant, Steps, end, logger, run
+from kvorum.recipes.steps import Grant, Steps, logger, run
 from kvorum.recipes.view import View
+from kvorum.recipes.writes import Write, end
 from kvorum.txn import Key, to_bytes
 
 __all__ = ["Instance", "Service"]
@@ -64,9 +65,9 @@ class Service(BaseService):
 def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
     """Register an instance with a new lease. It counts as lost if the key is deleted, and is revoked if this is
     interrupted."""
-    lease: LeaseHandle = yield Grant(ttl)
+    lease: LeaseHandle = yield from Write(Grant(ttl)).resolve()
     try:
-        put = yield api.put(key, metadata, lease)
+        put = yield from Write(api.put(key, metadata, lease)).resolve()
         yield None
         keeper.guard(keeper.prefix + key, 0, put.header.revision, lease._ending)
     except GeneratorExit:

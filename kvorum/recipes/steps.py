@@ -2,15 +2,16 @@
 
 The generator yields a step and gets its result. If the step fails, the error is raised at the `yield`.
 
-    step        result
-    Request     the response to the call (kvorum.core.api)
-    Grant       a Lease that the client keeps alive
-    WatchOnce   the first WatchResponse, or None after the timeout or the ending
-    NextPart    the next part of a streamed response, or None after the last
-    Blocking    the result of a function that blocks
-    Pause       nothing, after a delay
-    Deadline    nothing. The later steps fail if they have not ended by then
-    None        nothing. If the asyncio task was cancelled during the step before, the cancellation is raised here
+    step          result
+    Request       the response to the call (kvorum.core.api)
+    Grant         a Lease that the client keeps alive
+    WatchOnce     the first WatchResponse, or None after the timeout or the ending
+    NextPart      the next part of a streamed response, or None after the last
+    Blocking      the result of a function that blocks
+    Pause         nothing, after a delay
+    Deadline      nothing. The later steps fail if they have not ended by then
+    CallDeadline  the monotonic time at which a call times out
+    None          nothing. If the asyncio task was cancelled during the step before, the cancellation is raised here
 
 run() runs the steps with the synchronous client, and kvorum.recipes.aio.steps.run() with the asyncio client. An error,
 a KeyboardInterrupt or a cancellation is raised at the `yield` where the recipe waits. The recipe then rolls back: the
@@ -30,12 +31,10 @@ from collections.abc import Callable, Generator, Iterator
 from time import monotonic
 from typing import Any, NamedTuple, TypeVar
 
-from kvorum import errors
-from kvorum.core import api
 from kvorum.core.api import Request
 from kvorum.core.call import with_grace
 from kvorum.core.ending import ClientClosed, Ending
-from kvorum.core.interfaces import KeptLease, SyncClient
+from kvorum.core.interfaces import SyncClient
 from kvorum.core.watch import WatchOptions
 from kvorum.errors import Code, KvorumError, WatchTimedOut
 
@@ -44,6 +43,8 @@ __all__: list[str] = []
 T = TypeVar("T")
 logger = logging.getLogger("kvorum.recipes")
 
+PAUSE_SECONDS = 0.1
+"""The delay before a recipe repeats a request in an outage."""
 WAKE_SECONDS = 0.2
 """How often a wait for an event looks at its ending. Python also delivers an asynchronous exception only then."""
 
@@ -52,6 +53,7 @@ class Grant(NamedTuple):
     """Grant a lease of `ttl` seconds and keep it alive."""
 
     ttl: int
+    timeout: float | None = None
 
 
 class WatchOnce(NamedTuple):
@@ -106,7 +108,17 @@ class Deadline(NamedTuple):
         return request._replace(timeout=self.limit(request.timeout or default_seconds))
 
 
-Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | Pause | Deadline | None
+class CallDeadline(NamedTuple):
+    """Ask when a call that `began` at this monotonic time times out. A `timeout` of None is the client's."""
+
+    began: float
+    timeout: float | None = None
+
+    def under(self, deadline: Deadline, default_seconds: float) -> float:
+        return min(deadline.at, self.began + (self.timeout or default_seconds))
+
+
+Step = Request[Any] | Grant | WatchOnce | NextPart | Blocking | Pause | Deadline | CallDeadline | None
 Steps = Generator[Step, Any, T]
 
 
@@ -159,7 +171,9 @@ def _do(client: SyncClient, step: Step, deadline: Deadline) -> Any:
     if isinstance(step, Blocking):
         return step.function()
     if isinstance(step, Grant):
-        return client.lease(step.ttl, timeout=deadline.limit(client.timeout))
+        return client.lease(step.ttl, timeout=deadline.limit(step.timeout or client.timeout))
+    if isinstance(step, CallDeadline):
+        return step.under(deadline, client.timeout)
     if isinstance(step, WatchOnce):
         return _watch_once(client, step, deadline)
     if isinstance(step, Pause):
@@ -178,10 +192,3 @@ def _watch_once(client: SyncClient, step: WatchOnce, deadline: Deadline) -> Any:
     finally:
         responses.cancel()
     return None
-
-
-def end(lease: KeptLease) -> Steps[None]:
-    """Revoke a lease that the recipe has granted. An unreachable cluster is not an error: the lease expires anyway."""
-    lease.let_go()
-    with contextlib.suppress(errors.LeaseNotFound, errors.Unavailable, errors.Ambiguous, ClientClosed):
-        yield api.revoke_lease(lease.id)

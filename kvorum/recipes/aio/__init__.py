@@ -29,7 +29,7 @@ from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.lock import Hold, Lock
-from kvorum.recipes.aio.steps import run
+from kvorum.recipes.aio.steps import run, run_cancellable
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.counter import BaseCounter
@@ -37,7 +37,8 @@ from kvorum.recipes.election import BaseElection, Leader, NotLeading, Observed, 
 from kvorum.recipes.lock import LockLost
 from kvorum.recipes.queue import abandoning
 from kvorum.recipes.service import RETRY_SECONDS, BaseService, listing, log_failure
-from kvorum.recipes.steps import end, within
+from kvorum.recipes.steps import within
+from kvorum.recipes.writes import end
 from kvorum.txn import Key, to_bytes
 
 __all__ = [
@@ -155,11 +156,11 @@ class Barrier(BaseBarrier):
 
     async def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
-        return await self._client.call(self._hold(lease))
+        return await run_cancellable(self._client, self._hold(lease))
 
     async def release(self) -> None:
         """Open the barrier: all waiting processes continue."""
-        await run(self._client, self._release())
+        await run(self._client, self._release(), shielded=True)
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Wait until the barrier is open. False after `timeout` seconds."""

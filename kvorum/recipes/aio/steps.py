@@ -1,6 +1,6 @@
 """Runs a recipe with the asyncio client, and rolls it back when its task is cancelled.
 
-A cancellation never interrupts a write: the task waits for the response, up to the client's timeout, so that the recipe
+In run(), no cancellation interrupts a write: the task waits for the response, up to the client's timeout, so the recipe
 can undo the write. A recipe with an `undo`, which works in the background, waits only CANCEL_SECONDS for each step.
 The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
 During a write, it is raised in place of the next step. That next step must therefore not be a cleanup step: a recipe
@@ -21,7 +21,7 @@ from kvorum.core.api import Request
 from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient
 from kvorum.errors import Unreachable
-from kvorum.recipes.steps import Blocking, Deadline, Grant, NextPart, Pause, Step, Steps, WatchOnce
+from kvorum.recipes.steps import Blocking, CallDeadline, Deadline, Grant, NextPart, Pause, Step, Steps, WatchOnce
 
 __all__: list[str] = []
 
@@ -46,6 +46,11 @@ async def run(
         if undo is not None:
             undo()
         raise
+
+
+async def run_cancellable(client: AsyncClient, steps: Steps[T]) -> T:
+    """Run a recipe that has nothing to roll back. A cancellation also interrupts a write, as in a plain call."""
+    return await _run(client, steps, shielded=False, patience=0.0)
 
 
 async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
@@ -106,7 +111,9 @@ async def _do(client: AsyncClient, step: Step, deadline: Deadline) -> Any:
     if isinstance(step, Blocking):
         return await asyncio.to_thread(step.function)
     if isinstance(step, Grant):
-        return await client.lease(step.ttl, timeout=deadline.limit(client.timeout))
+        return await client.lease(step.ttl, timeout=deadline.limit(step.timeout or client.timeout))
+    if isinstance(step, CallDeadline):
+        return step.under(deadline, client.timeout)
     if isinstance(step, Pause):
         await asyncio.sleep(step.seconds)
     if isinstance(step, WatchOnce):

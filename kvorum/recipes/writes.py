@@ -1,0 +1,87 @@
+"""How a recipe resolves a write whose response is lost: it sends the write again, until the call's timeout.
+
+Without a session, as over gRPC, each attempt is a write of its own. One without a response may have been applied, or
+may be applied after the recipe has gone on, as when a paused member resumes. So each write must be harmless then:
+
+    grant a lease               a spare lease has no keys, and expires
+    revoke a lease              its ID is not used again
+    put on the recipe's lease   is refused once the lease is revoked
+    join on the caller's lease  the renewer deletes a key that comes late (kvorum.recipes.queue)
+    change or delete a key      compares a revision of the key, which never returns
+
+Nothing stops the late creation of a barrier's or a counter's key after its deletion, so these writes are sent once.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from time import monotonic
+from typing import Any
+
+from kvorum.core import api
+from kvorum.core.ending import ClientClosed
+from kvorum.core.interfaces import KeptLease
+from kvorum.errors import Ambiguous, Code, KvorumError, LeaseNotFound, Unavailable
+from kvorum.recipes.steps import PAUSE_SECONDS, CallDeadline, Grant, Pause, Steps
+
+__all__: list[str] = []
+
+
+class Write:
+    """A write that is safe to repeat."""
+
+    def __init__(self, step: api.Request[Any] | Grant) -> None:
+        self._step = step
+        self.unanswered = 0
+        """The number of attempts with an unknown outcome, including one in flight."""
+        self.doubt: Ambiguous | None = None
+        """The error of the first attempt, if it is one of them."""
+
+    def resolve(self) -> Steps[Any]:
+        """Returns the first response. With a `doubt`, a comparison may have failed because of an earlier attempt."""
+        began = monotonic()
+        try:
+            return (yield from self._attempt(self._step))
+        except Ambiguous as error:
+            if not is_transient(error):
+                raise
+            self.doubt = error
+        until = yield CallDeadline(began, self._step.timeout)
+        while (left := until - monotonic() - PAUSE_SECONDS) > 0:
+            yield Pause(PAUSE_SECONDS)
+            try:
+                return (yield from self._attempt(self._step._replace(timeout=left)))
+            except LeaseNotFound:  # whatever an earlier attempt wrote has gone with the lease
+                raise
+            except (KvorumError, ClientClosed) as error:
+                if not is_transient(error):
+                    raise self.doubt from error
+        raise self.doubt
+
+    def _attempt(self, step: api.Request[Any] | Grant) -> Steps[Any]:
+        self.unanswered += 1
+        try:
+            response = yield step
+        except KvorumError as error:
+            if not isinstance(error, Ambiguous):
+                self.unanswered -= 1
+            raise
+        self.unanswered -= 1
+        return response
+
+
+def is_transient(error: Exception) -> bool:
+    """Whether a member or a connection has failed. etcd reports some of its shutdowns and dropped proposals as
+    CANCELLED or UNKNOWN."""
+    if isinstance(error, Ambiguous):
+        return error.code in (Code.UNAVAILABLE, Code.CANCELLED, Code.UNKNOWN)
+    return isinstance(error, Unavailable) and error.code is Code.UNAVAILABLE
+
+
+def end(lease: KeptLease) -> Steps[None]:
+    """Revoke a lease that the recipe has granted. An unreachable cluster is not an error: the lease expires anyway."""
+    lease.let_go()
+    with contextlib.suppress(LeaseNotFound, Unavailable, Ambiguous, ClientClosed):
+        yield from Write(api.revoke_lease(lease.id)).resolve()

@@ -1,0 +1,256 @@
+"""The recipes of both clients on a real keyspace, behind a network that loses and delays writes and their responses."""
+
+import asyncio
+import contextlib
+import inspect
+import itertools
+import math
+import time
+from types import SimpleNamespace
+
+import pytest
+
+from kvorum import errors, recipes, results
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.core.lease import HeldLease, LeaseHandle
+from kvorum.recipes import aio
+from kvorum.wire import METHODS
+from tests.support.stores import Store
+from tests.timing import HANG_SECONDS
+
+OK = "answered"
+UNANSWERED = "applied, but the response is lost"
+LATE = "lost, or applied by deliver()"
+SCHEDULES = list(itertools.product([OK, UNANSWERED, LATE], repeat=4))
+
+
+class Network:
+    """A blocking client and its keeper. `fates` has the fate or the error of each of the next writes, and `meanwhile`
+    runs after the first loss."""
+
+    prefix = b""
+    timeout = HANG_SECONDS
+
+    def __init__(self):
+        self._keeper = self
+        self.store = Store()
+        self.fates = []
+        self.meanwhile = None
+        self.delayed = []
+        self.cleanups = []
+        self._lease_ids = itertools.count(1)
+
+    def apply(self, request):
+        message = METHODS[request.method].request.FromString(request.payload)
+        response = self.store.read(message) if request.idempotent else self.store.write(message)
+        return request.read(response.SerializeToString())
+
+    def call(self, request):
+        fate = self.fates.pop(0) if self.fates and not request.idempotent else OK
+        if fate == OK:
+            return self.apply(request)
+        if fate == UNANSWERED:
+            with contextlib.suppress(errors.LeaseNotFound):
+                self.apply(request)
+        elif fate == LATE:
+            self.delayed.append(request)
+        else:
+            raise fate
+        if action := self.meanwhile:
+            self.meanwhile = None
+            action()
+        raise errors.ConnectionLost
+
+    def deliver(self):
+        """Apply the delayed writes. The renewer has a turn after each."""
+        while self.delayed:
+            with contextlib.suppress(errors.LeaseNotFound):
+                self.apply(self.delayed.pop())
+            self.cleanups = [one for one in self.cleanups if not one.done(self.apply(one.request))]
+
+    def values(self):
+        return [value for value, _ in self.apply(api.get_all())]
+
+    def lease(self, ttl, timeout=None):
+        granted = self.call(api.lease_grant(ttl, next(self._lease_ids)))
+        return LeaseHandle(HeldLease(granted.ID, ttl, math.inf), time.monotonic)
+
+    def finish(self, cleanup):
+        self.cleanups.append(cleanup)
+
+    def guard(self, *_):
+        pass
+
+    on_loss = guard
+
+    def watch_once(self, _, step, deadline):
+        """The first put, if there has been one."""
+        for revision in range(step.options["start_revision"], self.store.keyspace.revision + 1):
+            found = self.apply(api.get_response(step.key, revision=revision, min_mod_revision=revision))
+            if found.kvs:
+                return results.WatchResponse(found.header, [pb.Event(kv=found.kvs[0])])
+        return None
+
+
+def coroutine(function):
+    async def wrapper(*arguments, **options):
+        return function(*arguments, **options)
+
+    return wrapper
+
+
+def done(result):
+    return asyncio.run(result) if inspect.iscoroutine(result) else result
+
+
+@pytest.fixture
+def network(monkeypatch):
+    network = Network()
+    monkeypatch.setattr("kvorum.recipes.writes.PAUSE_SECONDS", 0)
+    monkeypatch.setattr("kvorum.recipes.steps._watch_once", network.watch_once)
+    monkeypatch.setattr("kvorum.recipes.aio.steps._watch_once", coroutine(network.watch_once))
+    return network
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def make(request, network):
+    """Makes a recipe with the name "r"."""
+
+    def make(kind, **options):
+        if request.param == "sync":
+            return getattr(recipes, kind)(network, "r", **options)
+        calls = {"call": coroutine(network.call), "lease": coroutine(network.lease)}
+        return getattr(aio, kind)(SimpleNamespace(_keeper=network, timeout=network.timeout, **calls), "r", **options)
+
+    return make
+
+
+def schedules(network):
+    """Yields a new lease for each schedule of faults. In the end, late writes must leave no key."""
+    for schedule in SCHEDULES:
+        lease = network.lease(60)
+        network.fates = list(schedule)
+        yield lease
+        network.deliver()
+        assert network.values() == [], schedule
+        network.fates.clear()
+        network.cleanups.clear()
+        lease.let_go()
+
+
+@pytest.mark.parametrize("has_lease", [False, True])
+def test_a_lock_is_taken_and_released(network, make, has_lease):
+    for lease in schedules(network):
+        hold = done(make("Lock", lease=lease if has_lease else None).take(0))
+        assert [meta.create_revision for _, meta in network.apply(api.get_all())] == [hold.token]
+        assert done(hold.release())
+        assert network.values() == []
+
+
+def test_late_writes_and_their_cleanup_spare_the_next_holder_with_the_lease(network, make):
+    for lease in schedules(network):
+        lock = make("Lock", lease=lease)
+        done(done(lock.take(0)).release())
+        hold = done(lock.take(0))
+        network.deliver()
+        done(hold.check())
+        assert done(hold.release())
+
+
+def test_a_join_does_not_adopt_the_key_of_another_process_with_its_lease(network, make):
+    lease = SimpleNamespace(id=network.lease(60).id, ttl=60, lost=False)
+    network.fates = [LATE]
+    network.meanwhile = lambda: network.apply(api.put(b"r/%x" % lease.id, "other", lease))
+    assert not done(make("Lock", lease=lease).acquire(0))
+    network.deliver()
+    assert network.values() == [b"other"]
+
+
+def test_a_late_proclamation_does_not_replace_a_newer_one(network, make):
+    for lease in schedules(network):
+        election = make("Election", lease=lease)
+        assert done(election.campaign("a", 0))
+        done(election.proclaim("b"))
+        done(election.proclaim("c"))
+        network.deliver()
+        assert [(value, meta.version) for value, meta in network.apply(api.get_all())] == [(b"c", 3)]
+        done(election.resign())
+
+
+def test_an_instance_is_registered_and_removed(network, make):
+    for _ in schedules(network):
+        instance = done(make("Service").register("address", metadata="m"))
+        assert network.values() == [b"m"]
+        done(instance.close())
+        assert network.values() == []
+
+
+def test_late_writes_do_not_open_the_next_round_of_a_double_barrier(network, make):
+    for lease in schedules(network):
+        barrier = make("DoubleBarrier", count=1, lease=lease)
+        assert done(barrier.enter(0))
+        assert done(barrier.leave(0))
+
+
+def test_a_repeated_leave_does_not_wait_for_the_next_round(network, make):
+    barrier = make("DoubleBarrier", count=1, lease=network.lease(60))
+    assert done(barrier.enter(0))
+    network.fates = [UNANSWERED]
+    network.meanwhile = lambda: network.apply(api.put("r/waiting/next", ""))
+    assert done(barrier.leave(0))
+
+
+@pytest.mark.parametrize("fate", [UNANSWERED, LATE])
+def test_the_release_of_a_barrier_spares_the_next_hold(network, make, fate):
+    barrier = make("Barrier")
+    network.fates = [UNANSWERED, fate]
+    assert done(barrier.hold())
+    done(barrier.release())
+    assert done(barrier.hold())
+    network.deliver()
+    assert not done(barrier.hold())
+
+
+def test_a_hold_does_not_take_anothers_for_its_own(network, make):
+    network.fates = [LATE]
+    network.meanwhile = recipes.Barrier(network, "r").hold
+    with pytest.raises(errors.ConnectionLost):
+        done(make("Barrier").hold())
+
+
+@pytest.mark.parametrize(
+    ("fate", "other", "is_known", "total"),
+    [(LATE, None, True, 11), (LATE, 5, True, 16), (LATE, 1, False, 11), (UNANSWERED, 5, False, 16)],
+)
+def test_an_addition_counts_once_or_is_ambiguous(network, make, fate, other, is_known, total):
+    counter = make("Counter")
+    done(counter.add(10))
+    network.fates = [fate]
+    network.meanwhile = lambda: other and recipes.Counter(network, "r").add(other)
+    with contextlib.nullcontext() if is_known else pytest.raises(errors.ConnectionLost):
+        assert done(counter.add()) == total
+    network.deliver()
+    assert network.values() == [b"%d" % total]
+
+
+@pytest.mark.parametrize("error", [errors.NoSpace(), errors.PermissionDenied(), errors.DeadlineExceeded()])
+def test_a_write_stays_ambiguous_if_its_retry_fails(network, make, error):
+    hold = done(make("Lock").take(0))
+    network.fates = [UNANSWERED, errors.NoLeader(), error]
+    with pytest.raises(errors.ConnectionLost) as raised:
+        done(hold.release())
+    assert raised.value.__cause__ is error
+
+
+def test_the_clients_timeout_ends_the_retries(network, make):
+    network.timeout = 0.01
+    network.fates = [LATE] * 100_000
+    with pytest.raises(errors.ConnectionLost):
+        done(make("Lock").take())
+
+
+def test_a_cancellation_interrupts_the_write_of_a_hold():
+    client = SimpleNamespace(timeout=HANG_SECONDS, call=lambda _: asyncio.Event().wait())
+    with pytest.raises(TimeoutError):
+        done(asyncio.wait_for(aio.Barrier(client, "r").hold(), 0.01))
