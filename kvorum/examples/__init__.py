@@ -10,34 +10,51 @@ config      a program that follows its configuration while it runs
 counter     compare-and-swap
 tasks       the recipes in asyncio
 
-Private: the programs are there to be run and read, not imported (docs/reference/python.md).
+Copy a program to start your own: it uses only public names. The programs themselves are not there to be imported.
 """
 
 from __future__ import annotations
 
 import argparse
 import getpass
+import inspect
 import sys
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import kvorum
 from kvorum.core.protocols import DEFAULT_ENDPOINT
 
-__all__: list[str] = []
+__all__ = ["run"]
 
 
 def run(main: Callable[..., None]) -> None:
-    """Call an example with the client's arguments from the command line. An error ends the program with one line."""
+    """Call a program with the client's arguments from the command line. An error ends the program with one line.
+
+    Args:
+      main: either `main(**options)`, which gets the keyword arguments for kvorum.client(), or `main(endpoints)`.
+    """
     options = _client_options()
+    program = _with_arguments(main, options)
     try:
         with kvorum.client(**options) as client:
             client.hello(timeout=2)  # a call would wait 10 s for a node
-        main(**options)
+        program()
     except kvorum.errors.Unreachable as error:
         sys.exit(f"{error} (`make up` starts a cluster on this machine)")
     except (kvorum.KvorumError, ValueError) as error:
         sys.exit(str(error))
+
+
+def _with_arguments(main: Callable[..., None], options: dict[str, Any]) -> Callable[[], None]:
+    try:
+        inspect.signature(main).bind(**options)
+    except TypeError:
+        if any(value is not None for name, value in options.items() if name != "endpoints"):
+            sys.exit("for TLS or a user, define main(**options) and call kvorum.client(**options)")
+        return partial(main, options["endpoints"])
+    return partial(main, **options)
 
 
 def _client_options() -> dict[str, Any]:

@@ -58,6 +58,7 @@ def test_every_other_module_is_marked_private() -> None:
     assert [name for name, text in private.items() if "Private" not in text] == []
     assert set(re.findall(r"`([a-z][\w.]+)`", section("internals/clients.md", "Private"))) == set(private)
     unmarked = {module.__name__ for module in modules if "__all__" not in vars(module)}
+    unmarked = {name for name in unmarked if not name.startswith("kvorum.examples.")}  # programs export nothing
     assert {name for name in unmarked if "._" not in name and name.rpartition(".")[0] not in private} == {GENERATED}
 
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import ast
+import importlib
 import subprocess
 import sys
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
+from kvorum.examples import run
+from tests.releases import trees
 from tests.system.client.examples import TOLD
 from tests.system.harness.cluster import ROOT, Cluster
 
@@ -38,3 +43,35 @@ def test_an_example_without_a_cluster_says_so_in_one_line(name: str) -> None:
     assert (done.returncode, done.stdout) == (1, "")
     reason = "cannot connect to the cluster: tcp://127.0.0.1:1: connection refused"
     assert done.stderr == f"{reason} (`make up` starts a cluster on this machine)\n"
+
+
+def test_the_examples_import_only_public_names() -> None:
+    for name in TOLD:
+        for node in ast.walk(ast.parse((ROOT / f"kvorum/examples/{name}.py").read_text())):
+            if isinstance(node, ast.ImportFrom) and node.module.startswith("kvorum"):
+                assert {one.name for one in node.names} <= set(importlib.import_module(node.module).__all__), name
+
+
+def test_run_calls_both_forms_of_main(endpoints: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    given = []
+    monkeypatch.setattr(sys, "argv", ["program", endpoints])
+    run(lambda address: given.append(address))
+    run(lambda **options: given.append(options["endpoints"]))
+    assert given == [endpoints] * 2
+    sys.argv.append("--cacert=ca.crt")
+    with pytest.raises(SystemExit, match="for TLS or a user"):
+        run(lambda endpoints: pytest.fail("the program would connect without TLS"))
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("release", sorted(path.parent.name for path in ROOT.glob("tests/releases/*/data.json")))
+def test_copies_of_the_examples_of_a_release_work(release: str, tmp_path: Path) -> None:
+    trees.extract(release, tmp_path / "release", "kvorum/examples")
+    programs = sorted(tmp_path.glob("release/kvorum/examples/[a-z]*.py"))
+    assert programs
+    with Cluster(tmp_path, nodes=1) as cluster:
+        for program in programs:
+            command = [*trees.python(ROOT), str(program), cluster.endpoint(0)]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+            assert (done.returncode, done.stderr) == (0, ""), program.name
+            assert done.stdout
