@@ -224,6 +224,7 @@ class TxnResponses(list[Any]):
     operation was of another kind. `revision` is the store's revision after the transaction."""
 
     revision = 0
+    _message: pb.TxnResponse
 
     def get(self, index: int) -> list[tuple[bytes, KVMetadata]]:
         """The (value, KVMetadata) pairs that the get at this index has read."""
@@ -254,6 +255,17 @@ class TxnResult(NamedTuple):
     succeeded: bool
     responses: TxnResponses
 
+    @property
+    def response_txn(self) -> pb.TxnResponse:
+        """etcd's message, as python-etcd3 offers it for a nested transaction."""
+        return self.responses._message
+
+
+# python-etcd3 returns the ResponseOp around each of these messages, and kvorum the message itself. Programs rely on
+# both, and protobuf's classes cannot be subclassed.
+pb.PutResponse.response_put = property(lambda self: self)  # type: ignore[attr-defined]
+pb.DeleteRangeResponse.response_delete_range = property(lambda self: self)  # type: ignore[attr-defined]
+
 
 def event(wire: pb.Event) -> Event:
     """Convert an event's protobuf message into a PutEvent or a DeleteEvent."""
@@ -275,11 +287,12 @@ def pairs(answer: pb.RangeResponse) -> list[tuple[bytes, KVMetadata]]:
 def txn_answers(answer: pb.TxnResponse) -> TxnResponses:
     """One response for each operation: a list of pairs for a get, (succeeded, responses) for a nested txn, else the
     message."""
-    return _txn_responses(answer.responses, answer.header)
+    return _txn_responses(answer, answer.header)
 
 
-def _txn_responses(ops: Iterable[pb.ResponseOp], header: pb.ResponseHeader) -> TxnResponses:
-    responses = TxnResponses(_txn_answers(ops, header))
+def _txn_responses(message: pb.TxnResponse, header: pb.ResponseHeader) -> TxnResponses:
+    responses = TxnResponses(_txn_answers(message.responses, header))
+    responses._message = message
     responses.revision = header.revision
     return responses
 
@@ -290,7 +303,7 @@ def _txn_answers(ops: Iterable[pb.ResponseOp], header: pb.ResponseHeader) -> Ite
         if which == "response_range":
             yield [pair(kv, header) for kv in op.response_range.kvs]
         elif which == "response_txn":
-            yield TxnResult(op.response_txn.succeeded, _txn_responses(op.response_txn.responses, header))
+            yield TxnResult(op.response_txn.succeeded, _txn_responses(op.response_txn, header))
         elif which == "response_put":
             yield op.response_put
         else:

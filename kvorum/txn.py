@@ -81,6 +81,7 @@ _TARGETS = {
 
 class RangeOptions(TypedDict, total=False):
     """The options of a read, which are passed as keyword arguments. By default, a read is linearizable.
+    None stands for an option's default.
 
     Args:
       revision: read the store as of this revision. The default, 0, is the latest. The read raises Compacted or
@@ -97,17 +98,17 @@ class RangeOptions(TypedDict, total=False):
       sort_target: "key", which is the default, "version", "create", "mod" or "value".
     """
 
-    limit: int
-    revision: int
+    limit: int | None
+    revision: int | None
     sort_order: SortOrder | None
-    sort_target: SortTarget
-    serializable: bool
-    keys_only: bool
-    count_only: bool
-    min_mod_revision: int
-    max_mod_revision: int
-    min_create_revision: int
-    max_create_revision: int
+    sort_target: SortTarget | None
+    serializable: bool | None
+    keys_only: bool | None
+    count_only: bool | None
+    min_mod_revision: int | None
+    max_mod_revision: int | None
+    min_create_revision: int | None
+    max_create_revision: int | None
 
 
 def to_bytes(text: Key) -> bytes:
@@ -145,16 +146,18 @@ def range_request(key: Key, range_end: Key | None = None, **options: Unpack[Rang
     if range_end is not None:
         request.range_end = to_bytes(range_end)
     for name, option in options.items():
+        if name not in RangeOptions.__annotations__:
+            raise TypeError(f"unknown option {name!r}")
+        if option is None:
+            continue
         if name == "sort_order":
             request.sort_order = _named(_ORDERS, option or "none", name)
         elif name == "sort_target":
             request.sort_target = _named(_TARGETS, option, name)
-        elif name in RangeOptions.__annotations__:
-            if not isinstance(option, bool) and isinstance(option, int) and option < 0:
-                raise ValueError(f"{name} must not be negative, not {option}")
-            setattr(request, name, option)
+        elif isinstance(option, int) and option < 0:
+            raise ValueError(f"{name} must not be negative, not {option}")
         else:
-            raise TypeError(f"unknown option {name!r}")
+            setattr(request, name, option)
     return request
 
 
@@ -230,14 +233,16 @@ def delete(key: Key, range_end: Key | None = None, prev_kv: bool = False) -> pb.
 
 
 def txn(
-    compare: Iterable[pb.Compare] = (), success: Iterable[pb.RequestOp] = (), failure: Iterable[pb.RequestOp] = ()
+    compare: Iterable[pb.Compare] = (),
+    success: Iterable[pb.RequestOp] | None = (),
+    failure: Iterable[pb.RequestOp] | None = (),
 ) -> pb.RequestOp:
     """A nested transaction. Its response is (succeeded, responses)."""
     return pb.RequestOp(request_txn=txn_request(compare, success, failure))
 
 
 def txn_request(
-    compare: Iterable[pb.Compare], success: Iterable[pb.RequestOp], failure: Iterable[pb.RequestOp]
+    compare: Iterable[pb.Compare], success: Iterable[pb.RequestOp] | None, failure: Iterable[pb.RequestOp] | None
 ) -> pb.TxnRequest:
     """Build the TxnRequest. The arguments are those of Client.transaction()."""
     return pb.TxnRequest(compare=compare, success=success, failure=failure)

@@ -9,8 +9,9 @@ from pathlib import Path
 from kvorum import _deprecation
 from kvorum._connections.transport import NO_GREEN_GRPC, has_green_threads
 from kvorum.core.client_urls import Chosen, ClientUrl, GrpcOptions, Tls, with_argument_names
-from kvorum.core.endpoints import ETCD_PORT, parse
+from kvorum.core.endpoints import DEFAULT_PORT, ETCD_PORT, parse
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule, is_native
+from kvorum.errors import KvorumError, Unreachable
 
 File = str | os.PathLike[str]
 
@@ -48,6 +49,20 @@ def endpoints_of(
     else:
         texts = list(endpoints)
     return parse([_endpoint(text, rule) for text in texts])
+
+
+def port_hint(endpoints: str | Iterable[str], port: int | str | None, rule: ProtocolRule) -> str:
+    """Advice for a client whose only endpoint is a bare host, which python-etcd3 reaches at etcd's port. Else empty."""
+    if not isinstance(endpoints, str) or port is not None or rule.requires_tls or rule.has_curve:
+        return ""
+    host = endpoints.strip()
+    if "," in host or "/" in host or ":" in host.rpartition("]")[2]:
+        return ""
+    return f'{DEFAULT_PORT} is the native port of kvorum; for an etcd, use "{host}:{ETCD_PORT}"'
+
+
+def with_hint(error: KvorumError, hint: str) -> KvorumError:
+    return Unreachable(f"{error.text} ({hint})") if hint and isinstance(error, Unreachable) else error
 
 
 def _path(argument: str, file: File | None) -> str:

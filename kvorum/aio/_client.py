@@ -19,7 +19,7 @@ from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar
 
 from kvorum import _deprecation, results
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.etcd3 import endpoints_of, rule_of
+from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum._connections.fallback import FallbackTransport
 from kvorum._iterators import async_generator_function, coroutine_function, guarded_async
 from kvorum.aio.browse import BrowseMethods
@@ -140,6 +140,7 @@ class Client(BrowseMethods):
             self.call, renewer_client(self._channel, keys, discover, dial_timeout, user, password)
         )
         self._closed = False
+        self._port_hint = port_hint(endpoints, port, rule)
 
     async def call(self, request: Request[T]) -> T:
         """Send a request of kvorum.core.api and wait for its response."""
@@ -173,7 +174,7 @@ class Client(BrowseMethods):
         finally:
             self._calls.pop(call, None)
         if call.error is not None:
-            raise call.error
+            raise with_hint(call.error, self._port_hint)
         return call.reply
 
     @async_generator_function

@@ -307,15 +307,16 @@ def delete_prefix(
 
 def transaction(
     compare: Iterable[pb.Compare] = (),
-    success: Iterable[pb.RequestOp] = (),
-    failure: Iterable[pb.RequestOp] = (),
+    success: Iterable[pb.RequestOp] | None = (),
+    failure: Iterable[pb.RequestOp] | None = (),
     *,
     timeout: float | None = None,
 ) -> Request[TxnResult]:
     """Atomically execute `success` if all comparisons hold, and otherwise `failure`. See kvorum.txn.
 
     Returns (succeeded, responses), with one response per executed operation: a list of (value, KVMetadata) for a get,
-    (succeeded, responses) for a txn, PutResponse for a put, DeleteRangeResponse for a delete.
+    (succeeded, responses) for a txn, PutResponse for a put, DeleteRangeResponse for a delete. As in python-etcd3, the
+    last three have the attribute `response_txn`, `response_put` or `response_delete_range`, which is etcd's message.
 
     Raises:
       TooManyOps: a list has more entries than the server allows, by default 128.

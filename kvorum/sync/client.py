@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unp
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
-from kvorum._connections.etcd3 import endpoints_of, rule_of
+from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum._iterators import generator_function, guarded
 from kvorum.core import api, auth
 from kvorum.core import changes as feed
@@ -97,6 +97,7 @@ class Client(WatchMethods, BrowseMethods):
       endpoints: one, several separated by commas, or a list. "tcp://host:port" and "ipc://path" use the native
         protocol. "https://host:port", "unix://path" and "unixs://path" are client URLs of kvorum or etcd, and use gRPC.
         "host:port" and "http://host:port" use the native protocol if they lead to a native port, and otherwise gRPC.
+        A bare "host" means the native port, 2381: for an etcd, write "host:2379".
       host, port: one endpoint, as in python-etcd3, instead of `endpoints`. The default port is 2379.
       timeout: the default timeout of a call in seconds, including retries and failover. None means 10 seconds.
       discover: also use the other members of the cluster. False: use the listed endpoints only, as over gRPC.
@@ -163,6 +164,7 @@ class Client(WatchMethods, BrowseMethods):
         self._engine = Engine(new_channel, self._keys)
         self._channel = self._engine.channel
         self._closed = False
+        self._port_hint = port_hint(endpoints, port, rule)
         self._discover = discover
         self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
@@ -182,7 +184,7 @@ class Client(WatchMethods, BrowseMethods):
         call = Call(request.method, request.payload, monotonic() + timeout, idempotent=request.idempotent)
         self._engine.run(call)
         if call.error is not None:
-            raise call.error
+            raise with_hint(call.error, self._port_hint)
         return api.read(request, call.reply)
 
     def ask(self, ask: Request[T]) -> T:
@@ -349,7 +351,7 @@ class Client(WatchMethods, BrowseMethods):
                 call = Call(request.method, request.payload, monotonic() + timeout, idempotent=first, stream=stream)
                 engine.run(call)
                 if call.error is not None:
-                    raise call.error
+                    raise with_hint(call.error, self._port_hint)
                 if stream.ended:
                     return
                 yield api.read(request, call.reply)

@@ -3,9 +3,11 @@ signatures."""
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import pydoc
 import re
+import socket
 from pathlib import Path
 
 import pytest
@@ -16,6 +18,7 @@ import kvorum.recipes.aio
 from kvorum import etcd_pb2 as pb
 from kvorum import exceptions, recipes, results, txn
 from kvorum.core import api, auth
+from kvorum.core.watch import Watch, WatchOptions
 from kvorum.sync import Lease
 from kvorum.sync.pipeline import Pipeline
 from tests.client.fake import FakeNode
@@ -97,3 +100,45 @@ def test_lock_returns_the_recipe_of_each_client() -> None:
 def test_hash_returns_the_number() -> None:
     with FakeNode(lambda _: pb.HashResponse(hash=7).SerializeToString()) as node, kvorum.client(node.address) as client:
         assert client.hash() == 7
+
+
+def test_none_stands_for_the_default_of_an_option() -> None:
+    assert api.get_prefix("k", **dict.fromkeys(txn.RangeOptions.__annotations__)) == api.get_prefix("k")
+    assert api.transaction([], None, None) == api.transaction()
+    assert txn.txn([], None, None) == txn.txn()
+    watch = Watch("k", **dict.fromkeys(WatchOptions.__annotations__))
+    assert watch.create(broadcast=True) == Watch("k").create(broadcast=True)
+    with pytest.raises(TypeError, match="unknown option 'limt'"):
+        api.get("k", limt=None)
+
+
+def test_the_responses_of_a_transaction_have_both_forms() -> None:
+    put = pb.PutResponse(prev_kv=pb.KeyValue(value=b"before"))
+    delete = pb.DeleteRangeResponse(deleted=2)
+    nested = pb.TxnResponse(succeeded=True, responses=[{"response_put": put}])
+    operations = [{"response_put": put}, {"response_delete_range": delete}, {"response_txn": nested}]
+    _, responses = api.transaction().read(pb.TxnResponse(responses=operations).SerializeToString())
+    assert responses == [put, delete, (True, [put])]
+    assert responses[0].response_put == put
+    assert responses[1].response_delete_range == delete
+    assert responses[2].response_txn == nested
+
+
+def test_the_error_of_a_bare_host_says_how_to_reach_an_etcd(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def get(endpoint: str) -> None:
+        async with kvorum.aio.client(endpoint, timeout=0.05) as client:
+            await client.get("k")
+
+    with socket.socket() as refusing:
+        refusing.bind(("127.0.0.1", 0))
+        port = refusing.getsockname()[1]
+        monkeypatch.setattr("kvorum.core.endpoints._address.__defaults__", (port,))
+        for endpoint, has_hint in (("127.0.0.1", True), (f"127.0.0.1:{port}", False)):
+            with kvorum.client(endpoint, timeout=0.05) as client:
+                assert client.via.endswith(f":{port}")
+                with pytest.raises(kvorum.errors.Unreachable) as blocking:
+                    client.get("k")
+            with pytest.raises(kvorum.errors.Unreachable) as awaited:
+                asyncio.run(get(endpoint))
+            for raised in (blocking, awaited):
+                assert ('for an etcd, use "127.0.0.1:2379"' in str(raised.value)) == has_hint
