@@ -18,8 +18,8 @@ from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
 from kvorum.errors import Ambiguous, Compacted, KvorumError, LeaseNotFound, PermissionDenied
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import CallDeadline, Deadline, Steps, run, within
-from kvorum.recipes.writes import Write, is_transient
+from kvorum.recipes.steps import Deadline, Steps, run, within
+from kvorum.recipes.writes import Write, resolving_until
 from kvorum.txn import AnyLease, Key, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
@@ -38,11 +38,10 @@ class BaseBarrier:
         try:
             return bool((yield api.put_if_not_exists(self._key, mark, lease)))
         except Ambiguous as doubt:
-            if is_transient(doubt):
-                yield Deadline((yield CallDeadline(began)))
-                with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
-                    if (yield api.get(self._key))[0] == mark:
-                        return True
+            yield Deadline((yield from resolving_until(doubt, began)))
+            with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
+                if (yield api.get(self._key))[0] == mark:
+                    return True
             raise
 
     def _release(self) -> Steps[None]:

@@ -1,4 +1,4 @@
-"""How a recipe resolves a write whose response is lost: it sends the write again, until the call's timeout.
+"""How a recipe resolves a write whose response is lost: it sends the write again.
 
 Without a session, as over gRPC, each attempt is a write of its own. One without a response may have been applied, or
 may be applied after the recipe has gone on, as when a paused member resumes. So each write must be harmless then:
@@ -45,10 +45,8 @@ class Write:
         try:
             return (yield from self._attempt(self._step))
         except Ambiguous as error:
-            if not is_transient(error):
-                raise
             self.doubt = error
-        until = yield CallDeadline(began, self._step.timeout)
+        until = yield from resolving_until(self.doubt, began, self._step.timeout)
         while (left := until - monotonic() - PAUSE_SECONDS) > 0:
             yield Pause(PAUSE_SECONDS)
             try:
@@ -56,7 +54,7 @@ class Write:
             except LeaseNotFound:  # whatever an earlier attempt wrote has gone with the lease
                 raise
             except (KvorumError, ClientClosed) as error:
-                if not is_transient(error):
+                if not _is_transient(error):
                     raise self.doubt from error
         raise self.doubt
 
@@ -72,7 +70,16 @@ class Write:
         return response
 
 
-def is_transient(error: Exception) -> bool:
+def resolving_until(doubt: Ambiguous, began: float, timeout: float | None = None) -> Steps[float]:
+    """The monotonic time until which to resolve a write sent at `began`. The timeout starts again, because noticing a
+    member's failure can take most of it. Raises `doubt` if it has passed already, or if the error has another cause."""
+    if not _is_transient(doubt) or monotonic() >= (yield CallDeadline(began, timeout)):
+        raise doubt
+    until: float = yield CallDeadline(monotonic(), timeout)
+    return until
+
+
+def _is_transient(error: Exception) -> bool:
     """Whether a member or a connection has failed. etcd reports some of its shutdowns and dropped proposals as
     CANCELLED or UNKNOWN."""
     if isinstance(error, Ambiguous):

@@ -254,3 +254,13 @@ def test_a_cancellation_interrupts_the_write_of_a_hold():
     client = SimpleNamespace(timeout=HANG_SECONDS, call=lambda _: asyncio.Event().wait())
     with pytest.raises(TimeoutError):
         done(asyncio.wait_for(aio.Barrier(client, "r").hold(), 0.01))
+
+
+@pytest.mark.parametrize("share", [0.9, 1.1])
+def test_the_timeout_starts_again_unless_it_has_passed(network, make, monkeypatch, share):
+    hold = done(make("Lock").take(0))
+    network.fates = [LATE, LATE]
+    monkeypatch.setattr("kvorum.recipes.writes.monotonic", lambda: len(network.delayed) * share * network.timeout)
+    with contextlib.nullcontext() if share < 1 else pytest.raises(errors.ConnectionLost):
+        assert done(hold.release())
+    assert len(network.delayed) == (2 if share < 1 else 1)
