@@ -68,6 +68,7 @@ class QueueEntry:
         self._lease_ending = Ending()
         self._join: Write | None = None
         self._modified = 0  # the key's last known mod revision
+        self._joins_seen = 0  # attempts whose outcome is recorded in `revision`
         self._removed = False
         self.key, self.revision = b"", 0
         self.left_at = 0
@@ -92,7 +93,7 @@ class QueueEntry:
 
     @property
     def _joins_in_doubt(self) -> int:
-        return 0 if self._join is None else self._join.unanswered
+        return 0 if self._join is None else self._join.attempts - self._joins_seen
 
     @property
     def is_mine(self) -> pb.Compare:
@@ -144,15 +145,18 @@ class QueueEntry:
         if not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
             self._unclaim()
             return
+        self._join = None
+        self._joins_seen = 0
         self._join = join = self._put_if(txn.create(self.key) == 0, value)
         created, responses = yield from join.resolve()
         if created:
             self.revision = responses.revision
         elif join.doubt and (found := responses[0][0][1]).lease_id == self.lease.id:
             self.revision = found.create_revision
-            join.unanswered -= 1
+            self._joins_seen += 1
+        self._joins_seen += 1  # only now, because an interrupt can come before any line
         self._modified = self.revision
-        if join.unanswered and not self._owns_lease:
+        if self._joins_in_doubt and not self._owns_lease:
             self._keeper.finish(self._delete_when_created())
         elif not self.revision:
             self._unclaim()

@@ -34,10 +34,10 @@ class Write:
 
     def __init__(self, step: api.Request[Any] | Grant) -> None:
         self._step = step
-        self.unanswered = 0
-        """The number of attempts with an unknown outcome, including one in flight."""
+        self.attempts = 0
+        """The number of attempts that may be applied, including one that is in flight or has a response."""
         self.doubt: Ambiguous | None = None
-        """The error of the first attempt, if it is one of them."""
+        """The error of the first attempt, if its outcome is unknown."""
 
     def resolve(self) -> Steps[Any]:
         """Returns the first response. With a `doubt`, a comparison may have failed because of an earlier attempt."""
@@ -59,15 +59,13 @@ class Write:
         raise self.doubt
 
     def _attempt(self, step: api.Request[Any] | Grant) -> Steps[Any]:
-        self.unanswered += 1
+        self.attempts += 1
         try:
-            response = yield step
+            return (yield step)
         except KvorumError as error:
             if not isinstance(error, Ambiguous):
-                self.unanswered -= 1
+                self.attempts -= 1
             raise
-        self.unanswered -= 1
-        return response
 
 
 def resolving_until(doubt: Ambiguous, began: float, timeout: float | None = None) -> Steps[float]:
