@@ -75,7 +75,11 @@ PARTS = (
         "kubernetes",
         ("system/kubernetes/", "helm/"),
         8,
-        ("tests.system.kubernetes.programs:installed", "tests.system.kubernetes.programs:image"),
+        (
+            "tests.system.kubernetes.programs:installed",
+            "tests.system.kubernetes.programs:image",
+            "tests.system.harness.packages:previous_image",
+        ),
     ),
     Part(
         "hosts",

@@ -154,6 +154,13 @@ class Machine:
         """`active`, `activating`, `failed` ..."""
         return self.attempt(f"systemctl is-active {unit}").stdout.strip()
 
+    def await_release(self, unit: str, version: str) -> None:
+        """Wait until the unit runs the files of that release."""
+        eventually(
+            lambda: f"/releases/{version}" in self.attempt(f"readlink /proc/{self.pid(unit)}/exe").stdout,
+            what=f"{unit} of {version} on {self.name}",
+        )
+
     def pid(self, unit: str) -> int:
         """The main process of a service."""
         return int(self.run(f"systemctl show --property=MainPID --value {unit}"))

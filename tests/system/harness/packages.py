@@ -6,7 +6,7 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from tests.releases.trees import PACKAGED
+from tests.releases.trees import NEWEST, PACKAGED
 from tests.soak import inputs
 from tests.support.installs import kept
 from tests.system.harness.cluster import ROOT
@@ -39,10 +39,33 @@ def released_package(commit):
         shutil.rmtree(home / "tree", ignore_errors=True)
         subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, home / "tree"], check=True)
         subprocess.run(["git", "checkout", "--quiet", commit], cwd=home / "tree", check=True)
-        subprocess.run(["make", "deb"], cwd=home / "tree", env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
+        _make_released("deb", home / "tree")
 
     (found,) = kept(f"released-packages/{commit[:7]}", commit, build).glob("tree/build/packages/*.deb")
     return found
+
+
+def _make_released(kind, tree):
+    """All kinds have the same flags, so that they share one compilation."""
+    subprocess.run(["make", kind], cwd=tree, env={**os.environ, "CFLAGS": "-O0 -g0"}, check=True)
+
+
+def previous_tarball():
+    """That of the newest release, from which its Debian package was made."""
+    (found,) = released_package(NEWEST).parent.glob(FILES["dist"])
+    return found
+
+
+def previous_image():
+    """That of the newest release."""
+    packages = released_package(NEWEST).parent
+
+    def build(home):
+        _make_released("image", packages.parents[1])
+        (made,) = packages.glob(FILES["image"])
+        shutil.move(made, home / "image.tar")
+
+    return kept("previous-image", NEWEST, build) / "image.tar"
 
 
 def released_playbook(commit):

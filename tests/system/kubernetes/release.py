@@ -36,6 +36,7 @@ podman() {
         --network-config-dir=/run/podman-networks "$@"
 }
 """
+CHART = "ops/helm/kvorum"
 MEMBERS = "--selector=app.kubernetes.io/instance=kvorum,app.kubernetes.io/component=member"
 
 
@@ -95,12 +96,14 @@ class Release:
         assert done.returncode != 0, f"{command}\n{done.stdout}"
         return done.stdout + done.stderr
 
-    def install(self, options: str = "", before: str = "true") -> None:
+    def install(self, options: str = "", before: str = "true", chart: str = CHART) -> None:
         """The section "Install", with more options for Helm. `before` runs when the namespace exists."""
         restrict = " ".join(f"pod-security.kubernetes.io/{mode}=restricted" for mode in ("enforce", "warn"))
         for command in page("Install"):
             if command.startswith("helm install"):
-                self.run(f"kubectl label namespace kvorum {restrict}", before, f"{command} {options}")
+                self.run(
+                    f"kubectl label namespace kvorum {restrict}", before, f"{command.replace(CHART, chart)} {options}"
+                )
             elif command != "make image":
                 self.run(command)
 

@@ -21,14 +21,17 @@ from datetime import UTC, datetime
 import pytest
 import yaml
 
+import kvorum
 from tests import skips
 from tests.backup import fake_s3
+from tests.releases import trees
 from tests.support import manual
 from tests.system.harness.cluster import ROOT
+from tests.system.harness.packages import previous_image
 from tests.system.kubernetes import clients, settings
 from tests.system.kubernetes.node import Node, started
 from tests.system.kubernetes.programs import image
-from tests.system.kubernetes.release import Release, Step, page, poll
+from tests.system.kubernetes.release import CHART, Release, Step, page, poll
 from tests.timing import upper_bound
 
 pytestmark = [pytest.mark.soak, pytest.mark.alone]
@@ -170,6 +173,35 @@ def test_growing_and_shrinking_fail_no_write(release: Release) -> None:
             release.run(re.sub(r"ID-OF-(\S+)", lambda found: f"{voters[found[1]]:x}", command))
     assert step.failed == []
     assert len(release.get("pvc")["items"]) == len(release.pods()) == 3
+
+
+def test_a_rollback_to_the_previous_release_fails_no_write(release: Release) -> None:
+    previous = trees.VERSIONS[trees.NEWEST]
+    release.node.load(previous_image())
+    release.node.load(image())  # takes the tag "latest" back
+    trees.extract(trees.NEWEST, release.folder / "previous", CHART)
+    (release.folder / "claim.json").write_text(json.dumps(CLAIM))
+    values = "--set image.repository=localhost/kvorum,backup.to=archive,backup.claim=backups"
+    release.install(values, before="kubectl create -f claim.json", chart=f"./previous/{CHART}")
+    release.start_load()
+    voters = release.voters()
+
+    def change(command: str, version: str) -> None:
+        def has_all_pods() -> bool:
+            pods = release.get("pods --selector='app.kubernetes.io/component in (member,backup)'")["items"]
+            return [pod["spec"]["containers"][0]["image"] for pod in pods] == [f"localhost/kvorum:{version}"] * 4
+
+        with release.step(f"change to {version}", 3) as step:
+            release.run(command)
+            poll(has_all_pods, f"three members and an agent of {version}")
+        assert (step.failed, release.voters()) == ([], voters)
+        assert version in release.run("kubectl exec kvorum-0 -- kvorum version")
+        pause_until_backed_up(release)
+        release.load.resume()
+
+    change(UPGRADE, kvorum.__version__)
+    change("helm rollback kvorum --wait", previous)
+    change(UPGRADE, kvorum.__version__)
 
 
 def test_a_restore_takes_effect_or_helm_fails(release: Release) -> None:

@@ -10,11 +10,11 @@ import pytest
 
 import kvorum
 from cluster.certificates import issuing, reading
-from tests.releases.trees import BEFORE_ARCHIVE, BEFORE_FORMAT_6
+from tests.releases.trees import BEFORE_ARCHIVE, BEFORE_FORMAT_6, NEWEST, VERSIONS
 from tests.system.harness.cluster import eventually
 from tests.system.harness.deploying import Operator, interrupt, offer_prometheus, restarted, writing
 from tests.system.harness.machines import ADMIN, DEBIAN_11, DEBIAN_12, DEBIAN_13, booted
-from tests.system.harness.packages import built, released_package, released_playbook
+from tests.system.harness.packages import built, previous_tarball, released_package, released_playbook
 from tests.timing import HANG_SECONDS
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine]
@@ -321,6 +321,15 @@ def test_the_takeover_of_a_cluster_that_was_set_up_by_hand(tmp_path):
             grows(operator)
 
 
+def goes_back_and_forth(operator):
+    for package, version in ((str(previous_tarball()), VERSIONS[NEWEST]), ("previous", kvorum.__version__)):
+        assert len(restarted(operator.deploy(PACKAGE=package))) == 3
+        for machine in operator.members:
+            for unit in ("kvorum", "kvorum-continuous-backup"):
+                machine.await_release(unit, version)
+        operator.check_healthy()
+
+
 def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
     with booted(3) as machines:
         operator = Operator(machines, tmp_path, released_package(BEFORE_ARCHIVE))
@@ -333,6 +342,7 @@ def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
             interrupt(operator, ": restart")
             operator.deploy()
             assert "Nothing to change" in operator.deploy("--check")
+            goes_back_and_forth(operator)
             machines[0].reboot()
             eventually(lambda: machines[0].state("kvorum") == "active", what="the member is back")
         for machine in machines:

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from tests.releases.trees import BEFORE_ARCHIVE, PACKAGED
+from tests.releases.trees import BEFORE_ARCHIVE, NEWEST, PACKAGED
 from tests.system.harness.cluster import eventually
 from tests.system.harness.machines import booted
 from tests.system.harness.packages import built, released_package
@@ -72,6 +72,13 @@ def test_a_cluster_keeps_its_quorum(release):
         assert turns[0][1] < turns[1][0] < turns[1][1] < turns[2][0], "one after the other"
         assert "found 0 leases" in first.run("kvorumctl --user root:secret lease list")
         assert refused(first, "runuser -u nobody -- kvorum can-stop", "unknown") == 1
+
+        if release == NEWEST:
+            first.copy(released_package(release), "/var/tmp/old.deb")
+            for command, version in (("dpkg -i /var/tmp/old.deb", PACKAGED[release]), (UPGRADE, kvorum.__version__)):
+                first.run(command)
+                first.await_release("kvorum", version)
+                assert first.run("kvorumctl --user root:secret get k") == "k\nw\n"
 
 
 def test_a_single_member_and_its_failures():

@@ -12,12 +12,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.releases.trees import BEFORE_ARCHIVE
+import kvorum
+from tests.releases.trees import BEFORE_ARCHIVE, NEWEST, VERSIONS
 from tests.support import manual
 from tests.support.manual import commands, steps
 from tests.system.harness.cluster import ROOT, eventually
+from tests.system.harness.deploying import writing
 from tests.system.harness.machines import DEBIAN_13, SUITES, Machine, booted
-from tests.system.harness.packages import built, released_package
+from tests.system.harness.packages import built, previous_tarball, released_package
 
 pytestmark = [pytest.mark.soak, pytest.mark.machine]
 
@@ -43,6 +45,21 @@ def check_manual(machine: Machine) -> None:
     assert runbook == "/usr/share/doc/kvorum/docs/monitoring.md"
     machine.run(f"test -s {runbook} && test -s /usr/share/kvorum/grafana/overview.json")
     machine.run("cd /usr/share/doc/kvorum && ls README.md ops/grafana/node.png ops/prometheus/rules.yml")
+
+
+def goes_to_the_previous_release_and_upgrades(machines: list[Machine]) -> None:
+    for machine in machines:  # as an upgrade from that release leaves it
+        machine.copy(previous_tarball(), "/var/tmp/old.tar.gz")
+        machine.run("mkdir /opt/old && tar -xf /var/tmp/old.tar.gz -C /opt/old && rm /var/tmp/old.tar.gz")
+        machine.run("export KVORUM_RESTART=no; /opt/old/*/install && /opt/kvorum/previous/install && rm -r /opt/old")
+    with writing(kvorum.Client([f"{machine.address}:2381" for machine in machines], timeout=30)):
+        for machine in machines:
+            machine.run("/opt/kvorum/previous/install")
+            machine.await_release("kvorum", VERSIONS[NEWEST])
+        for machine in machines:
+            for command in commands("Upgrade"):
+                machine.run(here(command, machines))
+            machine.await_release("kvorum", kvorum.__version__)
 
 
 def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path: Path) -> None:
@@ -73,12 +90,7 @@ def test_three_machines_from_nothing_to_the_loss_of_one(package: Path, tmp_path:
         saved = tmp_path / "kvorum.db"
         saved.write_bytes(b64decode(machines[0].run(f"base64 /var/lib/kvorum/backups/{backup}")))
 
-        for machine in machines:
-            before = machine.pid("kvorum")
-            machine.run(AS_ANOTHER_RELEASE)
-            for command in commands("Upgrade"):
-                machine.run(here(command, machines))
-            assert machine.pid("kvorum") != before
+        goes_to_the_previous_release_and_upgrades(machines)
 
         write = f"kvorumctl --endpoints={machines[1].address}:2381 put greeting"
         machines[1].run(f"{write} late")
