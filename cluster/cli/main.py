@@ -376,6 +376,7 @@ _RESTORE_SETTINGS = (
     "initial-cluster",
     "initial-cluster-token",
     "initial-advertise-peer-urls",
+    "compatible-with",
 )
 
 

@@ -16,17 +16,17 @@ do, and an error names all available ranges.
 from __future__ import annotations
 
 import functools
-import tempfile
 from collections.abc import Callable, Generator, Iterator
 from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from typing import TypeVar
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.bbolt import Damaged, Database
-from kvorum.backup import choice, snapshot_file
+from kvorum._shared.bbolt import Damaged
+from kvorum.backup import choice
 from kvorum.backup.archive import ATTEMPTS, Archive, Catalogue, Chain, DamagedPiece
 from kvorum.backup.layout import History, Point
+from kvorum.backup.snapshot_copy import Blocks, SnapshotCopy
 from kvorum.backup.targets import Ambiguous as Ambiguous
 from kvorum.backup.targets import Broken as Broken
 from kvorum.backup.targets import ExactPoint as ExactPoint
@@ -84,15 +84,17 @@ class Reading:
         return ExactPoint(self.chain.generation, self._revision, self._index, id_prefix)
 
     @contextmanager
-    def snapshot(self, directory: Path | None = None, bar: Bar = nullcontext) -> Iterator[Database]:
-        """The chain's snapshot, in a file without a name in `directory`, so that not even a crash leaves it behind.
-        `bar` shows the progress of the download."""
-        with tempfile.TemporaryFile(dir=directory) as file:
+    def snapshot(
+        self, directory: Path | None = None, bar: Bar = nullcontext, *, compresses: bool = False
+    ) -> Iterator[SnapshotCopy]:
+        """The chain's snapshot, in files without a name in `directory`, so that not even a crash leaves it behind.
+        `bar` shows the progress of the download. `compresses` saves disk space, and takes longer."""
+        with closing(Blocks(directory, self.chain.snapshot.size, compresses=compresses)) as blocks:
             try:
                 with bar() as progress:
-                    self._archive.copy_snapshot(self.chain.snapshot, file, progress)
-                file.flush()
-                database = snapshot_file.database(file.fileno())
+                    self._archive.copy_snapshot(self.chain.snapshot, blocks, progress)
+                blocks.finish()
+                database = SnapshotCopy(blocks)
                 self._index = int.from_bytes(dict(database.entries(b"meta")).get(b"consistent_index", b""), "big")
                 if self._is_later(self._revision, self._index):
                     raise _LateSnapshot

@@ -19,10 +19,11 @@ BATCH_BYTES = 2 << 20
 
 class ChangeRows:
     """Call the methods in the order of the changes. Only changes from revision `swept` on are listed for the next
-    compaction."""
+    compaction. The first large value raises the store's format to `newest_format`, which is 6 or later."""
 
-    def __init__(self, engine: Engine, swept: int) -> None:
+    def __init__(self, engine: Engine, swept: int, newest_format: int = formats.STORE_COMPRESSED) -> None:
         self._engine, self._swept = engine, swept
+        self._newest_format = newest_format
         self._batch = Batch()
         self._visits: list[row_keys.Visit] = []
         self._ending: dict[int, int] = {}
@@ -39,8 +40,8 @@ class ChangeRows:
 
     def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:
         event = protobuf.put_event(kv)
-        if len(event) >= row_keys.LARGE_BYTES and self.format < formats.STORE_DESCRIBED:
-            self.format = formats.STORE_DESCRIBED
+        if len(event) >= row_keys.LARGE_BYTES and self.format < self._newest_format:
+            self.format = self._newest_format
             self._engine.share_values(self.format)
         self._batch.put(b"k" + key, kv)
         self.size += len(kv)

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged
-from storage import protobuf, row_keys, store_state
+from storage import formats, protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.keyspace import Keyspace
 from storage.log.entry import RESTORED
@@ -37,13 +37,13 @@ SWEEP_BYTES = 64 << 20
 class Replay:
     """The methods raise Damaged for a change that cannot follow the earlier ones."""
 
-    def __init__(self, engine: Engine, restored: restore.Found) -> None:
+    def __init__(self, engine: Engine, restored: restore.Found, newest_format: int = formats.STORE_COMPRESSED) -> None:
         self._engine, self._restored = engine, restored
         keyspace = Keyspace(engine)
         self.revision, self.compacted, self._swept = keyspace.revision, keyspace.compacted, keyspace.swept
         self._hashable = keyspace.compacted
         self._granted, self._remaining = keyspace.leases.granted, keyspace.leases.remaining
-        self._rows = ChangeRows(engine, 0)
+        self._rows = ChangeRows(engine, 0, newest_format)
         self._rows.size = self._size_after_sweep = keyspace.state.size
         self._rows.format = keyspace.state.format
         self._sub = 0

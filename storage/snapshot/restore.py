@@ -29,7 +29,7 @@ from google.protobuf.message import DecodeError
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database, Entry
-from storage import protobuf, row_keys, store_state
+from storage import formats, protobuf, row_keys, store_state
 from storage.engine.base import Batch, Engine
 from storage.log.entry import RESTORED
 from storage.mvcc.range_tombstones import tombstone_of
@@ -63,14 +63,16 @@ def restore(
     bump: int = 0,
     mark_compacted: bool = False,
     with_alarms: bool = True,
+    newest_format: int = formats.STORE_COMPRESSED,
     progress: Callable[[int], None] = lambda changes: None,
 ) -> Found:
-    """Fill an empty engine.
+    """Fill an empty engine, in one pass over the snapshot's keys.
 
     Args:
       bump: added to the snapshot's revision.
       mark_compacted: the store counts as compacted at its revision, so nothing older can be read or watched.
       with_alarms: the snapshot's alarms are active in the store.
+      newest_format: the format of a store with large values. It decides whether they are compressed.
       progress: called after each batch with the number of changes written.
     Raises Damaged if the snapshot holds data that neither etcd nor kvorum writes. The engine is then partly filled.
     """
@@ -81,7 +83,7 @@ def restore(
         scheduled, finished = (_compaction(meta.get(name)) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
         swept, compacted = max(finished, 0), max(scheduled, finished)
         granted = _leases(snapshot, engine)
-        rows = ChangeRows(engine, swept)
+        rows = ChangeRows(engine, swept, newest_format)
         newest = _changes(snapshot, rows, compacted, granted, progress)
         rows.attach_keys(granted)
         if with_alarms:

@@ -6,20 +6,24 @@ import errno
 import random
 import re
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from cluster.cli import main
 from cluster.config.node import resolve
-from cluster.datadir import data_dir
+from cluster.datadir import data_dir, files, member_file
 from cluster.datadir.restore import from_snapshot, space
 from cluster.runtime.exits import Exit
 from kvorum._shared.bbolt import Database
+from storage import formats
+from storage.engine.rocks import RocksEngine
+from storage.keyspace import Keyspace
 from storage.log import wal
 from storage.sizes.disk import DiskSizes
 from tests.backup.archived import Archived
-from tests.datadir.databases import database
+from tests.datadir.databases import database, value
 from tests.support.os_errors import failing
 
 MIB = 1 << 20
@@ -90,6 +94,53 @@ def test_the_store_is_within_the_estimate(tmp_path: Path, shape: dict[str, int])
     built = sum(path.stat().st_size for path in tmp_path.iterdir() if path.suffix in (".sst", ".blob"))
     lower, upper = space.estimate(snapshot)
     assert lower.file_bytes <= built <= upper.file_bytes < 3 * built
+
+
+@pytest.mark.parametrize("ratio", [1, 3, 20, 1000])
+@pytest.mark.parametrize("sample_bytes", [MIB // 2, 32 * MIB])
+def test_the_estimate_follows_the_compression(tmp_path: Path, monkeypatch, ratio: int, sample_bytes: int) -> None:
+    monkeypatch.setattr(space, "_LARGE_SAMPLE_BYTES", sample_bytes)
+    snapshot = Database.from_bytes(database(200, value_bytes=10_000, ratio=ratio))
+    from_snapshot.fill(tmp_path, snapshot, from_snapshot.Options())
+    built = sum(path.stat().st_size for path in tmp_path.glob("*.blob"))
+    lower, upper = space.estimate(snapshot)
+    assert built / 10 < lower.blob_bytes <= built <= upper.blob_bytes
+    assert built < 200 * (10_000 / ratio + 300)
+
+
+def backup_of(disks: Disks, kind: str, ratio: int) -> Path:
+    """With 4 MiB of values."""
+    if kind == "file":
+        return disks.save(database(16, value_bytes=MIB // 4, ratio=ratio))
+    original = Archived(disks.root / "other/archive", [])
+    if kind == "archived changes":
+        original.snapshot()
+    for number in range(16):
+        original.put(b"%d" % number, value(number, MIB // 4, ratio))
+    original.segments()
+    if kind == "archived snapshot":
+        original.snapshot()
+    return original.directory
+
+
+@pytest.mark.parametrize(("kind", "ratio"), [("file", 3), ("archived snapshot", 20), ("archived changes", 100)])
+def test_only_a_restore_for_an_earlier_release_needs_the_uncompressed_size(disks: Disks, kind: str, ratio: int) -> None:
+    source = backup_of(disks, kind, ratio)
+    data = disks.root / "a/data"
+
+    def restored(format: int, *flags: str) -> object:
+        assert disks.restore(source, *flags) == (0, "")
+        with closing(RocksEngine(data / "store")) as engine:
+            assert Keyspace(engine).state.format == format
+            content = list(engine.scan(b"k", b"l"))
+        identity = member_file.read(str(data), files.MEMBER)
+        shutil.rmtree(data)
+        return identity.snapshot_id, content
+
+    disks.mebibytes["a"] = 2 * SEGMENT_MIB + RESERVE_MIB + 1.5 * 4 / ratio + 0.5
+    compressed = restored(formats.STORE_COMPRESSED)
+    disks.mebibytes["a"] = disks.refused(source, "--compatible-with=0.5")
+    assert restored(formats.STORE_DESCRIBED, "--compatible-with=0.5") == compressed
 
 
 def test_a_refusal_comes_before_the_first_write_and_its_amount_is_enough(disks: Disks, monkeypatch) -> None:

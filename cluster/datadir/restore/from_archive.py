@@ -1,6 +1,6 @@
 """`kvorum snapshot restore ARCHIVE`: creates a new member's data directory from a point of a backup archive.
 
-    snapshot ──decrypt──▶ a file without a name in DATA-DIR ──storage.snapshot.restore──▶ DATA-DIR/store
+    snapshot ──decrypt──▶ a temporary copy in DATA-DIR      ──storage.snapshot.restore──▶ DATA-DIR/store
     changes up to the point (kvorum/backup/point.py)        ──storage.snapshot.replay───▶ DATA-DIR/store
 
 The rest is as for a snapshot file (cluster/datadir/restore/from_snapshot.py), including the safety against crashes. The
@@ -25,6 +25,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.datadir import data_dir
@@ -132,7 +133,16 @@ def restore_reading(
     base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
     store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
     with space.explained(), target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
-        found, fingerprint = build(reading, store, scratch, options, bump_base=base, inspect=inspect)
+        found, fingerprint = build(
+            reading,
+            store,
+            scratch,
+            options,
+            compatible_with=config.compatible_with,
+            bump_base=base,
+            inspect=inspect,
+            is_space_tight=space.is_tight,
+        )
         bump = found.revision - reading.point.revision
         fingerprint += restore.lease_salt(config, options)
         checksum = hashlib.sha256(f"{history.id} {bump} ".encode() + fingerprint).digest()
@@ -163,23 +173,30 @@ def build(
     scratch: Path,
     options: Options,
     *,
+    compatible_with: str = "",
     bump_base: int | None = None,
     inspect: Callable[[Database], None] = lambda snapshot: None,
+    is_space_tight: Callable[[], bool] = lambda: False,
     between: Callable[[Replay], None] = lambda replay: None,
 ) -> Built:
     """Create a store with the reading's point. The snapshot is kept in `scratch` while it is loaded.
 
     Args:
+      compatible_with: the release that must be able to open the store.
       bump_base: the revision to which the bump is added, by default the point's.
       inspect: called with the snapshot before it is loaded.
+      is_space_tight: whether to save space rather than time. Called before the download, and after `inspect`.
       between: called before each change other than events, and at the end, when the current revision is complete.
     """
-    with reading.snapshot(scratch, partial(progress.bar, "Reading")) as snapshot:
+    with reading.snapshot(scratch, partial(progress.bar, "Reading"), compresses=is_space_tight()) as snapshot:
         inspect(snapshot)
-        found = restore.fill(store, snapshot, Options(), with_alarms=False)
+        snapshot.begin_last_pass()
+        found = restore.fill(
+            store, snapshot, Options(), compatible_with, with_alarms=False, saves_space=is_space_tight()
+        )
     first = found.revision
     with closing(RocksEngine(store)) as engine, progress.bar("Replaying") as show:
-        replay = Replay(engine, found)
+        replay = Replay(engine, found, compatibility.store_format(compatible_with))
         with closing(reading.changes()) as changes:
             for change in changes:
                 if not change.events:

@@ -49,7 +49,13 @@ def import_etcd(config: NodeConfig) -> None:
         snapshot_id = etcd_state.content_id(snapshot_file.database(file))
         _check_interrupted(config.data_dir, snapshot_id)
         with space.explained(), target_dirs.restoring(config, snapshot_id, adopts=True):
-            found = from_snapshot.fill(Path(config.store_dir), snapshot_file.database(file), from_snapshot.Options())
+            found = from_snapshot.fill(
+                Path(config.store_dir),
+                snapshot_file.database(file),
+                from_snapshot.Options(),
+                config.compatible_with,
+                saves_space=space.is_tight(),
+            )
             space.confirm()
             from_snapshot.create_log(config)
     log.info(

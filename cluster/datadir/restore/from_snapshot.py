@@ -12,7 +12,7 @@ refused.
 
 Why all members have the same data: member.json contains `snapshot_id`, a checksum of the database and of the flags that
 change the result. It is part of the id in every frame between members, so a member ignores the frames of one that was
-restored from another file, or that began empty.
+restored from another file, or that began empty. It does not cover the store's format, which changes no data.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster.config import node
+from cluster.config import compatibility, node
 from cluster.config.node import NodeConfig
 from cluster.datadir import access, attempts, files, member_file, places
 from cluster.datadir.data_dir import UnusableDataDir
@@ -137,7 +137,9 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
         space = Space(config, is_manual=not options.is_automatic)
         space.expect(database)
         with space.explained(), target_dirs.restoring(config, snapshot_id, is_automatic=options.is_automatic):
-            found = fill(Path(config.store_dir), database, options)
+            found = fill(
+                Path(config.store_dir), database, options, config.compatible_with, saves_space=space.is_tight()
+            )
             if options.new_lease_ids:
                 replace_lease_ids(config, checksum)
             space.confirm()
@@ -189,8 +191,20 @@ def _checksum(file: int, options: Options) -> bytes:
     return digest
 
 
-def fill(store: Path, database: Database, options: Options, *, with_alarms: bool = True) -> restore.Found:
-    engine = RocksEngine.for_import(store)
+def fill(
+    store: Path,
+    database: Database,
+    options: Options,
+    compatible_with: str = "",
+    *,
+    with_alarms: bool = True,
+    saves_space: bool = False,
+) -> restore.Found:
+    """Create a store that the release `compatible_with` can open.
+
+    `saves_space`: write as a member does. An import is faster, but keeps more small values in uncompressed tables.
+    """
+    engine = RocksEngine(store, value_cache_bytes=0) if saves_space else RocksEngine.for_import(store)
     try:
         with progress.bar("Restoring") as show:
             found = restore.restore(
@@ -199,6 +213,7 @@ def fill(store: Path, database: Database, options: Options, *, with_alarms: bool
                 bump=options.bump_revision,
                 mark_compacted=options.mark_compacted,
                 with_alarms=with_alarms,
+                newest_format=compatibility.store_format(compatible_with),
                 progress=lambda changes: show(database.walked, 1, f"{changes} changes"),
             )
         engine.flush()

@@ -2,7 +2,7 @@
 
     the store's disk    the store + the space to rewrite it + the reserve           (storage/sizes/disk.py)
     the WAL's disk      two segments + the reserve, which counts once if the two are the same disk
-    meanwhile           the store + a compaction's output + an archive's snapshot
+    meanwhile           the store + a compaction's output; the copy of an archive's snapshot shrinks as they grow
 
 The store's size depends on how often keys repeat and on how well values compress, so the snapshot only gives bounds. A
 restore is refused before its first write if the lower bound does not fit. It is refused before its commit if the store
@@ -14,7 +14,9 @@ The files of an interrupted restore count as free, because the next one deletes 
 from __future__ import annotations
 
 import errno
+import math
 import os
+import random
 import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -23,6 +25,7 @@ from typing import NamedTuple
 
 from google.protobuf.message import DecodeError
 
+from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
 from cluster.runtime import log
@@ -30,6 +33,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.filesystem import exists, free_bytes, is_file
 from kvorum.backup import snapshot_file
+from storage import formats
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments
 from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
@@ -47,6 +51,11 @@ _EMPTY_STORE_BYTES = 64 << 10
 _UNCOMPRESSED_BYTES = 128 << 20
 """RocksDB compresses no table of a smaller store (storage/engine/rocks_options.py)."""
 _SAMPLE_BYTES, _SAMPLE_PERIOD_BYTES = 32 << 10, 1 << 20
+_LARGE_SAMPLE_BYTES = 32 << 20
+_LZ4_TO_ZLIB_MAX = 4
+"""LZ4's output is up to this many times as large as zlib's, because it has no entropy coding."""
+_LZ4_RUN_BYTES = 255
+"""LZ4 needs a byte of length for this many bytes of input, whether they repeat or not."""
 
 
 class Shortage(Exception):
@@ -56,6 +65,7 @@ class Shortage(Exception):
 class StoreSize(NamedTuple):
     table_bytes: int
     blob_bytes: int
+    uncompressed_blob_bytes: int = 0
 
     @property
     def file_bytes(self) -> int:
@@ -81,23 +91,28 @@ class Space:
         self._sizes = disk_sizes(self._store)
         self._needs_writes = not is_manual or bool(etcd_files.entries(Path(config.data_dir)))
         self._free = self._measure_free()
-        self._download_bytes = 0
+        self._compresses = compatibility.store_format(config.compatible_with) >= formats.STORE_COMPRESSED
         self._upper = StoreSize(0, 0)
 
     def expect_download(self, size: int) -> None:
-        """Before a snapshot of `size` bytes is copied into the data directory."""
-        self._download_bytes = size
+        """Before a snapshot of `size` bytes is copied into the data directory. How well it compresses is unknown."""
         self._expect(Bounds(StoreSize(0, 0), StoreSize(_GROWTH_USUAL * size, 0)))
 
     def expect(self, snapshot: Database) -> None:
         """Before the store is built. It reads the keys only if space could be short. Also raises Damaged."""
         rough = Bounds(StoreSize(0, 0), StoreSize(_GROWTH_MAX * snapshot.size, 0))
         is_ample = self._free >= self._advised(rough.upper, self._sizes)
-        self._expect(rough if is_ample else estimate(snapshot))
+        self._expect(rough if is_ample else estimate(snapshot, compresses=self._compresses))
+
+    def is_tight(self) -> bool:
+        """Whether the upper bound of what is expected does not fit."""
+        return bool(self._sizes.total_bytes) and self._free < self._advised(self._upper, self._sizes)
 
     def confirm(self) -> None:
         """After the store is built and closed."""
-        built = StoreSize(_allocated(self._store.glob("*.sst")), _allocated(self._store.glob("*.blob")))
+        built = self._upper._replace(
+            table_bytes=_allocated(self._store.glob("*.sst")), blob_bytes=_allocated(self._store.glob("*.blob"))
+        )
         self._upper, self._free = built, self._measure_free()
         self._require(built)
         if self._sizes.total_bytes and self._free < self._for_writes(built, self._sizes):
@@ -120,7 +135,7 @@ class Space:
             self._require_wal()
 
     def _require(self, store: StoreSize) -> None:
-        fits_meanwhile = self._free >= store.file_bytes + self._download_bytes
+        fits_meanwhile = self._free >= store.file_bytes
         lacks_writes = self._needs_writes and self._free < self._for_writes(store, self._sizes)
         if self._sizes.total_bytes and (lacks_writes or not fits_meanwhile):
             raise Shortage(f"{self._shortage()}, and try again")
@@ -138,10 +153,11 @@ class Space:
     def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
         """Below this, the member raises NOSPACE (cluster/apply/space/quota.py) or lacks its second segment."""
         wal = _wal_bytes() if self._shares_disk else 0
-        return wal + store.file_bytes + rewrite_bytes(store.file_bytes, store.blob_bytes) + sizes.reserve_bytes
+        rewrite = rewrite_bytes(store.file_bytes, store.blob_bytes, store.uncompressed_blob_bytes)
+        return wal + store.file_bytes + rewrite + sizes.reserve_bytes
 
     def _advised(self, store: StoreSize, sizes: DiskSizes) -> int:
-        meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES) + self._download_bytes
+        meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES)
         return max(meanwhile, self._for_writes(store, sizes)) + sizes.margin_bytes
 
     def _shortage(self) -> str:
@@ -173,10 +189,11 @@ def forecast(config: NodeConfig, snapshot: Path) -> str:
     return ""
 
 
-def estimate(snapshot: Database) -> Bounds:
+def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
     """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
     changes = large_changes = large_bytes = small_bytes = key_bytes = 0
     compression = _Compression()
+    blobs = _BlobSample(min(1.0, _LARGE_SAMPLE_BYTES / snapshot.size))
     for _, stored in snapshot.entries(b"key"):
         try:
             kv = pb.KeyValue.FromString(stored)
@@ -194,14 +211,44 @@ def estimate(snapshot: Database) -> Bounds:
         if len(stored) >= LARGE_BYTES:
             large_changes += 1
             large_bytes += len(stored)
+            if compresses:
+                blobs.add(stored)
         else:
             small_bytes += len(stored)
             compression.add(stored)
     least = max(min(small_bytes, _UNCOMPRESSED_BYTES), int(small_bytes * compression.ratio()))
-    lower = StoreSize(least + changes * _ROW_BYTES_MIN, large_bytes)
+    least_blobs, most_blobs = blobs.bounds(large_bytes) if compresses else (large_bytes, large_bytes)
+    lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
     blob_headers = large_changes * 2 * _ROW_BYTES_MAX
     most = 2 * small_bytes + key_bytes + changes * _ROW_BYTES_MAX + _EMPTY_STORE_BYTES
-    return Bounds(lower, StoreSize(most, large_bytes + blob_headers))
+    return Bounds(lower, StoreSize(most, most_blobs + blob_headers, large_bytes))
+
+
+class _BlobSample:
+    """Compresses a random share of the large values with zlib, each by itself as in a blob file."""
+
+    def __init__(self, share: float) -> None:
+        self._share = share
+        self._random = random.Random(0)  # --check and the start must agree
+        self._sizes: list[int] = []
+        self._savings: list[int] = []
+
+    def add(self, value: bytes) -> None:
+        if self._random.random() < self._share:
+            size = min(len(value), len(zlib.compress(value)))
+            self._sizes.append(size)
+            self._savings.append(max(0, len(value) - _LZ4_TO_ZLIB_MAX * size))
+
+    def bounds(self, total_bytes: int) -> tuple[int, int]:
+        """The least and the most that LZ4 makes of all values, which have `total_bytes`."""
+        least = min(total_bytes, self._least_total(self._sizes))
+        most = max(least, total_bytes - self._least_total(self._savings))
+        return least, most + total_bytes // _LZ4_RUN_BYTES
+
+    def _least_total(self, sampled: list[int]) -> int:
+        """The sum over all values, less three standard errors."""
+        error = math.sqrt((1 - self._share) * sum(size * size for size in sampled))
+        return max(0, int((sum(sampled) - 3 * error) / self._share))
 
 
 class _Compression:

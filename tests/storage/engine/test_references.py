@@ -209,7 +209,7 @@ def test_a_restore_stores_large_values_once(tmp_path):
         restore.restore(Database(lambda at, size: data[at : at + size], len(data)), target)
         target.flush()
     with closing(RocksEngine(tmp_path)) as restored:
-        assert (format_of(Keyspace(restored)), len(stored_references(restored))) == (formats.STORE_DESCRIBED, 50)
+        assert (format_of(Keyspace(restored)), len(stored_references(restored))) == (formats.STORE_COMPRESSED, 50)
         assert list(restored.scan(b"k", b"l")) == list(original.engine.scan(b"k", b"l"))
 
 

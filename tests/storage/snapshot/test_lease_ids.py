@@ -29,7 +29,7 @@ def test_only_the_ids_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
         engine.flush()
     with closing(RocksEngine(tmp_path / "store")) as engine:
         store, old = Store(engine), source.keyspace.leases.granted
-        assert store.keyspace.state.format == formats.STORE_DESCRIBED
+        assert store.keyspace.state.format == formats.STORE_COMPRESSED
         by_ttl = {ttl: id for id, ttl in store.keyspace.leases.granted.items()}
         assert old.keys().isdisjoint(by_ttl.values())
         expected = source.range(b"\0", b"\0").kvs
