@@ -330,6 +330,7 @@ def goes_back_and_forth(operator):
         operator.check_healthy()
 
 
+@pytest.mark.timeout(1200)
 def test_the_upgrade_of_a_cluster_that_0_3_0_has_deployed(tmp_path):
     with booted(3) as machines:
         operator = Operator(machines, tmp_path, released_package(BEFORE_ARCHIVE))
