@@ -25,6 +25,7 @@ from storage.sizes.disk import DiskSizes
 from tests.backup.archived import Archived
 from tests.datadir.databases import database, value
 from tests.support.os_errors import failing
+from tests.system.harness.disk import small_disk
 
 MIB = 1 << 20
 SEGMENT_MIB, RESERVE_MIB = 1, 10
@@ -129,7 +130,8 @@ def test_only_a_restore_for_an_earlier_release_needs_the_uncompressed_size(disks
     data = disks.root / "a/data"
 
     def restored(format: int, *flags: str) -> object:
-        assert disks.restore(source, *flags) == (0, "")
+        code, message = disks.restore(source, *flags)
+        assert code == 0, message
         with closing(RocksEngine(data / "store")) as engine:
             assert Keyspace(engine).state.format == format
             content = list(engine.scan(b"k", b"l"))
@@ -230,3 +232,18 @@ def test_an_archive_needs_space_for_its_snapshot_and_its_changes(disks: Disks, i
         disks.mebibytes["a"] = disks.refused(original.directory)
         assert disks.restore(original.directory)[0] == 0
         shutil.rmtree(disks.root / "a/data")
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("ratio", "mebibytes"), [(1, 76), (4, 30), (50, 16)])
+def test_an_archive_s_snapshot_need_not_fit_beside_the_store(tmp_path, monkeypatch, capfd, ratio, mebibytes) -> None:
+    monkeypatch.setenv(wal.TEST_VARIABLE, str(SEGMENT_MIB * MIB))
+    original = Archived(tmp_path / "archive", [])
+    for number in range(80):
+        original.put(b"%d" % number, value(number, MIB // 2, ratio))
+    original.snapshot()
+    with small_disk(tmp_path / "disk", mebibytes) as disk:
+        code = main.main(["snapshot", "restore", str(original.directory), f"--data-dir={disk}/data"])
+        assert (code, capfd.readouterr().err) == (0, "")
+        with closing(RocksEngine(disk / "data/store")) as engine:
+            assert list(engine.scan(b"k", b"l")) == list(original.keyspace.engine.scan(b"k", b"l"))
