@@ -16,6 +16,7 @@ from cluster.config.node import resolve
 from cluster.datadir import data_dir, files, member_file
 from cluster.datadir.restore import from_snapshot, space
 from cluster.runtime.exits import Exit
+from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Database
 from storage import formats
 from storage.engine.rocks import RocksEngine
@@ -116,8 +117,7 @@ def backup_of(disks: Disks, kind: str, ratio: int) -> Path:
     original = Archived(disks.root / "other/archive", [])
     if kind == "archived changes":
         original.snapshot()
-    for number in range(16):
-        original.put(b"%d" % number, value(number, MIB // 4, ratio))
+    original.write(*(pb.PutRequest(key=b"%d" % number, value=value(number, MIB // 4, ratio)) for number in range(16)))
     original.segments()
     if kind == "archived snapshot":
         original.snapshot()
@@ -237,12 +237,12 @@ def test_an_archive_needs_space_for_its_snapshot_and_its_changes(disks: Disks, i
 @pytest.mark.soak
 @pytest.mark.parametrize(("ratio", "mebibytes"), [(1, 76), (4, 30), (50, 16)])
 def test_an_archive_s_snapshot_need_not_fit_beside_the_store(tmp_path, monkeypatch, capfd, ratio, mebibytes) -> None:
-    monkeypatch.setenv(wal.TEST_VARIABLE, str(SEGMENT_MIB * MIB))
     original = Archived(tmp_path / "archive", [])
-    for number in range(80):
-        original.put(b"%d" % number, value(number, MIB // 2, ratio))
+    original.write(*(pb.PutRequest(key=b"%d" % number, value=value(number, MIB // 2, ratio)) for number in range(80)))
+    assert original.keyspace.state.size > 40 * MIB
     original.snapshot()
-    with small_disk(tmp_path / "disk", mebibytes) as disk:
+    with small_disk(tmp_path / "disk", mebibytes) as disk, monkeypatch.context() as patch:
+        patch.setenv(wal.TEST_VARIABLE, str(SEGMENT_MIB * MIB))
         code = main.main(["snapshot", "restore", str(original.directory), f"--data-dir={disk}/data"])
         assert (code, capfd.readouterr().err) == (0, "")
         with closing(RocksEngine(disk / "data/store")) as engine:

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum.wire import Method
 from storage import row_keys
-from storage.engine import rocks_tables
+from storage.engine import blob_files, rocks_tables
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
 from storage.sizes.memory import SIZES
@@ -92,5 +92,6 @@ def test_the_store_has_the_rows_of_the_model(tmp_path: Path, seed: int) -> None:
         assert hash_kv(restored) == hash_kv(source.keyspace)
         assert exported(restored) == exported(Keyspace(model))
         large = [event for _, event in model.scan(b"r", b"s") if len(event) >= row_keys.LARGE_BYTES]
-        assert store.blob_bytes().total >= sum(map(len, large))
+        saved = sum(map(blob_files.saved_bytes, path.glob("*.blob")))
+        assert store.blob_bytes().total + saved >= sum(map(len, large))
         assert stored_references(store)
