@@ -357,7 +357,8 @@ def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
             raise Refusal(f"{where}: the playbook manages this setting; docs/install/deploy.md lists the variables")
         is_list = isinstance(value, list) and all(isinstance(item, str) for item in value)
         if not is_list and not isinstance(value, str | int):
-            raise Refusal(f"{where}: expected a string, an integer, true or false, or a list of strings")
+            remedy = ": put the value in quotes" if isinstance(value, float) else ""
+            raise Refusal(f"{where}: expected a string, an integer, true or false, or a list of strings{remedy}")
         if isinstance(value, bool) and name in BY_NAME and not BY_NAME[name].boolean:
             raise Refusal(f"{where}: expected {BY_NAME[name].metavar}; YAML reads yes, no, on and off as true or false")
         try:

@@ -59,6 +59,7 @@ def test_values_may_be_strings():
         ({"kvorum_settings": {"initial-cluster-state": "new"}}, "the playbook manages"),
         ({"kvorum_settings": {"log-level": False}}, "YAML reads"),
         ({"kvorum_settings": {"max-txn-ops": 1.5}}, "expected a string, an integer"),
+        ({"kvorum_settings": {"compatible-with": 0.5}}, "put the value in quotes"),
         ({"kvorum_settings": "max-txn-ops=1"}, "must be a mapping"),
         ({"kvorum_rotate": "tls"}, "expected ca, curve"),
         ({"kvorum_retire": "maybe"}, "true or false"),
