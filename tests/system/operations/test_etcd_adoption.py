@@ -7,6 +7,7 @@ import json
 import os
 import random
 import re
+import secrets
 import shlex
 import shutil
 import signal
@@ -155,7 +156,7 @@ def test_membership_changes_that_etcd_has_refused_do_not_prevent_the_import(tmp_
 def test_an_import_names_the_space_with_which_writes_work(tmp_path):
     with running("3.5", tmp_path / "data") as api:
         for number in range(30):
-            api.put(str(number), os.urandom(500_000).hex())  # LZ4 cannot compress it
+            api.put(str(number), secrets.token_urlsafe(750_000))  # LZ4 cannot compress it
     with small_disk(tmp_path / "disk", 400) as disk:
         subprocess.run(["cp", "-a", "--sparse=always", tmp_path / "data", disk], check=True)
         ballast = fill(disk, but=180 << 20)
