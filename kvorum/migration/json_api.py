@@ -14,7 +14,7 @@ import queue
 import socket
 import threading
 from binascii import a2b_base64
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
@@ -78,6 +78,7 @@ class JsonApi:
         if requires_leader:
             self._headers["Grpc-Metadata-hasleader"] = "true"
         self._idle: list[http.client.HTTPConnection] = []
+        self._limits_responses = False
 
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]:
         """`seconds` limits each silence of the server."""
@@ -91,14 +92,15 @@ class JsonApi:
 
     def feed(self, revision: int, seconds: float) -> Feed:
         watch = Watch(ALL, ALL, start_revision=revision)
-        request = pb.WatchRequest.FromString(without_fragments(watch.create(broadcast=False)))
+        create = watch.create(broadcast=False)
+        request = pb.WatchRequest.FromString(create if self._limits_responses else without_fragments(create))
         connection = self._url.http_connection(seconds)
         try:
             connection.request("POST", _PATHS[Method.WATCH], text_of(request).encode(), self._headers)
             sock = connection.sock
             response = connection.getresponse()
             if response.status == 200:
-                return _Feed(watch, sock, response)
+                return _Feed(watch, sock, response, self._feed_failed)
             failure = _refusal(response.status, response.read())
         except BROKEN as error:
             failure = self._url.failure(error)
@@ -108,6 +110,13 @@ class JsonApi:
     def close(self) -> None:
         while self._idle:
             self._idle.pop().close()
+
+    def _feed_failed(self, error: KvorumError) -> KvorumError:
+        """Returns the error to report. An early etcd 3.4 limits JSON responses to 4 MiB, and so needs fragments."""
+        if self._limits_responses or not isinstance(error, errors.RequestTooLarge):
+            return error
+        self._limits_responses = True
+        return errors.Unavailable(error.text)
 
     def _call(self, method: Method, seconds: float, request: Message) -> Any:
         """Send one request. Returns the response, or the Refused error instead of raising it."""
@@ -189,7 +198,14 @@ class _Feed:
 
     silent_seconds = SILENT_SECONDS
 
-    def __init__(self, watch: Watch, sock: socket.socket, response: http.client.HTTPResponse) -> None:
+    def __init__(
+        self,
+        watch: Watch,
+        sock: socket.socket,
+        response: http.client.HTTPResponse,
+        on_error: Callable[[KvorumError], KvorumError],
+    ) -> None:
+        self._on_error = on_error
         self._watch, self._socket, self._response = watch, sock, response
         sock.settimeout(None)
         self._has_received = False  # a piece of an unfinished line, since get() last reported one
@@ -206,7 +222,7 @@ class _Feed:
             self._has_received = False
             return WatchResponse(pb.ResponseHeader(), ())
         if isinstance(found, KvorumError):
-            raise found
+            raise self._on_error(found)
         return found
 
     def close(self) -> None:

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest.mock import Mock
 
 import pytest
 
@@ -17,6 +18,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import Tls
 from kvorum.migration import etcd as module
 from kvorum.migration.etcd import Etcd
+from kvorum.migration.grpc_api import GrpcApi
 from kvorum.migration.json_api import JsonApi
 from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
@@ -100,6 +102,30 @@ def test_an_empty_or_foreign_response_is_an_error(body: bytes) -> None:
         ):
             with pytest.raises((errors.Unavailable, errors.Ambiguous)):
                 api.calls(method, [request], HANG_SECONDS)
+
+
+def test_a_feed_asks_for_fragments_once_the_gateway_has_refused_a_large_response() -> None:
+    def respond(body: bytes) -> bytes:
+        if json.loads(body)["create_request"].get("fragment"):
+            return b'{"result":{"header":{"revision":"7"},"events":[{"kv":{"key":"aw==","mod_revision":"7"}}]}}'
+        return b'{"error":{"grpc_code":8,"message":"grpc: received message larger than max (4778467 vs. 4194304)"}}'
+
+    with serving(respond) as api:
+        with closing(api.feed(7, HANG_SECONDS)) as feed, pytest.raises(errors.Unavailable, match="larger than max"):
+            feed.get(HANG_SECONDS)
+        with closing(api.feed(7, HANG_SECONDS)) as feed:
+            response = feed.get(HANG_SECONDS)
+    assert response is not None
+    assert [event.key for event in response.events] == [b"k"]
+
+
+def test_users_that_keep_changing_count_as_an_outage(address: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    url = Url(address, LoadedTls(Tls()))
+    monkeypatch.setattr("kvorum.migration.grpc_api.call_all", Mock(return_value=[errors.AuthOldRevision()]))
+    monkeypatch.setattr(JsonApi, "_exchange", Mock(side_effect=errors.AuthOldRevision))
+    for api in (GrpcApi([url], None, HANG_SECONDS), JsonApi(url, None, requires_leader=False)):
+        with closing(api), pytest.raises(errors.Unavailable, match=errors.AuthOldRevision.text):
+            api.calls(Method.RANGE, [READ], 0.01)
 
 
 def test_a_real_etcd_responds_to_every_renewal(store: Etcd) -> None:
