@@ -15,7 +15,7 @@ The package has five layers. Imports go only down, and the server uses only the 
     tools                 ctl/ (kvorumctl), console/, migration/, backup_agent/, examples/
     clients and recipes   sync/ and aio/, above keyfiles/, undo/ and recipes/, which see a client through
                           core/interfaces.py
-    client core           core/ (logic without I/O), txn, results, transport, _grpc/
+    client core           core/ (logic without I/O), txn, results, _connections/
     shared libraries      backup/ (archives), overview/ (cluster health), _shared/ (small helpers)
     protocol              etcd_pb2, errors, wire, json_codec, keys
 

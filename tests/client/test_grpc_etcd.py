@@ -190,6 +190,14 @@ def test_an_error_that_can_follow_the_write_is_ambiguous_and_keeps_its_class(etc
     assert len(etcd.requests) == 1
 
 
+def test_a_promotion_without_a_leader_is_ambiguous(etcd, client):
+    etcd.script = lambda request: fail(request, errors.NoLeader)
+    with pytest.raises(errors.NoLeader) as raised:
+        client.promote_member(2)
+    assert isinstance(raised.value, errors.Ambiguous)
+    assert len(etcd.requests) == 1
+
+
 def test_the_quota_of_kvorum_is_not_ambiguous(etcd, client):
     etcd.on_hello = etcd.hello
     etcd.script = lambda request: fail(request, errors.NoSpace)
