@@ -1,7 +1,7 @@
 """Moves batches between a channel of kvorum.core and its sockets: ZeroMQ's (kvorum._connections.sockets) or gRPC's.
 
-    Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
-    between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
+Transport.pump:  tick the channel, open and close its sockets, send its batches, pass on received ones
+between pumps:   poll the file descriptors; pump again when one is readable or the channel's `wake_at` has come
 """
 
 from __future__ import annotations
