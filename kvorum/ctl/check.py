@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Iterator, Sequence
 
@@ -41,8 +42,10 @@ def health(settings: Settings, archive: str | None) -> None:
     damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
     daily snapshots, clock skew, settings that differ, learners that were not promoted, and an even number of voting
     members. Name every node in --endpoints to detect nodes that form separate clusters. With --archive, it also detects
-    a continuous backup that has stopped. It also says to which release the cluster can go back. Exits with 0 only if it
-    finds no problem.
+    a continuous backup that has stopped. Exits with 0 only if it finds no problem.
+
+    It also says to which release the cluster can go back: on a terminal, in JSON, and whenever a member has
+    compatible-with.
     """
     settings.printer().refuse("fields", "protobuf", "table")
     with Connections(settings, settings.command_timeout) as connections:
@@ -58,12 +61,15 @@ def health(settings: Settings, archive: str | None) -> None:
     found = problems(survey)
     if archive is not None:
         found += _backup_problems(archive, survey.cluster_id)
+    release, _ = way_back.oldest_release(survey)
     if settings.write_out == "json":
-        print(go_format.dumps({"health": not found, "problems": [one._asdict() for one in found]}))
+        listed = [one._asdict() for one in found]
+        print(go_format.dumps({"health": not found, "problems": listed, "can_go_back_to": release}))
     else:
         print("\n".join(_described(survey, found)))
-        if sentence := way_back.describe(survey):
-            print(sentence)
+        # Scripts of earlier releases compare the text, and their clusters do not have the setting.
+        if release and (sys.stdout.isatty() or way_back.is_requested(survey)):
+            print(way_back.describe(survey))
     if found:
         raise click.exceptions.Exit(Exit.ERROR)
 

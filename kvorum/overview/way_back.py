@@ -15,21 +15,32 @@ Release = tuple[int, ...]
 """The first two numbers of a version; empty if it is not reported."""
 
 
-def describe(survey: Survey) -> str:
-    """A sentence, or "" if it is unknown. Members before 0.7.0 do not report their format."""
+def oldest_release(survey: Survey) -> tuple[str, list[str]]:
+    """With the members on which that depends. "" if it is unknown: members before 0.7.0 do not report their format."""
     readers = [_reported(one, "kvorum_oldest_reader", "now") for one in survey.members]
     if not any(readers) or survey.conflicts:
-        return ""
+        return "", []
     eventually = max(_reported(one, "kvorum_oldest_reader", "eventually") for one in survey.members)
     holders = [one for one in survey.members if max(readers) <= _held_at(one) < eventually]
+    release = min(map(_held_at, holders), default=eventually)
+    return _text(release), [one.name for one in holders if _held_at(one) == release]
+
+
+def describe(survey: Survey) -> str:
+    """A sentence, or "" if the release is unknown."""
+    release, holders = oldest_release(survey)
+    if not release:
+        return ""
     if not holders:
-        return f"The cluster can go back to kvorum {_text(eventually)}."
-    release = min(map(_held_at, holders))
-    names = ", ".join(one.name for one in holders if _held_at(one) == release)
+        return f"The cluster can go back to kvorum {release}."
     return (
-        f"The cluster can go back to kvorum {_text(release)}, as long as a member runs that release or has it as "
-        f"compatible-with (now: {names})."
+        f"The cluster can go back to kvorum {release}, as long as a member runs that release or has it as "
+        f"compatible-with (now: {', '.join(holders)})."
     )
+
+
+def is_requested(survey: Survey) -> bool:
+    return any(_reported(one, "kvorum_compatible_with", "release") for one in survey.members)
 
 
 def missed_release(one: Seen) -> str:

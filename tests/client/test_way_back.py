@@ -4,8 +4,9 @@ import pytest
 
 from cluster.apply.store_format import facts
 from kvorum.overview.diagnosis import problems
-from kvorum.overview.survey import Survey
+from kvorum.overview.survey import Survey, Surveyor
 from kvorum.overview.way_back import describe
+from tests.support.ctl import Stream, ctl
 from tests.support.surveys import seen
 
 
@@ -43,6 +44,16 @@ def test_one_member_holds_the_format(holder):
 )
 def test_a_format_that_is_gone_or_not_held_is_not_promised(members):
     assert describe(survey(*members)) == "The cluster can go back to kvorum 0.6."
+
+
+@pytest.mark.parametrize("setting", ["", "0.6"])
+@pytest.mark.parametrize("is_terminal", [False, True])
+def test_the_text_for_scripts_changes_only_with_the_setting(node, monkeypatch, is_terminal, setting):
+    monkeypatch.setattr(Surveyor, "survey", lambda _: survey(new(7, setting)))
+    monkeypatch.setattr(Stream, "isatty", lambda _: is_terminal)
+    command = f"--endpoints={node.address}", "check", "health"
+    assert (b"can go back to kvorum 0.6" in ctl(*command)[1]) == bool(is_terminal or setting)
+    assert b'"can_go_back_to":"0.6"' in ctl(*command, "-w", "json")[1]
 
 
 def test_earlier_releases_do_not_tell():

@@ -95,7 +95,6 @@ def test_the_cluster_lists_its_members_and_how_they_are(cluster: Cluster) -> Non
     assert health.code == 0
     assert len(re.findall(r"(?m) is healthy: successfully committed proposal: took = [\d.]+(ms|s)$", health.out)) == 3
     well = f"All is well: all 3 members answer, and node{cluster.leader() + 1} leads.\n"
-    well += "The cluster can go back to kvorum 0.6.\n"
     eventually(lambda: kvorumctl(cluster.endpoint(1), "check", "health") == (0, well, ""), what="all is well")
     status, page = cluster.http(2, "/")
     assert status == 200

@@ -108,8 +108,8 @@ def test_compatible_with_keeps_the_way_back_open_until_the_last_member_loses_it(
         cluster.start(node, settings=settings)
         cluster.request(node, Method.PUT, pb.PutRequest(key=b"%d" % node, value=bytes(VALUE_BYTES)))
 
-    def expect_health(text):
-        eventually(lambda: text in kvorumctl(cluster.endpoint(0), "check", "health").out, what=text)
+    def expect_health(text, *flags):
+        eventually(lambda: text in kvorumctl(cluster.endpoint(0), "check", "health", *flags).out, what=text)
 
     with cluster:
         restart(0, ROOT, held)
@@ -135,7 +135,7 @@ def test_compatible_with_keeps_the_way_back_open_until_the_last_member_loses_it(
         assert "format 6 to 7" not in cluster.log(2)
         restart(0, ROOT)
         eventually(lambda: all("changed from format 6 to 7" in cluster.log(node) for node in range(3)))
-        expect_health("can go back to kvorum 0.6.")
+        expect_health('"can_go_back_to":"0.6"', "-w", "json")
 
         check = cluster.command(1, [*local.arguments(cluster.places, cluster.places[1], held), "--check"])
         eventually(lambda: "comes too late" in subprocess.run(check, capture_output=True, text=True).stderr)
