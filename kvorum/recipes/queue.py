@@ -35,7 +35,7 @@ from kvorum.core import api
 from kvorum.core.ending import ClientClosed, Ending
 from kvorum.core.interfaces import Keeper, KeptLease
 from kvorum.core.lease import Cleanup, LeaseHandle
-from kvorum.errors import Compacted, KvorumError, LeaseNotFound
+from kvorum.errors import Compacted, KvorumError, LeaseNotFound, NoSpace
 from kvorum.recipes.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.recipes.writes import Write
 from kvorum.txn import Key, to_bytes
@@ -148,7 +148,12 @@ class QueueEntry:
         self._join = None
         self._joins_seen = 0
         self._join = join = self._put_if(txn.create(self.key) == 0, value)
-        created, responses = yield from join.resolve()
+        try:
+            created, responses = yield from join.resolve()
+        except NoSpace:
+            if join.doubt:
+                yield from self._look_up_join()
+            raise
         if created:
             self.revision = responses.revision
         elif join.doubt and (found := responses[0][0][1]).lease_id == self.lease.id:
@@ -160,6 +165,14 @@ class QueueEntry:
             self._keeper.finish(self._delete_when_created())
         elif not self.revision:
             self._unclaim()
+
+    def _look_up_join(self) -> Steps[None]:
+        """Record the outcome of a join that etcd may have applied before its error, but cannot apply later."""
+        with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
+            _, found = yield api.get(self.key)
+            if found is not None and found.lease_id == self.lease.id:
+                self.revision = found.create_revision
+            self._joins_seen += 1
 
     def update(self, value: Key) -> Steps[bool]:
         """Change the entry's value. False if the entry is gone."""

@@ -264,3 +264,21 @@ def test_the_timeout_starts_again_unless_it_has_passed(network, make, monkeypatc
     with contextlib.nullcontext() if share < 1 else pytest.raises(errors.ConnectionLost):
         assert done(hold.release())
     assert len(network.delayed) == (2 if share < 1 else 1)
+
+
+@pytest.mark.parametrize("is_applied", [False, True])
+def test_a_join_beyond_etcds_quota_leaves_no_key_and_no_cleanup(network, make, monkeypatch, is_applied):
+    def call(request):
+        if request.idempotent or not refusals:
+            return network.apply(request)
+        if is_applied:
+            network.apply(request)
+        raise refusals.pop()
+
+    lease = network.lease(60)
+    refusals = [errors.also_ambiguous(errors.NoSpace, errors.NoSpace.text, errors.NoSpace.code)]
+    monkeypatch.setattr(network, "call", call)
+    with pytest.raises(errors.NoSpace):
+        done(make("Lock", lease=lease).take(0))
+    assert network.values() == []
+    assert network.cleanups == []
