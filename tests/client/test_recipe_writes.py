@@ -282,3 +282,17 @@ def test_a_join_beyond_etcds_quota_leaves_no_key_and_no_cleanup(network, make, m
         done(make("Lock", lease=lease).take(0))
     assert network.values() == []
     assert network.cleanups == []
+
+
+def test_a_cancelled_release_does_not_start_the_timeout_again(network):
+    async def release():
+        task = asyncio.current_task()
+        network.meanwhile = task.cancel
+        client = SimpleNamespace(timeout=network.timeout, call=coroutine(network.call))
+        await aio.Barrier(client, "r").release()
+
+    assert recipes.Barrier(network, "r").hold()
+    network.fates = [LATE, LATE]
+    with pytest.raises(asyncio.CancelledError):
+        done(release())
+    assert len(network.delayed) == 1

@@ -5,7 +5,7 @@ can undo the write. A recipe with an `undo`, which works in the background, wait
 The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
 During a write, it is raised in place of the next step. That next step must therefore not be a cleanup step: a recipe
 yields None before it starts to clean up. All later steps are shielded, so a second cancellation does not interrupt the
-cleanup.
+cleanup. The exception is a Pause, which raises the cancellation again, so that a cancelled task repeats no write.
 
 Private (docs/reference/python.md).
 """
@@ -70,7 +70,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
             if cancelled is not None:
                 raise cancelled from error
             raise
-        if cancelled is not None and not shielded:
+        if cancelled is not None and (not shielded or isinstance(step, Pause)):
             shielded = True
             resume, what = steps.throw, cancelled
             continue
