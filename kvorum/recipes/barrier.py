@@ -7,19 +7,17 @@ DoubleBarrier   enter() waits until `count` processes have entered, leave() unti
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable
 from functools import partial
-from time import monotonic
 
 from kvorum import txn
 from kvorum.core import api
-from kvorum.core.ending import ClientClosed, Ending
+from kvorum.core.ending import Ending
 from kvorum.core.interfaces import Keeper, KeptLease, SyncClient
-from kvorum.errors import Ambiguous, Compacted, KvorumError, LeaseNotFound, PermissionDenied
+from kvorum.errors import Compacted, LeaseNotFound, PermissionDenied
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
-from kvorum.recipes.steps import Deadline, Steps, run, within
-from kvorum.recipes.writes import Write, resolving_until
+from kvorum.recipes.steps import Steps, run, within
+from kvorum.recipes.writes import Write
 from kvorum.txn import AnyLease, Key, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
@@ -31,18 +29,9 @@ class BaseBarrier:
     def __init__(self, name: Key) -> None:
         self._key = to_bytes(name)
 
-    def _hold(self, lease: AnyLease | None) -> Steps[bool]:
-        """The write is sent once (kvorum.recipes.writes). Its random value shows who has closed the barrier."""
-        mark = os.urandom(8).hex().encode()
-        began = monotonic()
-        try:
-            return bool((yield api.put_if_not_exists(self._key, mark, lease)))
-        except Ambiguous as doubt:
-            yield Deadline((yield from resolving_until(doubt, began)))
-            with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
-                if (yield api.get(self._key))[0] == mark:
-                    return True
-            raise
+    def _hold(self, lease: AnyLease | None) -> api.Request[bool]:
+        """The write is sent once (kvorum.recipes.writes)."""
+        return api.put_if_not_exists(self._key, b"", lease)
 
     def _release(self) -> Steps[None]:
         try:
@@ -73,7 +62,7 @@ class Barrier(BaseBarrier):
 
     def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
-        return run(self._client, self._hold(lease))
+        return self._client.call(self._hold(lease))
 
     def release(self) -> None:
         """Open the barrier: all waiting processes continue."""

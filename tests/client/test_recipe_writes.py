@@ -204,8 +204,9 @@ def test_a_repeated_leave_does_not_wait_for_the_next_round(network, make):
 @pytest.mark.parametrize("fate", [UNANSWERED, LATE])
 def test_the_release_of_a_barrier_spares_the_next_hold(network, make, fate):
     barrier = make("Barrier")
-    network.fates = [UNANSWERED, fate]
+    network.fates = [OK, fate]
     assert done(barrier.hold())
+    assert network.values() == [b""]
     done(barrier.release())
     assert done(barrier.hold())
     network.deliver()

@@ -29,7 +29,7 @@ from kvorum.core.ending import ClientClosed
 from kvorum.core.interfaces import AsyncClient, KeptLease
 from kvorum.errors import Compacted, KvorumError
 from kvorum.recipes.aio.lock import Hold, Lock
-from kvorum.recipes.aio.steps import run, run_cancellable
+from kvorum.recipes.aio.steps import run
 from kvorum.recipes.aio.view import View
 from kvorum.recipes.barrier import BaseBarrier, BaseDoubleBarrier
 from kvorum.recipes.counter import BaseCounter
@@ -156,7 +156,7 @@ class Barrier(BaseBarrier):
 
     async def hold(self, lease: KeptLease | int | None = None) -> bool:
         """Close the barrier, until release() or until the `lease` ends. False if it was closed already."""
-        return await run_cancellable(self._client, self._hold(lease))
+        return await self._client.call(self._hold(lease))
 
     async def release(self) -> None:
         """Open the barrier: all waiting processes continue."""

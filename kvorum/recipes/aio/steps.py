@@ -1,6 +1,6 @@
 """Runs a recipe with the asyncio client, and rolls it back when its task is cancelled.
 
-In run(), no cancellation interrupts a write: the task waits for the response, up to the client's timeout, so the recipe
+A cancellation never interrupts a write: the task waits for the response, up to the client's timeout, so that the recipe
 can undo the write. A recipe with an `undo`, which works in the background, waits only CANCEL_SECONDS for each step.
 The cancellation is raised in the recipe once. During a read or a wait, it is raised immediately.
 During a write, it is raised in place of the next step. That next step must therefore not be a cleanup step: a recipe
@@ -46,11 +46,6 @@ async def run(
         if undo is not None:
             undo()
         raise
-
-
-async def run_cancellable(client: AsyncClient, steps: Steps[T]) -> T:
-    """Run a recipe that has nothing to roll back. A cancellation also interrupts a write, as in a plain call."""
-    return await _run(client, steps, shielded=False, patience=0.0)
 
 
 async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
