@@ -46,6 +46,7 @@ find_python() {
 choose_python() {
     if [ -n "${KVORUM_PYTHON:-}" ]; then
         python=$KVORUM_PYTHON
+        case $python in "~/"*) python=$HOME${python#?} ;; esac # zsh does not expand it in an argument of make
         if "$1" "$python"; then return 0; fi
         problem="$2, but KVORUM_PYTHON=$python is $(describe "$python")."
         ! find_python "$1" || fail "$problem

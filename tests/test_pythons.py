@@ -94,6 +94,12 @@ def test_a_wrong_choice_is_refused_even_after_an_installation(machine: Machine) 
         assert error.endswith(f"with KVORUM_PYTHON={supported}\n")
 
 
+def test_a_choice_may_begin_with_a_tilde(machine: Machine) -> None:
+    chosen = machine.install(NEWEST, "other")
+    machine.develop(KVORUM_PYTHON="~/other")
+    assert machine.python_of() == chosen
+
+
 def test_an_installation_keeps_its_python_and_refuses_another(machine: Machine) -> None:
     of_system = machine.install(OLDEST)
     chosen = machine.install(NEWEST, "my python")
