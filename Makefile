@@ -166,7 +166,6 @@ lock:
 	@ops/lock.sh $(UPGRADE)
 
 proto:
-	@ops/develop.sh test
 	@ops/proto.sh
 
 docs:
