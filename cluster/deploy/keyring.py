@@ -41,6 +41,14 @@ class Record:
 
 
 @dataclass(frozen=True)
+class Footprint:
+    """The most that a backup's copies and its restored store take on a host, with and without compression."""
+
+    compressed_bytes: int
+    uncompressed_bytes: int
+
+
+@dataclass(frozen=True)
 class Source:
     """A backup that has been read: a snapshot with its `checksum`, or the exact `point` of an archive. `revision` is
     that of the state to restore, and `highest` the highest one in the backup. Only an archive records its `cluster`.
@@ -58,6 +66,8 @@ class Source:
     keys: int | None = None
     etcd_members: dict[str, str] = field(default_factory=dict)
     is_final: bool = False
+    footprint: Footprint | None = field(default=None, compare=False)
+    """Known only to the run that has read the backup. It is not recorded: release 0.6.0 refuses unknown fields."""
 
     @property
     def identity(self) -> str:
@@ -156,7 +166,10 @@ class Keyring:
         return {RECORD: json.dumps(dataclasses.asdict(record), indent=2) + "\n"}
 
     def with_recovery(self, recovery: Recovery, name: str = RECOVERY) -> dict[str, str]:
-        return {name: json.dumps(dataclasses.asdict(recovery), indent=2) + "\n"}
+        recorded = dataclasses.asdict(recovery)
+        if recovery.source:
+            del recorded["source"]["footprint"]
+        return {name: json.dumps(recorded, indent=2) + "\n"}
 
     @property
     def has_unfinished_restore(self) -> bool:

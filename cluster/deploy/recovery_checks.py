@@ -9,11 +9,12 @@ from cluster.deploy.facts import PREPARED
 from cluster.deploy.inventory import CLIENTS_CA
 from cluster.deploy.keyring import PREPARATION, Source
 from cluster.deploy.phases import Phase
-from cluster.deploy.site import Site
+from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Refusal, Unconfirmed
+from storage.sizes.disk import REWRITE_BYTES_MAX
 
 ROOM = 3
-"""While it runs, a restore needs this multiple of the backup's size."""
+"""While it runs, a restore needs this multiple of the backup's size, unless its footprint shows that less will do."""
 
 
 def check_round(site: Site, phase: Phase) -> None:
@@ -81,9 +82,8 @@ def check_request(site: Site, buckets: list[str]) -> None:
     if site.inventory.survivor:
         survivor.check_request(site)
         return
-    assert site.run.source
-    needed = checks.FREE_BYTES_MIN + ROOM * site.run.source.size
     for one in site.machines:
+        needed = _needed_bytes(site, one)
         free = one.facts.system.free_bytes
         if free < needed and PREPARED not in one.facts.files:  # a new preparation replaces the last one
             raise Refusal(
@@ -95,6 +95,18 @@ def check_request(site: Site, buckets: list[str]) -> None:
             f"{', '.join(others)} of this cluster still run, and would serve the old data beside the restored one. "
             "Stop them, or add their hosts to the inventory. For a drill, use PREPARE=yes (docs/repair/recovery.md)"
         )
+
+
+def _needed_bytes(site: Site, machine: Machine) -> int:
+    source = site.run.source
+    assert source
+    room = ROOM * source.size
+    if source.footprint and site.inventory.restore:  # a move restores a later state than the one that was measured
+        compresses = upgrades.restores_compressed(site.inventory.package, machine.settings.get("compatible-with"))
+        taken = source.footprint.compressed_bytes if compresses else source.footprint.uncompressed_bytes
+        # The serving member raises NOSPACE if it lacks the space to rewrite its store.
+        room = min(room, taken + REWRITE_BYTES_MAX)
+    return checks.FREE_BYTES_MIN + room
 
 
 def _majority_elsewhere(site: Site) -> list[str]:

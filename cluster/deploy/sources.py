@@ -13,9 +13,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from cluster.datadir.restore import store_size
 from cluster.deploy.inventory import Backup
-from cluster.deploy.keyring import Source
+from cluster.deploy.keyring import Footprint, Source
 from cluster.deploy.steps import Refusal
+from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.cli import times
 from kvorum.backup import choice, encryption, past, point, snapshot_file
@@ -90,6 +92,9 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
             newest = [leaf[-1][0] for leaf in database.leaves(b"key") if leaf][-1:]
             meta = dict(database.entries(b"meta"))
             keys = past.keys_in(database) if counts_keys else None
+            meter = _Meter()
+            if counts_keys:
+                meter.add(database)
             etcd_members = _etcd_members(database)
         except (Damaged, ValueError) as damage:
             raise Refusal(f"{backup} is not an intact snapshot of kvorum or etcd: {damage}") from damage
@@ -105,7 +110,27 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
         )
     time = "" if backup.host else f"the file is from {point.show_time(os.path.getmtime(path))}"
     found = Source(path, database.size, revision, revision, time=time, checksum=checksum, has_checksum=has_checksum)
-    return replace(found, keys=keys, etcd_members=etcd_members)
+    return replace(found, keys=keys, etcd_members=etcd_members, footprint=meter.footprint() if counts_keys else None)
+
+
+class _Meter:
+    """Adds up a Footprint."""
+
+    def __init__(self, copied_bytes: int = 0) -> None:
+        self._compressed = self._uncompressed = copied_bytes
+
+    def add(self, piece: Database | pb.Change) -> None:
+        if isinstance(piece, Database):
+            upper = store_size.estimate(piece).upper
+            self._compressed += piece.size + upper.file_bytes
+            self._uncompressed += piece.size + store_size.most_without_compression(upper)
+        else:
+            most = store_size.most_for_change(piece)
+            self._compressed += most
+            self._uncompressed += most
+
+    def footprint(self) -> Footprint:
+        return Footprint(self._compressed, self._uncompressed)
 
 
 def _etcd_members(database: Database) -> dict[str, str]:
@@ -154,14 +179,26 @@ def _target(backup: Backup, now: float | None) -> Target:
 
 def _of_point(reading: Reading, path: str) -> Source:
     """Reads every piece, which checks it."""
-    keys = past.keys_at(reading)
+    meter = _Meter(2 * _directory_bytes(path))  # on a host, packed and unpacked
+    keys = past.keys_at(reading, meter.add)
     size = reading.chain.snapshot.size + reading.chain.change_bytes
     cluster = f"{reading.chain.snapshot.cluster_id:x}"
     highest = max(reading.catalogue.highest_revision, reading.point.revision)
     exact = str(reading.point._replace(bump_base=highest))
-    return Source(
+    found = Source(
         path, size, reading.point.revision, highest, exact, point.show_time(reading.time), cluster=cluster, keys=keys
     )
+    return replace(found, footprint=meter.footprint())
+
+
+def _directory_bytes(path: str) -> int:
+    """0 for a bucket."""
+    total = 0
+    for directory, _, names in os.walk(path, followlinks=True):
+        for name in names:
+            with contextlib.suppress(FileNotFoundError):  # an agent has renamed or pruned it
+                total += os.path.getsize(os.path.join(directory, name))
+    return total
 
 
 def own_settings() -> dict[str, str]:

@@ -30,6 +30,12 @@ def restores_the_id(package: Package) -> bool:
     return bool(package.formats)
 
 
+def restores_compressed(package: Package, compatible_with: object) -> bool:
+    """Whether its restore compresses large values, with that value of the setting."""
+    is_held_back = bool(compatible_with) and numbers(str(compatible_with)) < [0, 6]
+    return numbers(package.version) >= [0, 7] and not is_held_back
+
+
 def fences_holders(package: Package) -> bool:
     """Whether it can give leases new IDs, and raise the revision of a survivor."""
     return numbers(package.version) >= [0, 5]

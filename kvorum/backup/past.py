@@ -203,12 +203,14 @@ def keys_in(snapshot: Database) -> int:
         return state.count
 
 
-def keys_at(reading: point.Reading) -> int:
-    """Read all pieces up to the point, and return the number of its keys."""
+def keys_at(reading: point.Reading, observe: Callable[[Database | pb.Change], None] = lambda _: None) -> int:
+    """Read all pieces up to the point, and return the number of its keys. `observe` gets the snapshot and changes."""
     with _empty(b"", None, has_values=False) as state:
         with reading.snapshot() as snapshot:
+            observe(snapshot)
             state._load(snapshot, None, _ignore)
         for change in reading.changes():
+            observe(change)
             state._apply(change)
         return state.count
 

@@ -14,7 +14,7 @@ import pytest
 from cluster.cli import main
 from cluster.config.node import resolve
 from cluster.datadir import data_dir, files, member_file
-from cluster.datadir.restore import from_snapshot, space
+from cluster.datadir.restore import from_snapshot, space, store_size
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Database
@@ -94,18 +94,18 @@ def test_the_store_is_within_the_estimate(tmp_path: Path, shape: dict[str, int])
     snapshot = Database.from_bytes(database(**shape))
     from_snapshot.fill(tmp_path, snapshot, from_snapshot.Options())
     built = sum(path.stat().st_size for path in tmp_path.iterdir() if path.suffix in (".sst", ".blob"))
-    lower, upper = space.estimate(snapshot)
+    lower, upper = store_size.estimate(snapshot)
     assert lower.file_bytes <= built <= upper.file_bytes < 3 * built
 
 
 @pytest.mark.parametrize("ratio", [1, 3, 20, 1000])
 @pytest.mark.parametrize("sample_bytes", [MIB // 2, 32 * MIB])
 def test_the_estimate_follows_the_compression(tmp_path: Path, monkeypatch, ratio: int, sample_bytes: int) -> None:
-    monkeypatch.setattr(space, "_LARGE_SAMPLE_BYTES", sample_bytes)
+    monkeypatch.setattr(store_size, "_LARGE_SAMPLE_BYTES", sample_bytes)
     snapshot = Database.from_bytes(database(200, value_bytes=10_000, ratio=ratio))
     from_snapshot.fill(tmp_path, snapshot, from_snapshot.Options())
     built = sum(path.stat().st_size for path in tmp_path.glob("*.blob"))
-    lower, upper = space.estimate(snapshot)
+    lower, upper = store_size.estimate(snapshot)
     assert built / 10 < lower.blob_bytes <= built <= upper.blob_bytes
     assert built < 200 * (10_000 / ratio + 300)
 

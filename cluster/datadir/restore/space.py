@@ -14,29 +14,22 @@ The files of an interrupted restore count as free, because the next one deletes 
 from __future__ import annotations
 
 import errno
-import math
 import os
-import random
-import zlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import NamedTuple
-
-from google.protobuf.message import DecodeError
 
 from cluster.config import compatibility
 from cluster.config.node import NodeConfig
 from cluster.datadir.etcd import etcd_files
+from cluster.datadir.restore.store_size import Bounds, StoreSize, estimate
 from cluster.runtime import log
-from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Damaged, Database
 from kvorum._shared.filesystem import exists, free_bytes, is_file
 from kvorum.backup import snapshot_file
 from storage import formats
 from storage.log.wal import node_segment_bytes
 from storage.migrations.detection import segments
-from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
 from storage.sizes.disk import COMPACTION_BYTES, DiskSizes, rewrite_bytes
 from storage.sizes.measuring import disk_sizes
 
@@ -45,36 +38,10 @@ _GROWTH_MAX = 6
 """A store is at most this many times as large as its snapshot: a long key is in up to five rows."""
 _GROWTH_USUAL = 3
 """The same for keys of ordinary length. A small value is in two rows."""
-_ROW_BYTES_MIN, _ROW_BYTES_MAX = 12, 40
-"""What a row takes in a table beyond its key and value, with its share of the index and the filter."""
-_EMPTY_STORE_BYTES = 64 << 10
-_UNCOMPRESSED_BYTES = 128 << 20
-"""RocksDB compresses no table of a smaller store (storage/engine/rocks_options.py)."""
-_SAMPLE_BYTES, _SAMPLE_PERIOD_BYTES = 32 << 10, 1 << 20
-_LARGE_SAMPLE_BYTES = 32 << 20
-_LZ4_TO_ZLIB_MAX = 4
-"""LZ4's output is up to this many times as large as zlib's, because it has no entropy coding."""
-_LZ4_RUN_BYTES = 255
-"""LZ4 needs a byte of length for this many bytes of input, whether they repeat or not."""
 
 
 class Shortage(Exception):
     """A disk is too small or too full. The text has the amount."""
-
-
-class StoreSize(NamedTuple):
-    table_bytes: int
-    blob_bytes: int
-    uncompressed_blob_bytes: int = 0
-
-    @property
-    def file_bytes(self) -> int:
-        return self.table_bytes + self.blob_bytes
-
-
-class Bounds(NamedTuple):
-    lower: StoreSize
-    upper: StoreSize
 
 
 class Space:
@@ -187,87 +154,6 @@ def forecast(config: NodeConfig, snapshot: Path) -> str:
     except (Damaged, OSError):
         return ""
     return ""
-
-
-def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
-    """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
-    changes = large_changes = large_bytes = small_bytes = key_bytes = 0
-    compression = _Compression()
-    blobs = _BlobSample(min(1.0, _LARGE_SAMPLE_BYTES / snapshot.size))
-    for _, stored in snapshot.entries(b"key"):
-        try:
-            kv = pb.KeyValue.FromString(stored)
-        except DecodeError as error:
-            raise Damaged(f"it contains invalid data: {error}") from error
-        changes += 1
-        key_rows = 2  # its history, and its latest value
-        if kv.version != 1:  # the next compaction visits it
-            key_rows += 1
-        if kv.lease:
-            key_rows += 1
-        size = len(kv.key)
-        index_bytes = size * min(size, BLOCK_BYTES) // BLOCK_BYTES  # the index has a key for each block
-        key_bytes += key_rows * (size + index_bytes + _ROW_BYTES_MAX)
-        if len(stored) >= LARGE_BYTES:
-            large_changes += 1
-            large_bytes += len(stored)
-            if compresses:
-                blobs.add(stored)
-        else:
-            small_bytes += len(stored)
-            compression.add(stored)
-    least = max(min(small_bytes, _UNCOMPRESSED_BYTES), int(small_bytes * compression.ratio()))
-    least_blobs, most_blobs = blobs.bounds(large_bytes) if compresses else (large_bytes, large_bytes)
-    lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
-    blob_headers = large_changes * 2 * _ROW_BYTES_MAX
-    most = 2 * small_bytes + key_bytes + changes * _ROW_BYTES_MAX + _EMPTY_STORE_BYTES
-    return Bounds(lower, StoreSize(most, most_blobs + blob_headers, large_bytes))
-
-
-class _BlobSample:
-    """Compresses a random share of the large values with zlib, each by itself as in a blob file."""
-
-    def __init__(self, share: float) -> None:
-        self._share = share
-        self._random = random.Random(0)  # --check and the start must agree
-        self._sizes: list[int] = []
-        self._savings: list[int] = []
-
-    def add(self, value: bytes) -> None:
-        if self._random.random() < self._share:
-            size = min(len(value), len(zlib.compress(value)))
-            self._sizes.append(size)
-            self._savings.append(max(0, len(value) - _LZ4_TO_ZLIB_MAX * size))
-
-    def bounds(self, total_bytes: int) -> tuple[int, int]:
-        """The least and the most that LZ4 makes of all values, which have `total_bytes`."""
-        least = min(total_bytes, self._least_total(self._sizes))
-        most = max(least, total_bytes - self._least_total(self._savings))
-        return least, most + total_bytes // _LZ4_RUN_BYTES
-
-    def _least_total(self, sampled: list[int]) -> int:
-        """The sum over all values, less three standard errors."""
-        error = math.sqrt((1 - self._share) * sum(size * size for size in sampled))
-        return max(0, int((sum(sampled) - 3 * error) / self._share))
-
-
-class _Compression:
-    """Compresses the beginning of each period of a stream with zlib, which does better than RocksDB's LZ4."""
-
-    def __init__(self) -> None:
-        self._compressor = zlib.compressobj()
-        self._position = self._sampled_bytes = self._compressed_bytes = 0
-
-    def add(self, data: bytes) -> None:
-        if self._position % _SAMPLE_PERIOD_BYTES < _SAMPLE_BYTES:
-            self._sampled_bytes += len(data)
-            self._compressed_bytes += len(self._compressor.compress(data))
-        self._position += len(data)
-
-    def ratio(self) -> float:
-        """Ends the stream."""
-        compressed = self._compressed_bytes + len(self._compressor.flush())
-        return min(1.0, compressed / max(self._sampled_bytes, 1))
 
 
 def _refusal(directory: Path, free: int, amount: str, parts: str) -> str:
