@@ -99,7 +99,7 @@ class Channel:
         """The ID of the cluster, from the first response to Hello."""
         self._rng = rng
         self._discover = discover
-        self._dial_seconds = dial_seconds
+        self.dial_seconds = dial_seconds
         self._exactly_once = exactly_once
         self._avoided = 0  # see avoid()
         self._now = 0.0  # the latest time that the caller has passed in
@@ -310,7 +310,7 @@ class Channel:
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now, self.endpoints.handshake_seconds(now, self._dial_seconds))
+            self.current = Connection(address, now, self.endpoints.handshake_seconds(now, self.dial_seconds))
             self.opening.append(self.current)
         else:
             self._fail_if_refused_everywhere()
@@ -352,7 +352,7 @@ class Channel:
         """ZeroMQ's handshake is done. next_batch() returns Hello now."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
-            limit_seconds = self.endpoints.hello_seconds(now, self._dial_seconds)
+            limit_seconds = self.endpoints.hello_seconds(now, self.dial_seconds)
             connection.give_up_at += limit_seconds - connection.limit_seconds
             connection.limit_seconds = limit_seconds
 
@@ -542,6 +542,8 @@ class Channel:
 
     def _login_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         assert self.login is not None
+        if status and self._leave_learner(connection, _error(status, payload), now):
+            return
         try:
             if status or self._accept_cluster(connection, pb.AuthenticateResponse.FromString(payload).header, now):
                 self.login.answered(status, payload, now, self._rng)
@@ -591,8 +593,18 @@ class Channel:
     def _call_failed(
         self, connection: Connection, call: Call, error: KvorumError, now: float, recorded: bool = False
     ) -> None:
-        self._policy.call_failed(connection, call, error, now, recorded)
+        if self._leave_learner(connection, error, now):
+            self._backlog.retry(call, error, now)
+        else:
+            self._policy.call_failed(connection, call, error, now, recorded)
         self._after_error(connection, error, now)
+
+    def _leave_learner(self, connection: Connection, error: KvorumError, now: float) -> bool:
+        """Returns whether the refused request should go to another member."""
+        if not (connection.may_be_etcd and self.endpoints.passes_over(connection.endpoint, error)):
+            return False
+        self._suspect(connection, now, error, move=False)
+        return True
 
     def _after_error(self, connection: Connection, error: KvorumError, now: float) -> None:
         if error.code is Code.UNAVAILABLE:

@@ -37,6 +37,8 @@ BACKOFF_MAX = 1.0
 REDIAL_SECONDS = 0.3
 """The time for the ZeroMQ handshake at the start of a reconnect. It grows with the time that the reconnect has
 taken."""
+LEARNER = "rpc not supported for learner"
+"""How an etcd learner's refusal ends. Its code and its prefix depend on the release."""
 
 
 def parse(endpoints: str | Iterable[str]) -> list[str]:
@@ -200,6 +202,11 @@ class Endpoints:
     def others(self, address: str, now: float) -> bool:
         """Whether an endpoint other than `address` is usable now."""
         return any(e.address != address and e.retry_at <= now for e in self._list)
+
+    def passes_over(self, address: str, error: KvorumError) -> bool:
+        """Whether the error is from a learner, which has executed nothing, and another endpoint may be a voter."""
+        others = (e for e in self._list if e.address != address)
+        return error.text.endswith(LEARNER) and any(not e.reason.endswith(LEARNER) for e in others)
 
     def succeeded(self, address: str) -> None:
         e = self._find(address)

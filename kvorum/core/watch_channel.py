@@ -49,7 +49,7 @@ from google.protobuf.message import DecodeError
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import publications
-from kvorum.core.channel import DIAL_SECONDS, Channel
+from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import Endpoints, of_same_host
 from kvorum.core.hello import is_from_handshake, is_other_cluster
@@ -82,14 +82,13 @@ class WatchChannel:
     Args:
       has_user: the client can log in.
       on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
-      calls: the channel of the client's calls. Only its listed endpoints and its cluster's ID are read.
+      calls: the channel of the client's calls. Only its listed endpoints, dial limit and cluster's ID are read.
     """
 
     def __init__(
         self,
         rng: Random,
         *,
-        dial_seconds: float = DIAL_SECONDS,
         has_user: bool = False,
         on_leaderless: Callable[[int], None] | None = None,
         calls: Channel | None = None,
@@ -113,7 +112,7 @@ class WatchChannel:
         self.current: Connection | None = None
         self.wake_at = NEVER
         self.deliveries: deque[Delivery] = deque()
-        self._dial_seconds = dial_seconds
+        self._dial_seconds = self._calls.dial_seconds
         self._cluster = 0
         self._watches: dict[Watch, None] = {}
         self._streams: dict[int, Watch] = {}
@@ -522,7 +521,8 @@ class WatchChannel:
     def _closed(self, connection: Connection, stream: int, status: int, payload: bytes, now: float) -> None:
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         watch = self._streams.pop(stream, None)
-        if watch is not None and isinstance(error, errors.Refused):
+        is_final = isinstance(error, errors.Refused) and not self.endpoints.passes_over(connection.endpoint, error)
+        if watch is not None and is_final:
             if not self._wait_for_token(watch, error):
                 self._fail(watch, error)
         elif watch is not None or stream in (connection.probe_stream, 0):

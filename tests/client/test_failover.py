@@ -45,6 +45,7 @@ class Member(grpc.GenericRpcHandler):
     def __init__(self, number, certificate, key):
         self.number = number
         self.has_leader = True
+        self.is_learner = False
         self._server = grpc.server(ThreadPoolExecutor(4), [self])
         credentials = grpc.ssl_server_credentials([(Path(key).read_bytes(), Path(certificate).read_bytes())])
         self.ports = {
@@ -59,13 +60,20 @@ class Member(grpc.GenericRpcHandler):
     def service(self, details):
         return {
             "Range": grpc.unary_unary_rpc_method_handler(self._range),
+            "Put": grpc.unary_unary_rpc_method_handler(self._range),
+            "Authenticate": grpc.unary_unary_rpc_method_handler(self._authenticate),
             "Watch": grpc.stream_stream_rpc_method_handler(self._watch),
         }.get(details.method.rpartition("/")[2])
 
     def _header(self, context):
         if not self.has_leader:
             context.abort(grpc.StatusCode.UNAVAILABLE, errors.NoLeader.text)
+        if self.is_learner:
+            context.abort(grpc.StatusCode.FAILED_PRECONDITION, "etcdserver: rpc not supported for learner")
         return pb.ResponseHeader(revision=self.number)
+
+    def _authenticate(self, _, context):
+        return pb.AuthenticateResponse(header=self._header(context), token="token").SerializeToString()
 
     def _range(self, _, context):
         return pb.RangeResponse(header=self._header(context)).SerializeToString()
@@ -94,13 +102,18 @@ def members(files, monkeypatch):
         yield [stack.enter_context(closing(Member(at, *pair))) for at, pair in enumerate([right, right, wrong], 1)]
 
 
-def client_of(files, scheme, *authorities, spread=False):
+def client_of(files, scheme, *authorities, spread=False, **options):
     ca_cert = files.ca_file if scheme == "https" else None
-    return kvorum.client([f"{scheme}://{one}" for one in authorities], ca_cert=ca_cert, spread=spread, **PATIENT)
+    urls = [f"{scheme}://{one}" for one in authorities]
+    return kvorum.client(urls, ca_cert=ca_cert, spread=spread, **PATIENT, **options)
 
 
 def reading_at(client):
     return client.get_response("k").header.revision
+
+
+def writing_at(client):
+    return client.put("k", "").header.revision
 
 
 def watching_at(client):
@@ -130,6 +143,27 @@ def test_a_frozen_address_is_passed_over(files, members, scheme, monkeypatch):
     ):
         assert reading_at(client) == 2
         assert serves_grpc(Url(f"{scheme}://{name}", LoadedTls(Tls(files.ca_file))), HANG_SECONDS)
+
+
+@pytest.mark.parametrize("login", [{}, {"user": "ada", "password": "secret"}])
+@pytest.mark.parametrize("served_at", [reading_at, writing_at, watching_at])
+def test_a_learner_is_passed_over_unless_all_are_learners(files, members, served_at, login):
+    listed = [member.ports["https"] for member in members[:2]]
+    members[0].is_learner = True
+    with client_of(files, "https", *listed, **login) as client:
+        assert served_at(client) == 2
+    members[1].is_learner = True
+    with client_of(files, "https", *listed, **login) as client, pytest.raises(errors.Refused, match="learner"):
+        served_at(client)
+
+
+def test_watches_have_the_dial_limit_of_the_calls():
+    url = ProtocolRule().choose("https://a:1")
+    core = WatchChannel(Random(0), calls=Channel(Endpoints([url], Random(0)), Random(0), dial_seconds=7))
+    core.learn(pb.HelloResponse(), url)
+    core.add(Watch(b"k"), 0)
+    core.tick(0)
+    assert core.current.give_up_at == 7
 
 
 def test_a_wrong_certificate_is_reported_only_if_no_address_has_a_right_one(files, members):

@@ -16,12 +16,12 @@ from kvorum._connections.grpc.statuses import NOT_GRPC, Unprocessed
 from kvorum._connections.grpc.watches import Watches
 from kvorum.core.client_urls import ClientUrl
 from kvorum.core.connection import GOING_AWAY, NOT_KVORUM, SNAPSHOT_ID, UNPROCESSED
+from kvorum.core.endpoints import LEARNER
 from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Kind, Method, Record
 
 _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows fewer than 5 requests per connection"
 _NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
-_LEARNER = "rpc not supported for learner"
 
 
 class _NotKvorum(errors.Refused):
@@ -194,7 +194,7 @@ class Bridge:
             try:
                 response = await self._connection.unary(METHODS[method].path, b"", metadata, limited=False)
             except KvorumError as error:
-                if error.code is Code.UNAVAILABLE and not error.text.endswith(_LEARNER):
+                if error.code is Code.UNAVAILABLE and not error.text.endswith(LEARNER):
                     raise  # an outage must not let another cluster pass
                 continue  # if the cause matters, the command's own request reports it
             kind = pb.StatusResponse if method is Method.STATUS else pb.MemberListResponse
@@ -207,7 +207,7 @@ def _status_of(error: KvorumError) -> int:
         return UNPROCESSED
     if isinstance(error, _NotKvorum):
         return NOT_KVORUM
-    if error.text.endswith(_LEARNER):  # etcd 3.4 reports this refusal as an outage
+    if error.text.endswith(LEARNER):  # etcd 3.4 reports this refusal as an outage
         return Code.FAILED_PRECONDITION
     return error.code
 
