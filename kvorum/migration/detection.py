@@ -42,23 +42,33 @@ _OUTAGE_STATUSES = (b"429", b"502", b"503", b"504")
 def serves_only_json(url: Url, seconds: float) -> bool:
     """False if the URL serves gRPC. `seconds` limits each silence of the server.
 
+    Sets `url.dialed_host`. The addresses of a name take turns, so a detection after a failure leaves that member.
+
     Raises:
       Unavailable, Ambiguous: the URL is of no use now.
       Refused: it serves neither protocol.
     """
-    if serves_grpc(url, seconds):
+    url.dialed_host, is_json = race(url.rotation, _addresses(url), lambda one: _serves_only_json_at(url, one, seconds))
+    return is_json
+
+
+def _serves_only_json_at(url: Url, address: str, seconds: float) -> bool:
+    if _serves_grpc_at(url, address, seconds):
         return False
-    confirm_json(url, seconds)
-    return not any(serves_grpc(url, seconds) for _ in range(CONFIRMATIONS))
+    confirm_json(url.at(address), seconds)
+    return not any(_serves_grpc_at(url, address, seconds) for _ in range(CONFIRMATIONS))
 
 
 def serves_grpc(url: Url, seconds: float) -> bool:
     """False if the server declines gRPC. Raises Unavailable or Ambiguous if the attempt decides nothing."""
+    return race(Rotation(), _addresses(url), lambda address: _serves_grpc_at(url, address, seconds))[1]
+
+
+def _addresses(url: Url) -> list[str]:
     try:
-        addresses = addresses_of(url.host, url.port)
+        return addresses_of(url.host, url.port)
     except (OSError, ValueError) as error:
         raise url.failure(error) from None
-    return race(Rotation(), addresses, lambda address: _serves_grpc_at(url, address, seconds))[1]
 
 
 def _serves_grpc_at(url: Url, address: str, seconds: float) -> bool:

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import copy
 import http.client
+import socket
 import ssl
 from urllib.parse import urlsplit
 
 from kvorum import errors
 from kvorum._connections import tls_causes
+from kvorum._connections.resolver import Rotation
 from kvorum.core.client_urls import Tls
 from kvorum.core.endpoints import ETCD_PORT
 from kvorum.migration.tls import LoadedTls
@@ -32,10 +35,26 @@ class Url:
         self.port = parts.port or ETCD_PORT
         self.address = f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
         self.tls = tls
+        self.rotation = Rotation()
+        self.dialed_host = self.host
+        """Where JSON requests go: the IP address that the last detection has chosen. TLS still verifies `host`."""
         self._has_implied_tls = self.scheme == "https" and "://" not in text
+
+    def at(self, address: str) -> Url:
+        """A copy that dials this IP address."""
+        pinned = copy.copy(self)
+        pinned.dialed_host = address
+        return pinned
 
     def http_connection(self, seconds: float) -> http.client.HTTPConnection:
         """A connection that is dialed by its first request."""
+        connection = self._by_name(seconds)
+        target = (self.dialed_host, self.port)
+        # http.client has no public way to dial one address of a name.
+        vars(connection)["_create_connection"] = lambda _, *options: socket.create_connection(target, *options)
+        return connection
+
+    def _by_name(self, seconds: float) -> http.client.HTTPConnection:
         if self.scheme == "https":
             return http.client.HTTPSConnection(self.host, self.port, timeout=seconds, context=self.tls.json_context)
         return http.client.HTTPConnection(self.host, self.port, timeout=seconds)

@@ -14,10 +14,13 @@ from h2.connection import H2Connection
 from h2.errors import ErrorCodes
 
 from kvorum import errors
+from kvorum._connections import resolver
 from kvorum.core.client_urls import Tls
-from kvorum.migration.detection import serves_only_json
+from kvorum.migration.detection import CONFIRMATIONS, serves_only_json
+from kvorum.migration.json_api import confirm_json
 from kvorum.migration.tls import LoadedTls
 from kvorum.migration.urls import Url
+from tests.support import shared_name
 from tests.timing import HANG_SECONDS
 
 Reaction = bytes | dict[str, str] | ErrorCodes | None
@@ -124,3 +127,16 @@ def test_a_server_with_neither_protocol_is_refused() -> None:
         pytest.raises(errors.Refused, match=r"serves no gRPC, and refuses JSON .HTTP status 404"),
     ):
         serves_only_json(url, HANG_SECONDS)
+
+
+def test_json_passes_over_a_frozen_address_of_a_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "getaddrinfo", shared_name.getaddrinfo)
+    monkeypatch.setattr(resolver, "NEXT_ADDRESS_SECONDS", 0.01)
+    with (
+        server(HTTP_1, JSON, *[HTTP_1] * CONFIRMATIONS, JSON) as member,
+        socket.create_server(("127.0.0.1", 0)) as frozen,
+        shared_name.in_front_of([f"127.0.0.1:{frozen.getsockname()[1]}", member.address]) as (name, _),
+    ):
+        url = Url(f"http://{name}", member.tls)
+        assert serves_only_json(url, HANG_SECONDS)
+        confirm_json(url, HANG_SECONDS)
