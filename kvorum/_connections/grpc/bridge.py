@@ -24,8 +24,8 @@ _NO_CALLS = "has sent GOAWAY before the first request: it is stopping, or allows
 _NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy, or a kvorum before 0.5.0"
 
 
-class _NotKvorum(errors.Refused):
-    """The client needs kvorum's own methods, and the server lacks them."""
+class _NotKvorum(KvorumError):
+    """The client needs kvorum's own methods, and the server lacks them. The channel gets NOT_KVORUM and the text."""
 
 
 class _Running(NamedTuple):
