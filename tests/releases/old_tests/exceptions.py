@@ -17,13 +17,6 @@ FAILING = (
         "assert ada.finished() == calls",
     ),
     Excepted(
-        ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
-        "client/test_login.py::test_a_client_whose_key_names_its_user_sends_a_call_again_when_permissions_have_changed",
-        Reason.CORRECTED,
-        "A call failed if other users changed twice while it ran. Now it is repeated until its deadline.",
-        "assert isinstance(put.error, errors.AuthOldRevision)",
-    ),
-    Excepted(
         ("0.3.0", "0.4.0", "0.5.0"),
         "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
         Reason.CORRECTED,
@@ -254,6 +247,7 @@ MOVED = {
         **_SNAPSHOTS_MAX,
         **_SHARED,
         **_PRESENCE,
+        **_connections("resolver"),
     },
     "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _PRESENCE | _connections("lookup resolver"),
     "0.5.0": _DATA_DIR | _SHARED | _RECOVERY | _PRESENCE | _connections("lookup resolver grpc"),
