@@ -16,13 +16,14 @@ from kvorum.wire import Method
 PROBE_SECONDS = 0.5
 
 _LEASE_READS = (Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES)
+_KEY_READS = (Method.LIST, Method.USAGE, Method.KEY_HISTORY)
 
 
 def movable(call: Call) -> bool:
     """Whether a pending call needs a leader and may be sent again to another node."""
     if call.finished or not (call.idempotent or call.session):
         return False
-    if call.session or call.method in _LEASE_READS:
+    if call.session or call.method in _LEASE_READS or call.method in _KEY_READS:
         return True
     try:
         if call.method in (Method.RANGE, Method.RANGE_STREAM):

@@ -21,6 +21,7 @@ from kvorum.core.client_urls import Tls
 from kvorum.core.connection import HANDSHAKE_REFUSED, Connection
 from kvorum.core.endpoints import Endpoints
 from kvorum.core.hello import read_hello
+from kvorum.core.probe import movable
 from kvorum.core.protocols import ProtocolRule
 from kvorum.core.watch import State, Watch
 from kvorum.core.watch_channel import WatchChannel
@@ -155,6 +156,13 @@ def test_a_learner_is_passed_over_unless_all_are_learners(files, members, served
     members[1].is_learner = True
     with client_of(files, "https", *listed, **login) as client, pytest.raises(errors.Refused, match="learner"):
         served_at(client)
+
+
+@pytest.mark.parametrize("method", [wire.Method.LIST, wire.Method.USAGE, wire.Method.KEY_HISTORY])
+def test_kvorums_own_reads_can_leave_a_member_without_a_leader(method):
+    call = calls.Harness(calls.A).read()
+    call.method = method
+    assert movable(call)
 
 
 def test_watches_have_the_dial_limit_of_the_calls():
