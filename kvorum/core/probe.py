@@ -16,14 +16,16 @@ from kvorum.wire import Method
 PROBE_SECONDS = 0.5
 
 _LEASE_READS = (Method.LEASE_KEEP_ALIVE, Method.LEASE_TIME_TO_LIVE, Method.LEASE_LEASES)
-_KEY_READS = (Method.LIST, Method.USAGE, Method.KEY_HISTORY)
+_KEY_READS = (Method.LIST, Method.USAGE, Method.KEY_HISTORY, Method.REVISION_TIME)
+_AUTH_READS = (Method.AUTH_STATUS, Method.USER_GET, Method.USER_LIST, Method.ROLE_GET, Method.ROLE_LIST)
+_READS_OF_ANY_MEMBER = frozenset((*_LEASE_READS, *_KEY_READS, *_AUTH_READS))
 
 
 def movable(call: Call) -> bool:
     """Whether a pending call needs a leader and may be sent again to another node."""
     if call.finished or not (call.idempotent or call.session):
         return False
-    if call.session or call.method in _LEASE_READS or call.method in _KEY_READS:
+    if call.session or call.method in _READS_OF_ANY_MEMBER:
         return True
     try:
         if call.method in (Method.RANGE, Method.RANGE_STREAM):

@@ -158,10 +158,10 @@ def test_a_learner_is_passed_over_unless_all_are_learners(files, members, served
         served_at(client)
 
 
-@pytest.mark.parametrize("method", [wire.Method.LIST, wire.Method.USAGE, wire.Method.KEY_HISTORY])
-def test_kvorums_own_reads_can_leave_a_member_without_a_leader(method):
+@pytest.mark.parametrize("method", ["LIST", "USAGE", "KEY_HISTORY", "REVISION_TIME", "AUTH_STATUS", "USER_LIST"])
+def test_other_reads_than_ranges_can_leave_a_member_without_a_leader(method):
     call = calls.Harness(calls.A).read()
-    call.method = method
+    call.method = wire.Method[method]
     assert movable(call)
 
 
