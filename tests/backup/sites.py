@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import itertools
 import json
-import os
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
@@ -144,8 +143,8 @@ class World:
         """The cluster whose state a restore returns, and that state."""
         archive, items = self.archive(), {item.id: item for site in self.sites for item in site.items}
 
-        def database(descriptor: int) -> SimpleNamespace:
-            ids = json.loads(os.pread(descriptor, 1 << 20, 0))
+        def database(blocks) -> SimpleNamespace:
+            ids = json.loads(blocks.read(0, blocks.size))
             index = items[ids[-1]].entry if ids else 0
             return SimpleNamespace(ids=ids, entries=lambda _: [(b"consistent_index", index.to_bytes(8, "big"))])
 
@@ -155,7 +154,7 @@ class World:
             ids += [id for change in reading.changes() for id in ids_of(change)]
             return next(site for site in self.sites if site.history == reading.chain.snapshot.history.id), ids
 
-        with patch("kvorum.backup.snapshot_file.database", database):
+        with patch("kvorum.backup.point.SnapshotCopy", database):
             return point.read(archive, target, consume, lambda _: None)
 
     def restore(self) -> Site:
