@@ -18,7 +18,7 @@ from tests.releases import trees
 from tests.releases.old_tests.suites import RELEASES, WITH_CLIENTS
 
 _OF_RELEASE = ("tests", "docs", "ops", "README.md", "pyproject.toml")
-_OF_TODAY = ("kvorum", "cluster", "storage", "native", "build", "LICENSE", ".git")
+_OF_TODAY = ("kvorum", "cluster", "storage", "native", "build", "setup.py", "LICENSE", ".git")
 _BINDINGS_OF_RELEASE = (
     "node/build/test",
     "node/build/driver",
