@@ -8,6 +8,7 @@ from __future__ import annotations
 import importlib
 import json
 import pkgutil
+import shutil
 import sys
 from pathlib import Path
 from types import SimpleNamespace
@@ -70,6 +71,20 @@ def _function(item: pytest.Item) -> str:
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
     if text := PLAN["endless"].get(pyfuncitem.nodeid.removeprefix("tests/")):
         pytest.fail(text)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Function):
+    """Removes the folders that a passed test has made itself. pytest keeps them, and those of one suite exceed 9 GB."""
+    factory = item.funcargs.get("tmp_path_factory")
+    if factory is None or "mktemp" not in item.function.__code__.co_names:
+        return (yield)
+    before = set(factory.getbasetemp().iterdir())
+    result = yield
+    for path in set(factory.getbasetemp().iterdir()) - before:
+        if not path.is_symlink():
+            shutil.rmtree(path)
+    return result
 
 
 def pytest_collectreport(report: pytest.CollectReport) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import time
@@ -74,6 +75,7 @@ def test_which_programs_serve(name: str, tmp_path_factory: pytest.TempPathFactor
     etcd_build.check_once(f"start {name}", [__file__, etcd_configurations.__file__], check_etcd)
     assert serves(KVORUM, row, directory / "kvorum", ports.base + 10) == kvorum_serves
     assert "Traceback" not in (directory / "kvorum" / "output").read_text(errors="replace")
+    shutil.rmtree(directory)  # pytest removes only a tmp_path, and the WALs of a row take 250 MB
 
 
 @pytest.mark.parametrize("program", ["etcd", "kvorum"])
