@@ -120,7 +120,8 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
         for old in MOVED.get(release, ()):
             assert not any(name == old or name.startswith(f"{old}:") for name in public)
             with pytest.raises((ImportError, AttributeError)):
-                pkgutil.resolve_name(old if ":" in old else f"{old}:")
+                # Git leaves a moved package's __pycache__ behind, which imports as a package without code.
+                pkgutil.resolve_name(old if ":" in old else f"{old}:__builtins__")
         for old in (*MOVED.get(release, ()), *STUBBED.get(release, ())):
             module, _, name = old.partition(":")
             statement = re.compile("from {} import|from {} import {}".format(module, *module.rsplit(".", 1)))
