@@ -88,7 +88,7 @@ def test_a_write_with_a_lost_response_is_ambiguous_and_applied_once(connect, lan
 
 @pytest.mark.parametrize("lost", ["message", "response"])
 @pytest.mark.parametrize(("op", "shares_lease"), [("lock", False), ("lock", True), ("campaign", True)])
-def test_an_ambiguous_join_grants_nothing_and_leaves_the_queue(
+def test_a_lost_join_is_resolved_and_takes_one_place_in_the_queue(
     connect, language, relay, witness, prefix, lost, op, shares_lease
 ):
     client = connect(language, [relay.address])
@@ -100,20 +100,20 @@ def test_an_ambiguous_join_grants_nothing_and_leaves_the_queue(
     rival = Handle(witness, op, name=prefix, value=b"v", ttl=LONG_TTL)
     await_queue(witness, prefix, 1 + (lost == "response"))
     relay.reset()
-    assert first.created.failure().kind == "ambiguous"
-    rival.created.answer()
-    second = Handle(client, op, **fields)
+    holder, waiter = (first, rival) if lost == "response" else (rival, first)
+    holder.created.answer()
     await_queue(witness, prefix, 2)
-    assert is_held(rival)
-    assert not second.created.done()
-    rival.end()
-    assert second["token"] > rival["token"]
-    assert is_held(second)
+    assert is_held(holder)
+    assert not waiter.created.done()
+    holder.end()
+    assert waiter["token"] > holder["token"]
+    assert is_held(waiter)
+    await_queue(witness, prefix, 1)
 
 
 @pytest.mark.parametrize("lost", ["message", "response"])
 @pytest.mark.parametrize(("op", "shares_lease"), [("lock", False), ("lock", True), ("campaign", True)])
-def test_an_ambiguous_release_is_finished_and_ends_no_later_turn(
+def test_a_lost_release_is_finished_and_ends_no_later_turn(
     connect, language, relay, witness, prefix, lost, op, shares_lease
 ):
     """With a shared lease, the later turn has the same key."""
@@ -127,7 +127,7 @@ def test_an_ambiguous_release_is_finished_and_ends_no_later_turn(
     eventually(relay.has_struck.is_set, what="the release")
     await_queue(witness, prefix, 1 + (lost == "message"))
     relay.reset()
-    assert release.failure().kind == "ambiguous"
+    release.answer()
     second = Handle(client, op, **fields)
     rival.created.answer()
     await_queue(witness, prefix, 2)

@@ -10,6 +10,20 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
+        ("0.6.0",),
+        "bindings/test_client_urls.py::test_an_ambiguous_join_grants_nothing_and_leaves_the_queue",
+        Reason.CORRECTED,
+        "A lost join raised Ambiguous. Now it is resolved, and the contender waits for its turn.",
+        ENDLESS,
+    ),
+    Excepted(
+        ("0.6.0",),
+        "bindings/test_client_urls.py::test_an_ambiguous_release_is_finished_and_ends_no_later_turn",
+        Reason.CORRECTED,
+        "A lost release raised Ambiguous. Now it is resolved.",
+        'assert release.failure().kind == "ambiguous"',
+    ),
+    Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
         "client/test_login.py::test_a_call_is_sent_again_once_when_its_token_was_refused",
         Reason.CORRECTED,

@@ -69,7 +69,8 @@ def _function(item: pytest.Item) -> str:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> None:
-    if text := PLAN["endless"].get(pyfuncitem.nodeid.removeprefix("tests/")):
+    endless = PLAN["endless"]
+    if text := endless.get(pyfuncitem.nodeid.removeprefix("tests/")) or endless.get(_function(pyfuncitem)):
         pytest.fail(text)
 
 

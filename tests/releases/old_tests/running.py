@@ -14,7 +14,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from tests.conftest import environment
-from tests.releases.old_tests.exceptions import FAILING, MOVED, STUBBED
+from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, STUBBED
 from tests.releases.old_tests.staging import MAVEN
 from tests.releases.old_tests.suites import ON_ALL_ROUTES, SAMPLED
 from tests.releases.old_tests.verdict import ENDLESS, Outcome
@@ -30,7 +30,8 @@ def python(
     assert files, "no file is selected"
     shutil.copy(Path(__file__).with_name("plugin.py"), tree / "release_plugin.py")
     _rename_moved_modules(tree, release)
-    endless = {one.test: ENDLESS for one in FAILING if release in one.releases and one.symptom == ENDLESS}
+    exceptions = FAILING_WITH_OLD_CLIENTS if clients else FAILING
+    endless = {one.test: ENDLESS for one in exceptions if release in one.releases and one.symptom == ENDLESS}
     plan = {
         "endless": endless,
         "moved": MOVED.get(release, {}),
