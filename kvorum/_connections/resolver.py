@@ -79,6 +79,11 @@ def resolve(endpoint: str) -> list[str]:
     return [at_address(endpoint, one) for one in sorted(found, key=_is_ipv6)]
 
 
+def are_several_hosts(addresses: list[str]) -> bool:
+    """One host often has an address of each family."""
+    return len(addresses) > len(set(map(_is_ipv6, addresses)))
+
+
 def _is_ipv6(address: str) -> bool:
     return address.removeprefix("tcp://").count(":") > 1
 

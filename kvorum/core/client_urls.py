@@ -57,11 +57,14 @@ class ClientUrl(Chosen):
     options: GrpcOptions
     reached: str
     """The IP address of the latest connection. Watches and renewals start there, at the member of the calls."""
+    is_shared: bool
+    """At the latest dial, the name had the addresses of several hosts."""
 
     def __new__(cls, url: str, options: GrpcOptions) -> Self:
         self = super().__new__(cls, url)
         self.options = options
         self.reached = ""
+        self.is_shared = False
         return self
 
     def __reduce__(self) -> tuple[type[Self], tuple[str, GrpcOptions]]:

@@ -25,7 +25,7 @@ import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
-from kvorum.core.client_urls import Chosen
+from kvorum.core.client_urls import Chosen, url_of
 from kvorum.errors import KvorumError
 
 DEFAULT_PORT = 2381
@@ -204,9 +204,14 @@ class Endpoints:
         return any(e.address != address and e.retry_at <= now for e in self._list)
 
     def passes_over(self, address: str, error: KvorumError) -> bool:
-        """Whether the error is from a learner, which has executed nothing, and another endpoint may be a voter."""
+        """Whether the error is from a learner, which has executed nothing, and the next dial may reach a voter."""
+        if not error.text.endswith(LEARNER):
+            return False
+        url = url_of(address)
+        if url is not None and url.is_shared:
+            return True
         others = (e for e in self._list if e.address != address)
-        return error.text.endswith(LEARNER) and any(not e.reason.endswith(LEARNER) for e in others)
+        return any(not e.reason.endswith(LEARNER) for e in others)
 
     def succeeded(self, address: str) -> None:
         e = self._find(address)

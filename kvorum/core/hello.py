@@ -58,7 +58,7 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
       DecodeError: the response is malformed.
     """
     if status:
-        raise _failure(status, payload.decode("utf-8", "replace"))
+        raise hello_error(status, payload.decode("utf-8", "replace"))
     hello = pb.HelloResponse.FromString(payload)
     if hello.protocol != PROTOCOL:
         raise errors.VersionMismatch(f"{errors.VersionMismatch.text}: the node speaks {hello.protocol}")
@@ -68,7 +68,7 @@ def read_hello(connection: Connection, status: int, payload: bytes, cluster: int
     return hello
 
 
-def _failure(status: int, text: str) -> errors.KvorumError:
+def hello_error(status: int, text: str) -> errors.KvorumError:
     if status not in (HANDSHAKE_REFUSED, NOT_KVORUM):
         return errors.from_wire(status, text)
     refusal = errors.Refused(text, errors.Code.FAILED_PRECONDITION)

@@ -52,7 +52,7 @@ from kvorum.core import publications
 from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import is_from_handshake, is_other_cluster
+from kvorum.core.hello import hello_error, is_from_handshake, is_other_cluster
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -144,7 +144,6 @@ class WatchChannel:
         members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
         `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
         self._cluster = hello.header.cluster_id or self._calls.cluster or self._cluster
-        self._refusals = Refusals()
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
         if token != self.refused_token or token == replaces:
@@ -306,7 +305,7 @@ class WatchChannel:
         """Raises struct.error or DecodeError if the response is malformed."""
         _, _, _, status, _ = HEADER.unpack_from(batch)
         if status:
-            self.lost(connection, now, batch[HEADER.size :].decode("utf-8", "replace"))
+            self._hello_failed(connection, status, batch[HEADER.size :].decode("utf-8", "replace"), now)
             return
         hello = pb.HelloResponse.FromString(batch[HEADER.size :])
         if not hello.watches:
@@ -315,6 +314,17 @@ class WatchChannel:
         elif self._is_of_cluster(connection, hello.header, now):
             self._routes.member_ids[connection.endpoint] = hello.header.member_id
             self._ready(connection, now)
+
+    def _hello_failed(self, connection: Connection, status: int, text: str, now: float) -> None:
+        """The calls notice no refused handshake while their own connection lasts."""
+        self.lost(connection, now, text)
+        error = hello_error(status, text)
+        if is_from_handshake(error):
+            self._refusals.endpoints.add(connection.endpoint)
+        if len(self._refusals.endpoints) == len(self.endpoints):
+            self._refusals.add(now)
+            if self._refusals.are_permanent:
+                self.refuse(error)
 
     def _is_of_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
         """Leaves the connection if not. Otherwise its endpoint works."""
@@ -327,6 +337,7 @@ class WatchChannel:
 
     def _ready(self, connection: Connection, now: float) -> None:
         connection.phase, connection.progress_at = Phase.READY, now + PROGRESS_SECONDS
+        self._refusals = Refusals()
         if self._token:
             self._outbox.append(token_record(self._token))
         self._open_waiting()
@@ -616,6 +627,7 @@ class WatchChannel:
 
     def _drop(self, connection: Connection, now: float, reason: str) -> None:
         self._leave(connection)
+        self._refusals.endpoints.discard(connection.endpoint)
         self._routes.failed(
             connection.endpoint, now, reason, has_worked=connection.answered, timed_out=connection.timed_out
         )

@@ -18,6 +18,8 @@ class Refusals:
 
     def __init__(self) -> None:
         self._first_at = self._last_at = -math.inf
+        self.endpoints: set[str] = set()
+        """Those that have refused the latest handshake of the watches' own connection."""
 
     def add(self, now: float) -> None:
         if now > self._last_at + GAP_SECONDS:

@@ -158,6 +158,17 @@ def test_a_learner_is_passed_over_unless_all_are_learners(files, members, served
         served_at(client)
 
 
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize("served_at", [writing_at, watching_at])
+def test_a_learner_behind_a_shared_name_is_passed_over(files, members, scheme, served_at):
+    members[0].is_learner = True
+    with (
+        shared_name.in_front_of([member.ports[scheme] for member in members[:2]]) as (name, _),
+        client_of(files, scheme, name) as client,
+    ):
+        assert served_at(client) == 2
+
+
 @pytest.mark.parametrize("method", ["LIST", "USAGE", "KEY_HISTORY", "REVISION_TIME", "AUTH_STATUS", "USER_LIST"])
 def test_other_reads_than_ranges_can_leave_a_member_without_a_leader(method):
     call = calls.Harness(calls.A).read()
@@ -184,6 +195,17 @@ def test_a_wrong_certificate_is_reported_only_if_no_address_has_a_right_one(file
             pytest.raises(errors.Refused, match="subject alternative name"),
         ):
             reading_at(client)
+
+
+def test_one_wrong_certificate_does_not_make_an_outage_of_the_others_final(files, members):
+    with (
+        shared_name.in_front_of([members[2].ports["https"], members[1].ports["https"]]) as (name, relays),
+        client_of(files, "https", name) as client,
+    ):
+        assert reading_at(client) == 2
+        with relays[1].outage(), pytest.raises((errors.Unavailable, errors.Ambiguous)):
+            client.get("k", timeout=1.5)
+        assert reading_at(client) == 2
 
 
 def test_clients_spread_over_the_addresses_and_watch_where_they_call(files, members, monkeypatch):
@@ -280,6 +302,26 @@ def test_a_watch_outlasts_a_refused_certificate(files, members, monkeypatch, is_
         url = f"https://{relay.address}"
         event = asyncio.run(watch_with_asyncio()) if is_async else watch()
     assert event.mod_revision == 2
+
+
+@pytest.mark.parametrize("is_one_down", [False, True])
+def test_a_watch_ends_if_all_refuse_its_own_handshake_while_the_calls_work(is_one_down):
+    urls = [ProtocolRule().choose(f"https://{host}:1") for host in "ab"]
+    harness = Harness()
+    core = harness.core = WatchChannel(Random(0), calls=Channel(Endpoints(urls, Random(0)), Random(0)))
+    watch = harness.add(Watch(b"k"))
+    began = harness.now
+    while watch.state is State.WAITING and harness.now < began + 2 * PATIENCE_SECONDS:
+        core.learn(pb.HelloResponse(), urls[int(harness.now) % 2])
+        connection = harness.connect()
+        if is_one_down and connection.endpoint == urls[1]:
+            core.lost(connection, harness.now, "connection refused")
+        else:
+            refusal = wire.encode(wire.Method.HELLO, wire.Kind.REPLY, HANDSHAKE_REFUSED, 1, b"expired")
+            core.received(connection, refusal, harness.now)
+        harness.now += 1
+    assert harness.now > began + PATIENCE_SECONDS
+    assert [error.text for error in harness.given()] == ([] if is_one_down else ["expired"])
 
 
 def test_a_refused_handshake_ends_a_new_watch_at_once_and_a_running_one_if_it_lasts():

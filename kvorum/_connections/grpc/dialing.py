@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 
 from kvorum._connections import tls_causes, tls_contexts
 from kvorum._connections.grpc.http2 import Http2, NotHttp2
-from kvorum._connections.resolver import Rotation, addresses_of, is_closed_port
+from kvorum._connections.resolver import Rotation, addresses_of, are_several_hosts, is_closed_port
 from kvorum.core.client_urls import TLS_SCHEMES, ClientUrl, GrpcOptions, Tls
 
 DIAGNOSIS_SECONDS = 1.0
@@ -73,6 +73,9 @@ async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
 async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | None) -> Http2:
     parts = urlsplit(url)
     untried = rotation.order(addresses_of(parts.hostname or "", parts.port or 0))
+    url.is_shared = are_several_hosts(untried)
+    # Once the settings have worked, one member's refusal says nothing about the others, as in a list of endpoints.
+    needs_all_refusals = url.is_shared and bool(url.reached)
     running: dict[asyncio.Task[Http2], str] = {}
     failures: list[BaseException] = []
     try:
@@ -81,7 +84,8 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
                 address = untried.pop(0)
                 rotation.dialed(address)
                 running[asyncio.create_task(_dial_address(url, address, context))] = address
-            patience = DIAGNOSIS_SECONDS if any(isinstance(one, Misconfigured) for one in failures) else None
+            is_refused = not needs_all_refusals and any(isinstance(one, Misconfigured) for one in failures)
+            patience = DIAGNOSIS_SECONDS if is_refused else None
             timeout = rotation.head_start(untried[0]) if untried else patience
             done, _ = await asyncio.wait(running, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
             if not (done or untried):
@@ -97,7 +101,10 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
         for task in running:
             task.cancel()
             task.add_done_callback(_discard)
-    raise max(failures, key=lambda one: (isinstance(one, Misconfigured), not is_closed_port(one)))
+    refusals = [one for one in failures if isinstance(one, Misconfigured)]
+    if needs_all_refusals and 0 < len(refusals) < len(failures):
+        raise ConnectionError(str(refusals[0]))
+    raise min(refusals or failures, key=is_closed_port)
 
 
 def _discard(loser: asyncio.Task[Http2]) -> None:
