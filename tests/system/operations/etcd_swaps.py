@@ -22,6 +22,7 @@ from cluster.datadir.restore.from_etcd import import_etcd
 from cluster.startup import configuration
 from tests import etcd_build
 from tests.support import etcds
+from tests.system.harness.cluster import eventually
 
 VERSIONS = ["3.5", "3.7", *filter(None, os.environ.get("MORE_ETCDS", "").split(":"))]
 LAZY = {"backend-batch-interval": "1h"}
@@ -72,6 +73,9 @@ def running(version: str, data: Path, more: dict[str, str] | None = None, *, kil
     settings = {"data-dir": str(data), "unsafe-no-fsync": "false", "logger": "zap"}
     settings |= {"heartbeat-interval": "20", "election-timeout": "200", **(more or {})}
     with etcds.etcd(data.parent / "logs", settings=settings, program=program) as member:
+        if version in ("3.5", "3.7"):  # etcd is healthy before it handles SIGTERM, which until then kills it
+            (log,) = data.parent.glob("logs/etcd-*/default.log")
+            eventually(lambda: "notifying init daemon" in log.read_text(), what="etcd's signal handler")
         yield Api(member.endpoints[0])
         os.kill(member.pids[0], signal.SIGKILL if kill else signal.SIGTERM)
         os.waitid(os.P_PID, member.pids[0], os.WEXITED | os.WNOWAIT)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import base64
 import errno
 import json
 import os
 import random
 import re
-import secrets
 import shlex
 import shutil
 import signal
@@ -156,7 +156,8 @@ def test_membership_changes_that_etcd_has_refused_do_not_prevent_the_import(tmp_
 def test_an_import_names_the_space_with_which_writes_work(tmp_path):
     with running("3.5", tmp_path / "data") as api:
         for number in range(30):
-            api.put(str(number), secrets.token_urlsafe(750_000))  # LZ4 cannot compress it
+            incompressible = base64.b64encode(random.randbytes(1_000_000)).decode()
+            api.call("kv/put", key=b64(str(number)), value=incompressible)
     with small_disk(tmp_path / "disk", 400) as disk:
         subprocess.run(["cp", "-a", "--sparse=always", tmp_path / "data", disk], check=True)
         ballast = fill(disk, but=180 << 20)
