@@ -59,6 +59,10 @@ class Prometheus:
         """When the oldest of the latest evaluations of the rule groups began."""
         return min(datetime.fromisoformat(group["lastEvaluation"]) for group in self.ask("rules")["groups"])
 
+    def await_evaluation(self) -> None:
+        now = datetime.now(UTC)
+        eventually(lambda: self.evaluated() > now, what="an evaluation of all rules")
+
     def tiles(self) -> dict[str, str]:
         """The text or the value of each tile of the overview, and of each member."""
         shown = {}
@@ -102,8 +106,8 @@ def prometheus(
     with Child([str(BINARY), *flags]) as process:
         try:
             eventually(lambda: len(server.query("up == 1")) == len(targets) + len(agents), what="the first scrapes")
-            scraped = datetime.now(UTC)
-            eventually(lambda: server.evaluated() > scraped, what="an evaluation of all rules")
+            server.await_evaluation()
+            server.await_evaluation()  # the alerts read recorded series, whose group may have run after theirs
             yield server
         finally:
             process.kill()
