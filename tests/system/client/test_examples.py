@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.examples import run
-from tests.releases import trees
+from tests.releases import compatibility, trees
 from tests.system.client.examples import TOLD
 from tests.system.harness.cluster import ROOT, Cluster
 
@@ -64,7 +64,7 @@ def test_run_calls_both_forms_of_main(endpoints: str, monkeypatch: pytest.Monkey
 
 
 @pytest.mark.soak
-@pytest.mark.parametrize("release", sorted(path.parent.name for path in ROOT.glob("tests/releases/*/data.json")))
+@pytest.mark.parametrize("release", compatibility.RELEASES)
 def test_copies_of_the_examples_of_a_release_work(release: str, tmp_path: Path) -> None:
     trees.extract(release, tmp_path / "release", "kvorum/examples")
     programs = sorted(tmp_path.glob("release/kvorum/examples/[a-z]*.py"))
