@@ -6,8 +6,12 @@ import base64
 import hashlib
 import json
 import os
+import signal
 import sys
+import tempfile
+import threading
 from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -17,16 +21,22 @@ import click
 from kvorum import errors
 from kvorum._shared.cli import progress
 from kvorum._shared.printable import printable
-from kvorum.ctl import go_format
-from kvorum.ctl.errors import Exit, Failure
+from kvorum.ctl import advice, go_format
+from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Settings
+from kvorum.recipes.steps import Deadline, Steps, run
 from kvorum.undo import Change, Conflict, Plan
 from kvorum.undo.plan_file import WRITES
+from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
 SHOWN_KEYS = 20
 """How many keys of each action a plan lists, except with --dry-run."""
 SHOWN_VALUE_BYTES = 60
+REVISIONS_CHARACTERS_MAX = 2000
+"""A longer list goes into a file, because a terminal's line holds 4,096 bytes."""
+SETTLE_SECONDS = 3.0
+"""How long a command that has been stopped looks for the outcome of its last transaction."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
@@ -168,24 +178,121 @@ def _writes(plan: Plan) -> int:
     return sum(counts.get(action, 0) for action in WRITES)
 
 
-def apply(plan: Plan, wording: Wording, skip_conflicts: bool, *, resume: str, after_conflict: str) -> None:
-    """`resume` and `after_conflict` tell the user how to go on."""
+def revert_command(revisions: Revisions, keys: Selection, *, has_leases: bool = False) -> str:
+    """The command that takes back these revisions. `keys` include all that they have written."""
+    words: list[str | bytes] = ["undo", "--revision", _revisions_argument(revisions)]
+    if has_leases:
+        words += ["--live-leases", "overwrite"]
+    looks_like_flag = keys.key.startswith(b"-")
+    if keys.exact:
+        words += ["--", keys.key] if looks_like_flag else [keys.key]
+    elif keys.key:
+        words += [b"--prefix=" + keys.key] if looks_like_flag else ["--prefix", keys.key]
+    return advice.command(*words)
+
+
+def _revisions_argument(revisions: Revisions) -> str:
+    text = str(revisions)
+    if len(text) <= REVISIONS_CHARACTERS_MAX:
+        return text
+    try:
+        state_directory().mkdir(mode=0o700, parents=True, exist_ok=True)
+        descriptor, path = tempfile.mkstemp(".txt", f"revisions-{revisions.first}-", state_directory())
+        with open(descriptor, "w") as file:
+            print(text, file=file, flush=True)
+            os.fsync(descriptor)  # before it is named: a truncated list would mean other revisions
+    except OSError as error:
+        warn(f"cannot keep the list of revisions in {state_directory()}: {error.strerror}")
+        return text
+    return f"@{path}"
+
+
+class Revert(NamedTuple):
+    """How to take back what a plan has written so far. `text` includes `command`. Either can be empty."""
+
+    command: str
+    text: str
+
+
+def revert_of(plan: Plan) -> Revert:
+    command = ""
+    lines = []
+    if (key := plan._unaccounted_key()) is not None:
+        lines.append(
+            f"The revision of some writes is unknown. If `{advice.command('history', '--', key)}` shows this "
+            f"command's change after revision {plan.base_revision}, `undo --revision` takes that back."
+        )
+    if written := plan.written_revisions:
+        command = revert_command(Revisions.of(written), plan._keys, has_leases=plan._has_written_leased_keys)
+        lines.append(f"To revert {'the other writes' if lines else 'this'}, run:\n  {command}")
+    return Revert(command, "\n".join(lines))
+
+
+class _Terminated(KeyboardInterrupt):
+    """SIGTERM has arrived."""
+
+
+@contextmanager
+def _sigterm_as_interrupt() -> Iterator[None]:
+    """The signal still ends the process, but only after the block has handled the interruption."""
+    if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+        yield
+        return
+
+    def interrupt(*_: object) -> None:
+        raise _Terminated
+
+    signal.signal(signal.SIGTERM, interrupt)
+    try:
+        try:
+            yield
+        finally:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    except _Terminated:
+        signal.raise_signal(signal.SIGTERM)
+        raise
+
+
+def _settle(plan: Plan) -> None:
+    """If this fails, the plan stays in doubt, which the caller reports."""
+
+    def steps() -> Steps[None]:
+        yield Deadline.of(SETTLE_SECONDS)
+        yield from plan._settle()
+
+    if plan.in_doubt is True:
+        with suppress(errors.KvorumError, KeyboardInterrupt):
+            run(plan._client, steps())
+
+
+def apply(
+    plan: Plan, wording: Wording, skip_conflicts: bool, *, resume: str, after_conflict: str, has_undo: bool = True
+) -> None:
+    """`resume` and `after_conflict` tell the user how to go on. With `has_undo`, a stop also says how to go back."""
+
+    def way_back() -> str:
+        text = revert_of(plan).text if has_undo else ""
+        return f"\n{text}" if text else ""
 
     def status() -> str:
         total = _writes(plan)
         doubt = ", and perhaps one more transaction" if plan.in_doubt is True else ""
         return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
 
-    try:
-        with progress.bar(wording.activity) as update:
-            plan.apply(skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys"))
-    except Conflict as conflict:
-        raise Failure(Exit.ERROR, f"{conflict.text}\n{status()}. {after_conflict}") from None
-    except errors.KvorumError as error:
-        raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {resume}.") from None
-    except KeyboardInterrupt:
-        print(f"\nInterrupted. {resume}.", file=sys.stderr)
-        raise
+    with _sigterm_as_interrupt():
+        try:
+            with progress.bar(wording.activity) as update:
+                plan.apply(
+                    skip_conflicts=skip_conflicts, progress=lambda done, total: update(done, total, f"{done} keys")
+                )
+        except errors.KvorumError as error:
+            _settle(plan)
+            way_on = after_conflict if isinstance(error, Conflict) else f"{resume}."
+            raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {way_on}{way_back()}") from None
+        except KeyboardInterrupt:
+            _settle(plan)
+            print(f"\nInterrupted. {resume}.{way_back()}", file=sys.stderr, flush=True)
+            raise
 
 
 def _exceptions(plan: Plan) -> Iterator[Change]:

@@ -11,9 +11,11 @@ kvorum.undo.aio has the same for the asyncio client.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import Unpack
 
+from kvorum import errors
 from kvorum._iterators import guarded
 from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import run
@@ -21,7 +23,7 @@ from kvorum.txn import Key
 from kvorum.undo.applying import Progress
 from kvorum.undo.backups import Path
 from kvorum.undo.plan import BasePlan, UndoOptions, target_of
-from kvorum.undo.reading import Diff
+from kvorum.undo.reading import LOOKUP_KEYS, Diff, look_up
 from kvorum.undo.results import Action, Change, Conflict, Difference, UndoError
 
 __all__ = ["Action", "Change", "Conflict", "Difference", "Plan", "UndoError", "UndoOptions"]
@@ -44,6 +46,19 @@ class Plan(BasePlan):
           Conflict: somebody else has changed a key of the range since the plan was made.
         """
         run(self._client, self._apply(skip_conflicts, progress))
+
+    def _with_present(self, changes: Iterable[Change]) -> Iterator[tuple[Change, bytes | None]]:
+        """Each change, and for an update the value that it replaces. None if the base revision has been compacted."""
+        rest = iter(changes)
+        while page := list(islice(rest, LOOKUP_KEYS)):
+            keys = [change.key for change in page if change.action == "update"]
+            try:
+                found = run(self._client, look_up(keys, self.base_revision))
+            except errors.Compacted:
+                found = []
+            values = {kv.key: kv.value for kv in found if kv is not None}
+            for change in page:
+                yield change, values.get(change.key)
 
 
 def plan_undo(client: SyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:

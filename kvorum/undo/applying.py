@@ -6,7 +6,7 @@ The comparisons alone guarantee that nobody's write is overwritten. The checks f
 range, and find conflicts before anything is written.
 
 A crash is harmless at any point. A transaction is recorded as pending before it is sent, and only one is pending. The
-next run finds out from the cluster whether it took effect (_settle). If it is still on its way, it and its repetition
+next run finds out from the cluster whether it took effect (settle). If it is still on its way, it and its repetition
 have the same comparisons, so only one of them takes effect. The exception is a transaction that only creates keys:
 once somebody has deleted them all, its comparisons hold again, and only the history shows that it took effect.
 
@@ -27,8 +27,9 @@ from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import batches, leases
 from kvorum.undo.plan_file import UNWRITTEN, Head, PlanFile, Row
 from kvorum.undo.planning import warn
-from kvorum.undo.reading import Merge, Stream, newest
+from kvorum.undo.reading import Merge, Stream, look_up, newest
 from kvorum.undo.results import Conflict, UndoError, name
+from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
 
@@ -39,7 +40,8 @@ Progress = Callable[[int, int], object]
 
 
 class Guarded(NamedTuple):
-    """The keys whose change is a conflict: all of [start, end), or only those that the plan has."""
+    """The keys whose change is a conflict: all of [start, end), or only those that the plan has. In that case
+    no other key is read, apart from `start`."""
 
     start: bytes
     end: bytes
@@ -64,7 +66,7 @@ class Applier:
     def run(self, progress: Progress | None) -> Steps[None]:
         file = self._file
         self._seen = (yield from newest(self._start)).revision
-        yield from self._settle()
+        yield from self.settle()
         yield from self._check()
         after, done, last, check_due = 0, file.count("done"), file.last_unwritten(), False
         total = done + file.count(UNWRITTEN)
@@ -97,7 +99,7 @@ class Applier:
         file, repeated = self._file, self._head.pending is not None
         if any(row.attached for row in batch):
             yield from self._ends.update()
-            if repeated and self._ends.found and (yield from self._settle()):
+            if repeated and self._ends.found and (yield from self.settle()):
                 return True
             if self._drop_leases(batch, self._ends.found):
                 return False
@@ -108,7 +110,7 @@ class Applier:
         except errors.Ambiguous:  # also etcd's NoSpace: the batch stays pending
             raise
         except errors.LeaseNotFound:
-            if repeated and (yield from self._settle()):
+            if repeated and (yield from self.settle()):
                 return True
             file.update(pending=None)
             for lease in {row.attached for row in batch} - {0}:
@@ -129,7 +131,7 @@ class Applier:
         if response.succeeded:
             self._record(batch, self._seen)
             return True
-        if repeated and (yield from self._settle()):
+        if repeated and (yield from self.settle()):
             return True
         file.update(pending=None)
         found = yield from batches.read(batch, 0)
@@ -140,9 +142,9 @@ class Applier:
         file.update(row._replace(action="conflict") for row, _ in changed)
         return False
 
-    def _record(self, batch: list[Row], revision: int) -> None:
-        self._file.record(batch[0].id, batch[-1].id, revision)
-        if revision == self._checked + 1:
+    def _record(self, batch: list[Row], revision: int, *, is_own: bool = True) -> None:
+        self._file.record(batch[0].id, batch[-1].id, revision, is_own=is_own)
+        if is_own and revision == self._checked + 1:
             self._checked = revision
 
     # ---- leases
@@ -169,7 +171,7 @@ class Applier:
             if conflict is None:
                 self._checked = self._seen
                 return
-            if not (yield from self._settle()):  # the pending transaction can have arrived late
+            if not (yield from self.settle()):  # the pending transaction can have arrived late
                 raise conflict
 
     def _first_conflict(self, revision: int) -> Steps[Conflict | None]:
@@ -188,12 +190,18 @@ class Applier:
                 for row in islice(rows, 1000)
             ] or None
 
-        merge = Merge(expected, Stream(self._start, self._end, revision, keys_only=True).page)
+        planned_keys = (row.key for row in self._file.rows())
+
+        def only_planned() -> Steps[list[pb.KeyValue] | None]:
+            if not (keys := list(islice(planned_keys, 1000))):
+                return None
+            return list(filter(None, (yield from look_up(keys, revision, keys_only=True))))
+
+        whole_range = Stream(self._start, self._end, revision, keys_only=True).page
+        merge = Merge(expected, only_planned if self._only_planned else whole_range)
         absent, expired = pb.KeyValue(), 0
         while pairs := (yield from merge.page()):
             for key, planned, found in pairs:
-                if planned is None and self._only_planned:
-                    continue
                 old, new = planned or absent, found or absent
                 if old.mod_revision == new.mod_revision or old.version:
                     continue
@@ -205,15 +213,28 @@ class Applier:
 
     # ---- a transaction whose outcome is unknown
 
-    def _settle(self) -> Steps[bool]:
+    def settle(self) -> Steps[bool]:
         """Record the pending transaction as done if it has taken effect. Otherwise it stays pending."""
         batch = self._pending()
         if not batch:
             return False
         revision = yield from self._revision_of(batch)
         if revision:
-            self._record(batch, revision)
+            self._record(batch, revision, is_own=(yield from self._is_own(batch, revision)))
         return bool(revision)
+
+    def _is_own(self, batch: list[Row], revision: int) -> Steps[bool]:
+        """Whether reverting `revision` takes back just this batch. Puts are recognized by their values, but somebody
+        else can have deleted the same keys, one by one or together with others."""
+        if any(row.action != "delete" for row in batch):
+            return True
+        start, end = Selection.decode(self._head.prefix).range
+        try:
+            before = yield api.get_range_response(start, end, revision=revision - 1, count_only=True)
+            after = yield api.get_range_response(start, end, revision=revision, count_only=True)
+            return before.count - after.count == len(batch) and (yield from self._written_at(batch, revision))
+        except (errors.Compacted, errors.PermissionDenied):
+            return False
 
     def _revision_of(self, batch: list[Row]) -> Steps[int]:
         """The revision at which exactly these writes were made, or 0."""

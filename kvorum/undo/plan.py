@@ -20,7 +20,7 @@ from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, planning
 from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
-from kvorum.undo.plan_file import UNCHANGED, UNWRITTEN, Head, PlanFile
+from kvorum.undo.plan_file import UNCHANGED, UNKNOWN_REVISION, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
 from kvorum.undo.reading import check_revision, newest
 from kvorum.undo.results import Change, UndoError
@@ -143,9 +143,10 @@ class BasePlan:
         operations = yield from batches.operations_max(readable_key, self.remaining)
         self._limits = batches.Limits(operations, request_bytes)
 
-    def _check_transactions(self) -> Steps[None]:
-        with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
-            yield from batches.check_permissions(batches.pack(self._file.unwritten(), self._limits))
+    def _check_transactions(self, *, check_writes: bool = True) -> Steps[None]:
+        if check_writes:
+            with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
+                yield from batches.check_permissions(batches.pack(self._file.unwritten(), self._limits))
         self.transactions = sum(1 for _ in batches.pack(self._file.unwritten(), self._limits))
 
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
@@ -177,6 +178,26 @@ class BasePlan:
             yield from Applier(self._file, self._limits, skip_conflicts, self._guarded).run(progress)
         self._finished = True
 
+    def _settle(self) -> Steps[None]:
+        """Find out whether the transaction in doubt has taken effect. Writes no key."""
+        yield from Applier(self._file, self._limits, False, self._guarded).settle()
+
+    @property
+    def _keys(self) -> Selection:
+        """Includes every key of the plan."""
+        return Selection.decode(self._head.prefix)
+
+    @property
+    def _has_written_leased_keys(self) -> bool:
+        return bool(self._file.count("done AND lease AND NOT lease_ended"))
+
+    def _unaccounted_key(self) -> bytes | None:
+        """A key that the plan may have written at a revision that `written_revisions` lacks."""
+        first, last, _ = self._head.pending or (0, 0, 0)
+        deleted = f"done = {UNKNOWN_REVISION} AND action = 'delete'"
+        pending = f"id BETWEEN {first} AND {last} AND {UNWRITTEN}"
+        return next((row.key for row in self._file.rows(f"({deleted} OR {pending})")), None)
+
     @property
     def _head(self) -> Head:
         assert self._file.head is not None
@@ -189,13 +210,18 @@ class BasePlan:
 
     @property
     def base_revision(self) -> int:
-        """The revision at which the plan was made. An undo to it reverts this undo."""
+        """The revision at which the plan was made."""
         return self._head.base_revision
 
     @property
     def last_revision(self) -> int:
         """The revision of the undo's newest write, or 0."""
         return self._head.last_revision
+
+    @property
+    def written_revisions(self) -> list[int]:
+        """The revisions that are known to be the plan's writes. Pass them as `revision` to revert it."""
+        return self._file.written_revisions()
 
     @property
     def source(self) -> str:

@@ -27,6 +27,8 @@ FORMAT = 1
 WRITES = ("create", "update", "delete")
 UNCHANGED = "unchanged"
 UNWRITTEN = f"NOT done AND action IN {WRITES}"
+UNKNOWN_REVISION = 1
+"""No write has this revision. Releases up to 0.6.0 mark every written row with it."""
 _PAGE_ROWS = 130
 """Just more than a transaction has by default, because each one reads a new page."""
 
@@ -68,7 +70,7 @@ class Row(NamedTuple):
     lease_ended: bool
     request_bytes: int  # its share of a transaction
     stored_bytes: int  # of the key and the value that the write replaces
-    done: bool = False
+    done: int = 0  # the revision that has written it, or UNKNOWN_REVISION
 
     @property
     def attached(self) -> int:
@@ -159,13 +161,15 @@ class PlanFile:
         assert self.head is not None
         self.save(replace(self.head, **fields), rows)
 
-    def record(self, first: int, last: int, revision: int) -> None:
+    def record(self, first: int, last: int, revision: int, *, is_own: bool = True) -> None:
         """The pending transaction has written the unwritten rows from `first` to `last`. The next save() makes that
-        durable. Until then a crash leaves it pending, like one just before this call."""
+        durable. Until then a crash leaves it pending, like one just before this call. Without `is_own`, the rows are
+        as planned at `revision`, which may be somebody else's."""
         assert self.head is not None
         self._query(
-            "UPDATE keys SET done = 1, mod_revision = CASE action WHEN 'delete' THEN 0 ELSE ? END "
+            "UPDATE keys SET done = ?, mod_revision = CASE action WHEN 'delete' THEN 0 ELSE ? END "
             f"WHERE id BETWEEN ? AND ? AND {UNWRITTEN}",
+            revision if is_own else UNKNOWN_REVISION,
             revision,
             first,
             last,
@@ -184,6 +188,11 @@ class PlanFile:
 
     def last_unwritten(self) -> int:
         return self._query(f"SELECT max(id) FROM keys WHERE {UNWRITTEN}")[0][0] or 0
+
+    def written_revisions(self) -> list[int]:
+        """Those that are known. A written put has its revision as the mod revision, in the files of every release."""
+        sql = "SELECT DISTINCT max(done, mod_revision) AS revision FROM keys WHERE done AND revision > ? ORDER BY 1"
+        return [revision for (revision,) in self._query(sql, UNKNOWN_REVISION)]
 
     def leases(self) -> set[int]:
         """The leases of the unwritten keys."""

@@ -6,7 +6,7 @@ Private (docs/reference/python.md).
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
@@ -16,6 +16,9 @@ from kvorum.undo.results import Difference
 from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
+
+LOOKUP_KEYS = 128
+"""The default of --max-txn-ops."""
 
 Pages = Callable[[], Steps[Iterable[pb.KeyValue] | None]]
 """Returns the next keys of a range, or None after the last."""
@@ -51,6 +54,23 @@ class Stream:
             if part.kvs:
                 self.start = part.kvs[-1].key + b"\0"
             return part.kvs
+
+
+def look_up(keys: Sequence[bytes], revision: int, *, keys_only: bool = False) -> Steps[list[pb.KeyValue | None]]:
+    """Each of the keys at a revision, or None. The keys between them are not read, and need no permission."""
+    found: list[pb.KeyValue | None] = []
+    count = LOOKUP_KEYS
+    while some := keys[len(found) : len(found) + count]:
+        request = api.transaction(success=[txn.get(key, keys_only=keys_only, revision=revision) for key in some])
+        try:
+            response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
+        except (errors.TooManyOps, errors.RequestTooLarge, errors.ReturnsTooMuch):
+            if len(some) == 1:
+                raise
+            count = len(some) // 2
+        else:
+            found += [next(iter(one.response_range.kvs), None) for one in response.responses]
+    return found
 
 
 class Merge:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
+import click
 import pytest
 
 from kvorum import errors
@@ -19,7 +22,11 @@ def world():
 
 @pytest.fixture
 def plan(world):
-    with world.plan(b"a", 2) as plan:
+    def unreachable(request):
+        raise errors.NoLeader
+
+    with world.plan(b"a", 2) as plan, click.Context(undo.undo):
+        plan._client = SimpleNamespace(call=unreachable, timeout=1)
         plan.apply = lambda **_: world.apply(plan)
         yield plan
 
@@ -47,6 +54,14 @@ def test_the_doubt_is_reported_until_it_is_settled(world, plan, performed: bool)
     assert doubt in stop(world, plan, errors.NoLeader, at=lambda step: True)
     world.apply(plan)
     assert (world.own, contents(world.now), plan.last_revision, plan.in_doubt) == ([4], {b"a": (b"v", 0)}, 4, False)
+
+
+@pytest.mark.parametrize("performed", [False, True])
+def test_a_stop_looks_for_its_last_transaction_to_name_the_way_back(world, plan, performed: bool) -> None:
+    plan._client.call = world._perform
+    text = stop(world, plan, errors.ConnectionLost, performed=performed)
+    assert text.endswith("undo --revision 4 --prefix a") == performed
+    assert ("history -- a" in text) != performed
 
 
 def test_a_lost_read_and_a_refused_write_leave_no_doubt(world, plan) -> None:
