@@ -10,7 +10,8 @@ from kvorum import errors
 from kvorum._shared import durations
 from kvorum._shared.cli import times
 from kvorum._shared.printable import printable
-from kvorum.console import changes, cluster, context, history, keys, leases, values
+from kvorum._shared.values import view
+from kvorum.console import changes, cluster, context, history, keys, leases
 from kvorum.console.context import Console, NeedsKvorum
 from kvorum.console.guard import Guard
 from kvorum.keyfiles.editing import Changed
@@ -45,7 +46,7 @@ def create(console: Console, secret: str) -> Guard:
     app.jinja_env.filters.update(
         name=_name,
         typed=_typed,
-        preview=values.preview,
+        preview=view.preview,
         size=size,
         commas="{:,}".format,
         count_of=_count_of,

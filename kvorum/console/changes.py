@@ -9,7 +9,8 @@ from flask.typing import ResponseReturnValue
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.console import values
+from kvorum._shared.values import view
+from kvorum.console import editor
 from kvorum.console.context import console, folder_of, link, number, parameters_of, raw, selection
 from kvorum.keyfiles import editing
 from kvorum.recipes.steps import run
@@ -35,18 +36,18 @@ def _editor(key: bytes, base: int, text: str, form: str, **more: Any) -> str:
 @pages.get("/edit")
 def edit() -> str:
     kv = _present(raw("key")) if raw("key") else pb.KeyValue()
-    return _editor(kv.key, kv.mod_revision, *values.editable(kv.value))
+    return _editor(kv.key, kv.mod_revision, *editor.editable(kv.value))
 
 
 @pages.post("/edit")
 def save() -> ResponseReturnValue:
     """Every failure shows the editor again, with the user's text."""
     base, text, form = number("base"), request.form["value"], request.form["form"]
-    if form not in values.FORMS:
+    if form not in editor.FORMS:
         abort(400, "The form of the value is unknown.")
     key = raw("key") or raw("prefix") + request.form.get("name", "").encode()
     try:
-        value = values.edited(text, form)
+        value = editor.edited(text, form)
     except ValueError:
         return _editor(raw("key"), base, text, form, problem="The value is not pairs of hexadecimal digits."), 400
     try:
@@ -54,7 +55,7 @@ def save() -> ResponseReturnValue:
             run(console().client, editing.save(key, value, base))
         except editing.Changed as conflict:
             theirs = _present(key)
-            shown = values.shown(theirs.value) if theirs.mod_revision else None
+            shown = view.shown(theirs.value) if theirs.mod_revision else None
             return _editor(key, theirs.mod_revision, text, form, conflict=conflict.text, theirs=shown), 409
     except errors.KvorumError as error:
         outcome = "The value may have been saved" if isinstance(error, errors.Ambiguous) else "Nothing was saved"

@@ -15,7 +15,7 @@ from flask.typing import ResponseReturnValue
 
 from kvorum import errors
 from kvorum._shared.cli import times
-from kvorum.console import values
+from kvorum._shared.values.difference import Row, difference
 from kvorum.console.context import (
     console,
     link,
@@ -49,7 +49,7 @@ class Step(NamedTuple):
 
     version: Version
     is_deletion: bool
-    lines: list[tuple[str, str]]
+    lines: list[Row]
 
 
 class Versions(NamedTuple):
@@ -71,7 +71,7 @@ def _versions(client: Client, key: bytes, revision: int, check: Callable[[], Non
     steps = []
     for version, old in zip(history.versions[:PAGE_VERSIONS], earlier, strict=False):
         check()
-        lines = [] if old is None and version.value is None else values.difference(old, version.value)
+        lines = [] if old is None and version.value is None else difference(old, version.value)
         steps.append(Step(version._replace(value=None), version.value is None, lines))
     older = history.versions[PAGE_VERSIONS].revision if len(history.versions) > PAGE_VERSIONS else 0
     return Versions(steps, older, history.compact_revision)

@@ -9,7 +9,8 @@ from flask import Blueprint, Response, abort, redirect, render_template
 from flask.typing import ResponseReturnValue
 
 from kvorum import etcd_pb2 as pb
-from kvorum.console import listing, values
+from kvorum._shared.values import view
+from kvorum.console import listing
 from kvorum.console.context import console, folder_of, link, number, raw, required_key, throttled
 from kvorum.console.listing import Lister
 from kvorum.keyfiles.exporting import Export
@@ -53,7 +54,7 @@ def one() -> str:
     if kv is not None:
         kv = _with_value(client, key, kv.mod_revision, revision)
     lease = client.get_lease_info(kv.lease, keys=False) if kv is not None and kv.lease else None
-    value = None if kv is None else values.shown(kv.value)
+    value = None if kv is None else view.shown(kv.value)
     return render_template("key.html", key=key, revision=revision, kv=kv, lease=lease, value=value)
 
 

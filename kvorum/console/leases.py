@@ -11,7 +11,7 @@ from flask import Blueprint, render_template
 
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.console import values
+from kvorum._shared.values import view
 from kvorum.console.context import console, folder_of, throttled
 from kvorum.sync.client import Client
 from kvorum.undo.leases import is_named_after
@@ -67,7 +67,7 @@ def _info(client: Client, id: int) -> tuple[pb.LeaseTimeToLiveResponse, bool]:
 
 def _lock(client: Client, prefix: bytes) -> Lock:
     queue = client.get_prefix_response(prefix, sort_target="create", sort_order="ascend", limit=CONTENDERS_SHOWN)
-    contenders = [Contender(kv.key, kv.lease, kv.create_revision, values.preview(kv.value)) for kv in queue.kvs]
+    contenders = [Contender(kv.key, kv.lease, kv.create_revision, view.preview(kv.value)) for kv in queue.kvs]
     return Lock(prefix, contenders, queue.count)
 
 

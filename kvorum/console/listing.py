@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
-from kvorum.console import values
+from kvorum._shared.values import view
 from kvorum.core import api
 from kvorum.core.browse import Usage
 from kvorum.recipes.steps import run
@@ -143,7 +143,7 @@ class Lister:
 
     def _remember(self, kv: pb.KeyValue) -> None:
         with self._lock:
-            self._previews[kv.key, kv.mod_revision] = Preview(values.preview(kv.value), len(kv.value), kv.lease)
+            self._previews[kv.key, kv.mod_revision] = Preview(view.preview(kv.value), len(kv.value), kv.lease)
             if len(self._previews) > PREVIEWS_MAX:
                 del self._previews[next(iter(self._previews))]
 

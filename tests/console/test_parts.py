@@ -10,7 +10,8 @@ from unittest.mock import Mock
 import pytest
 from werkzeug.test import Client
 
-from kvorum.console import app, throttle, values
+from kvorum._shared.values import view
+from kvorum.console import app, editor, throttle
 from kvorum.console.context import Console
 from tests.support.ctl import ctl
 from tests.timing import HANG_SECONDS
@@ -64,25 +65,17 @@ def test_a_value_survives_the_editor_and_is_shown_without_control_characters():
     rng = random.Random(0)
     for _ in range(500):
         value = b"".join(rng.choices([b"a", b"\n", b"\r\n", b"\r", b"\0", b"\xff", b"\x1b", "\u202eé".encode()], k=3))
-        text, form = values.editable(value)
+        text, form = editor.editable(value)
         submitted = text.replace("\r\n", "\n").replace("\r", "\n").replace("\0", "\ufffd").replace("\n", "\r\n")
-        assert values.edited(submitted, form) == value
-        assert "".join([*values.shown(value).lines, values.preview(value)]).isprintable()
+        assert editor.edited(submitted, form) == value
+        assert "".join([*view.shown(value).lines, view.preview(value)]).isprintable()
 
 
 def test_formatted_json_keeps_its_spelling():
     document = {"a": [1, {}, [], {"b": 'x, "{y": \\'}], "c": None}
-    assert values.shown(json.dumps(document).encode()).lines == json.dumps(document, indent=2).split("\n")
-    assert values.shown(b'{"a":1.10,"a":1e3}').lines == ["{", '  "a": 1.10,', '  "a": 1e3', "}"]
-    assert values.shown(b"[" * 30_000 + b"]" * 30_000).kind == "text"
-
-
-def test_a_difference_says_what_it_leaves_out():
-    assert values.difference(b"a\nb", b"a\nc") == [("same", "a"), ("removed", "b"), ("added", "c")]
-    large = b"line\n" * 300_000
-    assert values.difference(large, large + b"x") == [
-        ("note", "The value is large, so only its beginning is compared.")
-    ]
+    assert view.shown(json.dumps(document).encode()).lines == json.dumps(document, indent=2).split("\n")
+    assert view.shown(b'{"a":1.10,"a":1e3}').lines == ["{", '  "a": 1.10,', '  "a": 1e3', "}"]
+    assert view.shown(b"[" * 30_000 + b"]" * 30_000).kind == "text"
 
 
 def test_a_read_is_repeated_only_after_a_pause_in_proportion_to_its_duration(monkeypatch):

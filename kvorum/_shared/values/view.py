@@ -1,32 +1,37 @@
-"""How a value is shown, compared and edited. Pure."""
+"""Turns a value into text without control characters. Pure."""
 
 from __future__ import annotations
 
-import difflib
 import json
 import re
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from kvorum._shared.printable import printable
 
 SHOWN_BYTES = 64 << 10
 SHOWN_BINARY_BYTES = 8 << 10
-COMPARED_LINES_MAX = 1000
 JSON_DEPTH_MAX = 40
-FORMS = ("text", "crlf", "hex")
-"""How the text of an editor stands for a value. A browser turns every line break into CRLF."""
 
 _JSON_TOKEN = re.compile(r'"(?:[^"\\]|\\.)*+"|\{\s*\}|\[\s*\]|[{}\[\],:]|[^\s{}\[\],:"]+')
 _CONTROL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
 
 
 class Shown(NamedTuple):
-    kind: Literal["JSON", "text", "binary"]
+    kind: str
+    """Either "text", "binary", or the kind of a Structure."""
     lines: list[str]
     is_cut: bool
 
 
-def _text(value: bytes) -> str | None:
+class Structure(NamedTuple):
+    """A value in a known format, with one field a line. Different values can have the same structure."""
+
+    kind: str
+    text: str
+
+
+def as_text(value: bytes) -> str | None:
+    """None if the value is binary."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
@@ -34,13 +39,20 @@ def _text(value: bytes) -> str | None:
     return None if _CONTROL.search(text) else text
 
 
+def structure(value: bytes) -> Structure | None:
+    """None if the value is large, or in no known format."""
+    text = as_text(value)
+    formatted = _formatted_json(text) if text and len(text) <= SHOWN_BYTES else None
+    return Structure("JSON", formatted) if formatted else None
+
+
 def shown(value: bytes) -> Shown:
-    text = _text(value)
+    if found := structure(value):
+        return Shown(found.kind, [_visible(line) for line in found.text.split("\n")], False)
+    text = as_text(value)
     if text is None:
         return Shown("binary", _hex_dump(value[:SHOWN_BINARY_BYTES]), len(value) > SHOWN_BINARY_BYTES)
-    formatted = _formatted_json(text) if len(text) <= SHOWN_BYTES else None
-    lines = [_visible(line) for line in (formatted or text[:SHOWN_BYTES]).split("\n")]
-    return Shown("JSON" if formatted else "text", lines, len(text) > SHOWN_BYTES)
+    return Shown("text", [_visible(line) for line in text[:SHOWN_BYTES].split("\n")], len(text) > SHOWN_BYTES)
 
 
 def preview(value: bytes, limit: int = 120) -> str:
@@ -87,34 +99,3 @@ def _formatted_json(text: str) -> str | None:
         if token in ("{", "[", ","):
             parts.append("\n" + "  " * depth)
     return "".join(parts)
-
-
-def difference(old: bytes | None, new: bytes | None) -> list[tuple[str, str]]:
-    """The lines that differ, and some around them. Each has the kind "removed", "added", "same" or "note"."""
-    before, after = (Shown("text", [], False) if value is None else shown(value) for value in (old, new))
-    if old == new:
-        return [("note", "The value is the same.")]
-    lines = difflib.unified_diff(before.lines[:COMPARED_LINES_MAX], after.lines[:COMPARED_LINES_MAX], n=2, lineterm="")
-    kinds = {"-": "removed", "+": "added", " ": "same"}
-    rows = [(kinds[line[0]], line[1:]) if line[0] in kinds else ("note", "…") for line in list(lines)[3:]]
-    if any(side.is_cut or len(side.lines) > COMPARED_LINES_MAX for side in (before, after)):
-        return [*rows, ("note", "The value is large, so only its beginning is compared.")]
-    return rows or [("note", "Only the spaces in the JSON differ.")]
-
-
-def editable(value: bytes) -> tuple[str, str]:
-    """The text for an editor, and its form."""
-    text = _text(value)
-    if text is not None and "\r" not in text:
-        return text, "text"
-    if text is not None and text.count("\r") == text.count("\n") == text.count("\r\n"):
-        return text, "crlf"
-    return "\n".join(value[offset : offset + 32].hex(" ", -2) for offset in range(0, len(value), 32)), "hex"
-
-
-def edited(text: str, form: str) -> bytes:
-    """Raises ValueError."""
-    if form == "hex":
-        return bytes.fromhex("".join(text.split()))
-    text = text.replace("\r\n", "\n")
-    return (text.replace("\n", "\r\n") if form == "crlf" else text).encode()
