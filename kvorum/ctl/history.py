@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import sys
 import time
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
@@ -61,13 +62,15 @@ def history(
         _prefix_history(settings, keys.key, limit, rev, full)
         return
     name = keys.key
-    listing = _Versions(PagedOutput(settings, "versions"), limit, full)
+    out = PagedOutput(settings, "versions")
+    listing = _Versions(out, limit, full)
     with archives.sources(settings, name, **archive) as (client, backup, live):
         if client is not None:
             listing.add_cluster(client, name, rev)
         if backup is not None and not listing.more and (client is None or listing.compact_revision > 1):
             listing.add_archive(backup, name, rev, live)
     listing.end(name, rev, has_archive=backup is not None)
+    _mention_undo(out)
 
 
 def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int, full: bool) -> None:
@@ -95,6 +98,12 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
         out.note(f"the history before revision {timeline.compact_revision} is compacted")
     elif not out.items:
         out.note("no key with this prefix has been written")
+    _mention_undo(out)
+
+
+def _mention_undo(out: PagedOutput) -> None:
+    if out.items and not out.json and sys.stdout.isatty():
+        out.note("`kvorumctl undo --revision REVISION` takes back all that one revision changed; it shows a plan first")
 
 
 def _when(one: Version) -> str:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import patch
 
 import kvorum
+from tests.support import ctl as in_process
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.commands import Printed, kvorumctl
 
@@ -32,6 +34,15 @@ def test_history_ls_and_du(tmp_path: Path) -> None:
         assert ctl("history app/color --rev 3 --limit 1 --hex --full").out.split()[-1] == r"\x78" * 101
         newest = json.loads(ctl("history app/color --limit 1 -w json").out)
         assert ([one["type"] for one in newest["versions"]], newest["more"]) == (["DELETE"], True)
+
+        for line in ("history app/color", "history --prefix app/", "history app/color -w json", "history never"):
+            arguments = ("--endpoints", cluster.endpoint(0), "--command-timeout=30s", *line.split())
+            _, piped, piped_notes = in_process.ctl(*arguments)
+            with patch.object(in_process.Stream, "isatty", return_value=True):
+                _, shown, notes = in_process.ctl(*arguments)
+            assert shown == piped
+            assert b"undo" not in piped_notes
+            assert (b"kvorumctl undo --revision" in notes) == (b"REVISION" in shown)
 
         assert ctl("ls") == (0, "app\napp/\nsecret/\n", "")
         assert ctl("ls app") == (0, "app\napp/\\x07/\n", "")
