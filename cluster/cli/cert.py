@@ -22,6 +22,7 @@ from cluster.certificates.reading import Certificate, CertificateError
 from cluster.cli import cert_secret
 from cluster.runtime.exits import Exit
 from cluster.startup import service
+from kvorum._shared.bounded_read import read_at_most
 from kvorum._shared.printable import printable
 
 FILE_BYTES_MAX = 16 << 20
@@ -236,7 +237,7 @@ def _certificates(path: str) -> list[Certificate]:
 
 def _read(path: str) -> bytes:
     with open(path, "rb") as file:
-        content = file.read(FILE_BYTES_MAX + 1)
+        content = read_at_most(file, FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:
         raise OSError(0, f"it is larger than {FILE_BYTES_MAX >> 20} MiB", path)
     return content
