@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar, from_base64
+from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar, base64_field
 
 
 class Entry(NamedTuple):
@@ -26,10 +26,23 @@ def _fields(node: Node | None) -> dict[str | bytes, Node]:
     return fields
 
 
-def _text(fields: dict[str | bytes, Node], name: str, default: str) -> str:
+def _is_absent(node: Node | None) -> bool:
+    return node is None or (isinstance(node, Scalar) and node.is_null)
+
+
+def _bytes(fields: dict[str | bytes, Node], name: str) -> bytes:
     node = fields.get(name)
     if node is None:
+        return b""
+    if not isinstance(node, Scalar):
+        raise FileError(node.line, f'"{name}" must be text in base64')
+    return base64_field(node)
+
+
+def _text(fields: dict[str | bytes, Node], name: str, default: str) -> str:
+    if _is_absent(fields.get(name)):
         return default
+    node = fields[name]
     if not isinstance(node, Scalar) or not isinstance(node.text, str):
         raise FileError(node.line, f'"{name}" must be text or a number')
     return node.text
@@ -42,6 +55,9 @@ def _names(node: Node) -> set[str | bytes]:
 def is_etcdctls(root: Map) -> bool:
     if not root.pairs or len(root.pairs) > 4 or not _names(root) <= {"header", "kvs", "more", "count"}:
         return False
+    kvs = next((value.items for key, value in root.pairs if key.text == "kvs" and isinstance(value, Items)), [])
+    if kvs and {"key", "mod_revision"} <= _names(kvs[0]):
+        return True
     header = next((_names(value) for key, value in root.pairs if key.text == "header"), set())
     return bool(header & {"cluster_id", "member_id", "raft_term"}) or ("kvs" in _names(root) and "revision" in header)
 
@@ -54,7 +70,7 @@ def etcdctl_entries(root: Map) -> Iterator[Entry]:
     is_count_only = not kvs.items and _text(response, "count", "0") != "0"
     if _text(response, "more", "false") != "false" or is_count_only:
         raise FileError(0, "this output of etcdctl lacks keys of its range: get them without --limit and --count-only")
-    if kvs.items and not any("value" in _names(kv) for kv in kvs.items):
+    if kvs.items and all(_is_absent(_fields(kv).get("value")) for kv in kvs.items):
         raise FileError(
             0,
             "this output of etcdctl has no values, as with --keys-only. If all values are empty, use "
@@ -62,20 +78,25 @@ def etcdctl_entries(root: Map) -> Iterator[Entry]:
         )
     for kv in kvs.items:
         fields = _fields(kv)
-        if "key" not in fields:
+        if _is_absent(fields.get("key")):
             raise FileError(kv.line, 'an element of "kvs" has no "key"')
-        key = from_base64(kv.line, _text(fields, "key", ""))
-        value = from_base64(kv.line, _text(fields, "value", ""))
+        key = _bytes(fields, "key")
+        value = _bytes(fields, "value")
         yield Entry(kv.line, key, value, has_lease=_text(fields, "lease", "0") != "0")
+
+
+def lists_keys(root: Items) -> bool:
+    """Whether the elements name their own keys. Numbering them would misread a damaged or unknown dump."""
+    return any(_names(item) & {"key", "Key"} for item in root.items)
 
 
 def consul_entries(root: Items) -> Iterator[Entry]:
     for item in root.items:
         fields = _fields(item)
-        if not {"key", "value"} <= fields.keys():
+        if _is_absent(fields.get("key")) or "value" not in fields:
             raise FileError(item.line, "the file must be a map from keys to values, or a list from `consul kv export`")
         if "flags" not in fields:  # a hand-written list would have plain values, and some of them look like base64
             raise FileError(item.line, '`consul kv export` also writes "flags". For plain values, write a map')
         key = _text(fields, "key", "").encode(errors="surrogatepass")
-        value = from_base64(item.line, _text(fields, "value", ""))
+        value = _bytes(fields, "value")
         yield Entry(item.line, key, value, has_flags=_text(fields, "flags", "0") != "0")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from kvorum.keyfiles.tree import FileError, Items, Limits, Map, Node, Scalar
+from kvorum.keyfiles.tree import Document, FileError, Items, Limits, Map, Node, Scalar, check_choice
 
 _SPACE = re.compile(r"(?:[ \t\n]+|//[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 _LITERAL = re.compile(r"true|false|null|[-+]?[0-9][-+.0-9eE]*")
@@ -22,13 +22,20 @@ def begins_like_json(text: str) -> bool:
     return _Parser(text).peek() in ("{", "[")
 
 
-def parse(text: str) -> Node:
-    """Raises FileError."""
+def parse(text: str, number: int | None) -> Document:
+    """Returns the document `number`, or the only one. Raises FileError."""
     parser = _Parser(text)
-    root = parser.node(0)
+    first_lines = []
+    root: Node = Map(1, [])
+    while parser.peek() in ("{", "["):
+        first_lines.append(parser.line)
+        node = parser.node(0)
+        if len(first_lines) == (number or 1):
+            root = node
     if parser.peek():
         raise FileError(parser.line, "more text follows the end of the JSON document")
-    return root
+    check_choice(first_lines, number, "JSON")
+    return Document(root, [])
 
 
 class _Parser:
@@ -58,7 +65,7 @@ class _Parser:
         if literal is None:
             raise self._unexpected("a value")
         self._at = literal.end()
-        return Scalar(self.line, literal[0])
+        return Scalar(self.line, literal[0], is_unquoted=True)
 
     def _map(self, depth: int) -> Map:
         node = Map(self.line, [])

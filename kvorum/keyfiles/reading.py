@@ -9,7 +9,7 @@ from typing import NamedTuple
 from kvorum._shared.printable import printable
 from kvorum.keyfiles import dumps, json_tree, tree, yaml_tree
 from kvorum.keyfiles.dumps import Entry
-from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar
+from kvorum.keyfiles.tree import Document, FileError, Items, Map, Node, Scalar
 
 BYTES_MAX = 1 << 30
 """Of the file, and of its keys and values once the levels are joined and the aliases expanded."""
@@ -23,17 +23,20 @@ class Content(NamedTuple):
     """The keys that are left out because they had a lease."""
     flagged: int
     """The number of keys whose Consul flags are lost."""
+    warnings: list[str]
+    """The lines that may not mean what their author intended."""
 
 
-def read(raw: bytes, prefix: bytes, *, with_leases: bool = False) -> Content:
-    """Raises FileError."""
+def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
+    """`document` chooses one of several. It counts from 1, and skips the empty ones. Raises FileError."""
     if len(raw) > BYTES_MAX:
         raise FileError(0, f"the file is larger than {BYTES_MAX >> 20:,} MiB: split it")
     lines: dict[bytes, int] = {}
     values: dict[bytes, bytes] = {}
     leased = []
     flagged = size = 0
-    for entry in _entries(_parse(_decode(raw))):
+    root, warnings = _parse(_decode(raw), document)
+    for entry in _entries(root):
         key = prefix + entry.key
         if not key:
             raise FileError(entry.line, "the key is empty. It stands for the prefix itself, so it needs --prefix")
@@ -48,7 +51,8 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False) -> Content:
             leased.append(key)
         else:
             values[key] = entry.value
-    return Content({key: values[key] for key in sorted(values)}, leased, flagged)
+    del root  # sorting needs its memory
+    return Content({key: values[key] for key in sorted(values)}, leased, flagged, warnings)
 
 
 def _decode(raw: bytes) -> str:
@@ -65,48 +69,44 @@ def _decode(raw: bytes) -> str:
     return text if text.endswith("\n") else text + "\n"
 
 
-def _parse(text: str) -> Node:
-    root = _json_or_flow_yaml(text) if json_tree.begins_like_json(text) else yaml_tree.parse(text)
-    if root is None:
-        raise FileError(0, "the file is empty")
-    return root
-
-
-def _json_or_flow_yaml(text: str) -> Node | None:
+def _parse(text: str, document: int | None) -> Document:
     """YAML would accept many mistakes in JSON, and read other keys. So it is tried only without JSON's marks."""
-    if '"' in text or text.lstrip().startswith("/"):
-        return json_tree.parse(text)
-    return yaml_tree.parse(text)
+    if json_tree.begins_like_json(text) and ('"' in text or text.lstrip().startswith("/")):
+        return json_tree.parse(text, document)
+    return yaml_tree.parse(text, document)
 
 
 def _entries(root: Node) -> Iterator[Entry]:
     if isinstance(root, Scalar):
         raise FileError(root.line, "the file must be a map in JSON or YAML, with lines such as `key: value`")
-    if isinstance(root, Items):
+    if isinstance(root, Items) and dumps.lists_keys(root):
         return dumps.consul_entries(root)
-    if dumps.is_etcdctls(root):
+    if isinstance(root, Map) and dumps.is_etcdctls(root):
         return dumps.etcdctl_entries(root)
     return _flattened(root, b"", 1)
 
 
-def _flattened(node: Map, parent: bytes, depth: int) -> Iterator[Entry]:
+def _flattened(node: Map | Items, parent: bytes, depth: int) -> Iterator[Entry]:
     if depth > tree.DEPTH_MAX:  # through aliases
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
     levels: dict[bytes, int] = {}
-    for name, child in node.pairs:
+    for name, child in _children(node):
         key = parent + _key(name)
         if key in levels:
             raise _duplicate(key, name.line, levels[key])
         levels[key] = name.line
         if isinstance(child, Scalar):
             yield Entry(name.line, key, _encoded(child))
-        elif isinstance(child, Items):
-            problem = f'the value of "{printable(key, 100)}" is a list, but a value is text: write it as a string'
-            raise FileError(child.line, problem)
-        elif (binary := _binary_value(child)) is not None:
-            yield Entry(name.line, key, binary)
+        elif (value := _leaf_value(child)) is not None:
+            yield Entry(name.line, key, value)
         else:
             yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1)
+
+
+def _children(node: Map | Items) -> Iterator[tuple[Scalar, Node]]:
+    if isinstance(node, Map):
+        return iter(node.pairs)
+    return ((Scalar(item.line, str(index)), item) for index, item in enumerate(node.items))
 
 
 def _key(name: Scalar) -> bytes:
@@ -115,10 +115,13 @@ def _key(name: Scalar) -> bytes:
     return _encoded(name)
 
 
-def _binary_value(node: Map) -> bytes | None:
-    match node.pairs:
-        case [(Scalar(text=tree.BINARY_VALUE), Scalar(line, text))]:
-            return tree.from_base64(line, text)
+def _leaf_value(node: Map | Items) -> bytes | None:
+    """None if the node is a level. An empty one is a key, because its presence can matter, as with `tls: {}`."""
+    match node:
+        case Map(pairs=[]) | Items(items=[]):
+            return b""
+        case Map(pairs=[(Scalar(text=tree.BINARY_VALUE), Scalar() as encoded)]):
+            return tree.base64_field(encoded)
     return None
 
 

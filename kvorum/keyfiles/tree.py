@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 from typing import NamedTuple
 
 DEPTH_MAX = 32
@@ -16,6 +17,10 @@ BINARY_KEY = "$base64:"
 YAML_HEAD = '# Written by kvorumctl export. Keep the line "# end", which shows that the file is complete.'
 YAML_END = "# end"
 
+_NULL = ("null", "Null", "NULL", "~")
+_BOOLEAN_OR_NUMBER = re.compile("true|True|TRUE|[0-9]+")
+"""Those that can pass for base64."""
+
 
 class FileError(ValueError):
     """The file cannot be imported. A `line` of 0 means the file as a whole."""
@@ -28,6 +33,11 @@ class Scalar(NamedTuple):
     line: int
     text: str | bytes
     """bytes if the file has marked it as binary."""
+    is_unquoted: bool = False
+
+    @property
+    def is_null(self) -> bool:
+        return self.is_unquoted and self.text in _NULL
 
 
 class Items(NamedTuple):
@@ -45,6 +55,23 @@ class Map(NamedTuple):
 Node = Scalar | Items | Map
 
 
+class Document(NamedTuple):
+    root: Node
+    warnings: list[str]
+
+
+def check_choice(first_lines: list[int], number: int | None, format: str) -> None:
+    """Checks that `number`, which counts from 1, selects one of the documents that begin at `first_lines`."""
+    count = len(first_lines)
+    if not count:
+        raise FileError(0, "the file is empty")
+    if number is None and count > 1:
+        choice = f"choose one with --document N, from 1 to {count}"
+        raise FileError(first_lines[1], f"a second {format} document begins: {choice}")
+    if number is not None and not 1 <= number <= count:
+        raise FileError(0, f"there is no document {number}: the file has {count}")
+
+
 class Limits:
     """Counts the nodes that a parser creates."""
 
@@ -57,6 +84,15 @@ class Limits:
             raise FileError(line, f"the file has more than {DEPTH_MAX} levels")
         if self._nodes > NODES_MAX:
             raise FileError(line, f"the file has more than {NODES_MAX:,} keys and values: split it")
+
+
+def base64_field(scalar: Scalar) -> bytes:
+    """Go writes no bytes as null, and those four letters are also valid base64."""
+    if scalar.is_null:
+        return b""
+    if scalar.is_unquoted and isinstance(scalar.text, str) and _BOOLEAN_OR_NUMBER.fullmatch(scalar.text):
+        raise FileError(scalar.line, f"expected base64 in quotes, but found {scalar.text[:40]}")
+    return from_base64(scalar.line, scalar.text)
 
 
 def from_base64(line: int, text: str | bytes) -> bytes:

@@ -4,23 +4,25 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from functools import cached_property
 from typing import Any, NamedTuple
 
 import yaml
 
 from kvorum.keyfiles import tree
-from kvorum.keyfiles.tree import FileError, Items, Limits, Map, Node, Scalar
+from kvorum.keyfiles.tree import Document, FileError, Items, Limits, Map, Node, Scalar
+from kvorum.keyfiles.yaml_pitfalls import FALSE_SPACE, Pitfalls, false_space_advice
 
 ALIASED_NODES_MAX = 1_000_000
 """The keys and values that all aliases together may repeat."""
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _STANDARD = "tag:yaml.org,2002:"
-_TYPES = ("str", "int", "float", "bool", "null", "timestamp", "map", "seq")
+_TYPES = ("str", "int", "float", "bool", "null", "timestamp", "map", "seq", "merge")
 _AS_TYPED = {None, "!", *(_STANDARD + name for name in _TYPES)}
 _FORBIDDEN = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufffe\uffff]")
 """YAML refuses these characters, or turns them into line breaks."""
+_BLANK_WITH_TAB = re.compile(r"^ *+\t[ \t]*+$", re.MULTILINE)
+_INDENTATION = re.compile(r"^ *+(?=.)", re.MULTILINE)
 
 
 class _Anchored(NamedTuple):
@@ -29,8 +31,8 @@ class _Anchored(NamedTuple):
     """Its number of nodes, with all aliases expanded."""
 
 
-def parse(text: str) -> Node | None:
-    """None if the file has no content. Raises FileError."""
+def parse(text: str, number: int | None) -> Document:
+    """Returns the document `number`, or the only one. Raises FileError."""
     if forbidden := _FORBIDDEN.search(text):
         line = text.count("\n", 0, forbidden.start()) + 1
         escape = f"\\u{ord(forbidden[0]):04x}"
@@ -41,10 +43,36 @@ def parse(text: str) -> Node | None:
         problem = f'the export lacks its line "{tree.YAML_END}", so it is incomplete. If it is complete, add that line'
         raise FileError(text.rstrip().count("\n") + 1, problem)
     try:
-        root = _Parser(text).only_document()
+        document, first_lines = _Parser(_without_stray_tabs(text)).document(number or 1)
     except yaml.MarkedYAMLError as error:
         raise _file_error(error, text) from None
-    return Map(1, []) if root is None and is_export else root
+    if is_export and not first_lines:  # of no keys
+        first_lines = [1]
+    tree.check_choice(first_lines, number, "YAML")
+    return document
+
+
+def _without_stray_tabs(text: str) -> str:
+    """Empties the blank lines that have a tab, which PyYAML refuses, unless the tab is content of a block scalar."""
+    if "\t" not in text or not _BLANK_WITH_TAB.search(text):
+        return text
+    emptied = _BLANK_WITH_TAB.sub("", text)
+    original_lines = text.split("\n")
+    lines = emptied.split("\n")
+    for token in yaml.scan(emptied, _LOADER):
+        if isinstance(token, yaml.ScalarToken) and token.style in ("|", ">"):
+            block = range(token.start_mark.line + 1, token.end_mark.line)
+            width = _indentation("\n".join(lines[index] for index in block)) - _indentation(token.value)
+            for index in block:
+                if original_lines[index].startswith(" " * max(width, 1)):
+                    lines[index] = original_lines[index]
+    return "\n".join(lines)
+
+
+def _indentation(text: str) -> int:
+    """Of the first line that has more than spaces."""
+    spaces = _INDENTATION.search(text)
+    return len(spaces[0]) if spaces else 0
 
 
 def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
@@ -53,32 +81,39 @@ def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
     lines = text.split("\n")
     line = min(line, len(lines) - 1)
     hint = ". Indent with spaces, not tabs" if line and re.match(r" *\t", lines[line - 1]) else ""
+    for mark in error.context_mark, error.problem_mark:
+        if mark and (space := FALSE_SPACE.search(lines[mark.line])):
+            hint += f". In line {mark.line + 1}, {false_space_advice(space[0])}"
+            break
     return FileError(line, f"not valid YAML: {error.problem}{context}{hint}")
 
 
 class _Parser:
     def __init__(self, text: str) -> None:
-        self._text = text
+        self._pitfalls = Pitfalls(text)
         self._events: Iterator[Any] = yaml.parse(text, _LOADER)
         self._limits = Limits()
         self._anchors: dict[str, _Anchored] = {}
         self._nodes = 0
         self._aliased_nodes = 0
 
-    def only_document(self) -> Node | None:
-        root = None
+    def document(self, number: int) -> tuple[Document, list[int]]:
+        """Also returns the first lines of all documents. The others need only be valid YAML."""
+        root: Node = Map(1, [])
+        first_lines = []
         for event in self._events:
             if not isinstance(event, yaml.DocumentStartEvent):
                 continue
-            node = self._node(next(self._events), 0)
-            if isinstance(node, Scalar) and not node.text:  # as after a final ---
+            first = next(self._events)
+            line = first.start_mark.line + 1
+            if isinstance(first, yaml.ScalarEvent) and not first.value:  # as after a final ---
                 continue
-            if root is not None:
-                raise FileError(node.line, "a second YAML document begins: import one at a time")
-            root = node
-        return root
+            first_lines.append(line)
+            if len(first_lines) == number:
+                root = self._node(first, 0)
+        return Document(root, self._pitfalls.finish()), first_lines
 
-    def _node(self, event: Any, depth: int) -> Node:
+    def _node(self, event: Any, depth: int, *, is_key: bool = False) -> Node:
         line = event.start_mark.line + 1
         self._limits.add_node(line, depth)
         if isinstance(event, yaml.AliasEvent):
@@ -91,7 +126,8 @@ class _Parser:
         elif event.tag not in _AS_TYPED:
             raise FileError(line, f"the tag {event.tag!r} is not supported. If it is part of the value, quote that")
         elif isinstance(event, yaml.ScalarEvent):
-            node = Scalar(line, event.value)
+            self._pitfalls.check_scalar(event, is_key=is_key)
+            node = Scalar(line, event.value, not event.style and event.tag != f"{_STANDARD}str")
         elif isinstance(event, yaml.MappingStartEvent):
             node = self._map(line, depth, in_braces=bool(event.flow_style))
         else:
@@ -107,6 +143,7 @@ class _Parser:
     def _alias(self, anchor: str | None, line: int) -> Node:
         if anchor not in self._anchors:
             raise FileError(line, f"*{anchor} refers to no finished anchor. If it is text, quote it")
+        self._pitfalls.note_alias(anchor)
         node, size = self._anchors[anchor]
         self._nodes += size
         self._aliased_nodes += size
@@ -116,39 +153,32 @@ class _Parser:
 
     def _map(self, line: int, depth: int, *, in_braces: bool) -> Map:
         node = Map(line, [])
-        merged: list[Node] = []
+        merges: list[Map] = []
         for event in self._until(yaml.MappingEndEvent):
-            key = self._node(event, depth + 1)
+            key = self._node(event, depth + 1, is_key=True)
             if not isinstance(key, Scalar):
                 raise FileError(key.line, "a key must be text. If this is a value that begins with { or [, quote it")
             value_event = next(self._events)
-            if in_braces and self._lacks_colon(event, value_event):
-                problem = f"{key.text[:100]!r} within braces has no value: write `key: value`, with the space"
-                raise FileError(key.line, f"{problem}. If the braces are part of a value, quote that")
+            if in_braces:
+                self._pitfalls.check_pair_in_braces(event, key.text, value_event)
             value = self._node(value_event, depth + 1)
-            if key.text == "<<" and not getattr(event, "style", None):
-                merged += value.items if isinstance(value, Items) else [value]
+            if key.text == "<<" and key.is_unquoted:
+                merges.append(_merged(key.line, value.items if isinstance(value, Items) else [value]))
             else:
                 node.pairs.append((key, value))
-        for other in merged:
-            _merge(node, other)
-        return node
-
-    def _lacks_colon(self, key: Any, value: Any) -> bool:
-        """YAML reads `{host}` and `{a:1}` as a key with an empty value."""
-        if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
-            return False
-        after_key = self._lines[key.end_mark.line][key.end_mark.column :]
-        return not after_key.lstrip().startswith(":")
-
-    @cached_property
-    def _lines(self) -> list[str]:
-        return self._text.split("\n")
+        if not merges:
+            return node
+        self._pitfalls.check_merges(node, merges)
+        return _merged(line, [node, *merges])
 
 
-def _merge(node: Map, other: Node) -> None:
-    """YAML's `<<`: add the keys that `node` lacks."""
-    if not isinstance(other, Map):
-        raise FileError(other.line, "<< needs a map or a list of maps")
-    present = {key.text for key, _ in node.pairs}
-    node.pairs.extend(pair for pair in other.pairs if pair[0].text not in present)
+def _merged(line: int, maps: list[Node]) -> Map:
+    """YAML's `<<`: each key comes from the first map that has it."""
+    merged = Map(line, [])
+    present: set[str | bytes] = set()
+    for other in maps:
+        if not isinstance(other, Map):
+            raise FileError(other.line, "<< needs a map or a list of maps")
+        merged.pairs.extend(pair for pair in other.pairs if pair[0].text not in present)
+        present.update(key.text for key, _ in other.pairs)
+    return merged

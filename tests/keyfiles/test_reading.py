@@ -1,7 +1,11 @@
 """Files as people write and save them."""
 
-import pytest
+import tracemalloc
 
+import pytest
+import yaml
+
+from kvorum._shared.bounded_read import read_at_most
 from kvorum.keyfiles import reading, tree, yaml_tree
 from kvorum.keyfiles.tree import FileError
 
@@ -56,7 +60,15 @@ def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
     ("text", "values"),
     [
         ("a: &x {b: 1, c: 2}\nd:\n  <<: *x\n  c: 3\n", {"a/b": "1", "a/c": "2", "d/b": "1", "d/c": "3"}),
-        ("a/:\n  b: 1\na: 2\nc: {}\n---\n", {"a": "2", "a/b": "1"}),
+        ("a/:\n  b: 1\na: 2\nc: {}\n---\n", {"a": "2", "a/b": "1", "c": ""}),
+        ("a:\n- url: x\n- [1, {}]\n-\nb: []", {"a/0/url": "x", "a/1/0": "1", "a/1/1": "", "a/2": "", "b": ""}),
+        ('{"a/": [null, {"$base64": "MQ=="}], "tls": {}}', {"a/0": "null", "a/1": "1", "tls": ""}),
+        ('[{"targets": ["x"]}]', {"0/targets/0": "x"}),
+        ("[]", {}),
+        ("a: &x {b: [1, 2]}\nc: {!!merge <<: [{b: [3]}, *x]}", {"a/b/0": "1", "a/b/1": "2", "c/b/0": "3"}),
+        ("a: &x\nb: *x\nc: '&y'\nd: # none", {"a": "", "b": "", "c": "&y", "d": ""}),
+        ("'\xa0a': 5\xa0km", {"\xa0a": "5\xa0km"}),
+        ('{"kvs": [{"key": "YQ==", "mod_revision": 2, "value": "MQ==", "lease": null}]}', {"a": "1"}),
         ("{a: 1}", {"a": "1"}),
         ('"<<": !!str 1', {"<<": "1"}),
         ('{"a": "\\ud83d\\ude00", "b": true, "c": 1E3}', {"a": "😀", "b": "true", "c": "1E3"}),
@@ -74,12 +86,81 @@ def test_a_value_is_the_text_as_typed_however_the_file_is_saved(text, encoding):
 )
 def test_forms(text, values):
     assert read(text).values == {key.encode(): value.encode() for key, value in values.items()}
+    assert not read(text).warnings
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        '[{"key": "a", "flags": 0, "value": %s}]',
+        "- {key: a, flags: 0, value: %s}",
+        '{"a": {"$base64": %s}}',
+        HEADER + ',"kvs":[{"key":"YQ==","value":%s},{"key":"Yg==","value":"MQ=="}]}',
+    ],
+)
+def test_only_a_string_is_base64(form):
+    assert read(form % "null").values[b"a"] == b""
+    assert read(form % '"null"').values[b"a"] == b"\x9e\xe9e"
+    for literal in "true", "8080":
+        with pytest.raises(FileError, match="expected base64 in quotes"):
+            read(form % literal)
+
+
+@pytest.mark.parametrize(
+    ("line", "key", "value", "warning"),
+    [
+        ("a: &me too", "a", "too", "anchor"),
+        ("a: ! grep x", "a", "grep x", "tag"),
+        ("a: #ff0000", "a", "", "comment"),
+        ("a: >", "a", "", "block"),
+        ("a: 1\xa0", "a", "1\xa0", "U+00A0"),
+        ("a: 1\xa0# one", "a", "1\xa0# one", "U+00A0"),
+        ("a\u200bb: 1", "a\u200bb", "1", "U+200B"),
+        ("a: {<<: {b: 1}, <<: {b: 2}}", "a/b", "1", "an earlier <<"),
+    ],
+)
+def test_a_doubtful_line_keeps_its_meaning_with_a_warning(line, key, value, warning):
+    content = read(f"---\n{line}\n")
+    assert content.values == {key.encode(): value.encode()}
+    [given] = content.warnings
+    assert given.startswith("line 2: ")
+    assert warning in given
+
+
+@pytest.mark.parametrize("loader", [yaml_tree._LOADER, yaml.SafeLoader])
+def test_a_tab_in_a_blank_line_counts_only_within_a_block(loader, monkeypatch):
+    monkeypatch.setattr(yaml_tree, "_LOADER", loader)
+    text = "\t\na:\n \t\n  b: 1\n\t \n  c: |\n    x\n    \t\n  \t\n    y\n\t\nd: |2\n   x\n  \t\ne: 2\n\t"
+    assert read(text).values == {b"a/b": b"1", b"a/c": b"x\n\t\n\ny\n", b"d": b" x\n\t\n", b"e": b"2"}
+
+
+@pytest.mark.parametrize("text", ["---\n---\na: 1\n---\nb: 2\n---\nc: !x\n---\n", '{"a": 1}\n{"b": 2}\n{"c": 3}'])
+def test_one_of_several_documents_is_chosen(text):
+    assert read(text, document=1).values == {b"a": b"1"}
+    assert read(text, document=2).values == {b"b": b"2"}
+    with pytest.raises(FileError, match="--document N, from 1 to 3"):
+        read(text)
+    with pytest.raises(FileError, match="no document 4: the file has 3"):
+        read(text, document=4)
+
+
+@pytest.mark.parametrize("limit", [0, 70_000, reading.BYTES_MAX])
+def test_reading_allocates_for_the_file_and_not_for_the_limit(tmp_path, limit):
+    content = b"a: 1\n" * 20_000
+    (tmp_path / "file").write_bytes(content)
+    tracemalloc.start()
+    try:
+        with open(tmp_path / "file", "rb") as stream:
+            assert read_at_most(stream, limit) == content[:limit]
+        assert tracemalloc.get_traced_memory()[1] < reading.BYTES_MAX // 100
+    finally:
+        tracemalloc.stop()
 
 
 def test_what_a_dump_loses_is_counted():
     dump = HEADER + ',"kvs":[{"key":"YQ==","value":"MQ==","lease":7}],"count":1}'
-    assert read(dump) == ({}, [b"a"], 0)
-    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0)
+    assert read(dump) == ({}, [b"a"], 0, [])
+    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0, [])
     assert read('[{"key": "a", "flags": 42, "value": ""}]').flagged == 1
 
 
@@ -98,13 +179,23 @@ def test_what_a_dump_loses_is_counted():
         ('{"a": "1,\n "b": 2}', "line 1: a string lacks its closing quote"),
         ('{"a": "C:\\dir"}', "line 1: a backslash"),
         ('{"a": "\\ud800"}', "line 1: .* surrogate"),
-        ('{"a": 1}\n{"b": 2}', "line 2: more text"),
+        ('{"a": 1}\n"b": 2}', "line 2: more text"),
         ('{"a": {"$base64": "*"}}', "line 1: .* not base64"),
         ('{"": 1}', "line 1: the key is empty"),
         ('a: 1\nb: "cut', "line 2: not valid YAML"),
         ("a:\n\tb: 1\n", "line 2: .* not tabs"),
         ("a: 1\n---\nb: 2\n", "line 3: a second YAML document"),
-        ("a:\n  - 1\n", 'line 2: the value of "a" is a list'),
+        ("a/0: 1\na:\n  - 1\n", 'line 3: the key "a/0" is a duplicate'),
+        ("a: 1\npassword: &Xy7z\n", "line 2: .* anchor.* quote"),
+        ("password: &Xy?7z\n", "line 1: .* anchor"),
+        ("a: !\n", "line 1: .* tag"),
+        ("a:\n\xa0\xa0b: 1\n", "line 2: .*no-break space"),
+        ("a:\n  b:\xa01\n", "line 2: .*no-break space"),
+        ("a:\n  -\xa01\n", "line 2: .*no-break space"),
+        ("a\u3000: 1\n", "line 1: .*ideographic space"),
+        ("a: 1\nb:\xa02\nc: 3\n", "In line 2, .*no-break space"),
+        ('[{"key": null, "flags": 0, "value": ""}]', "consul kv export"),
+        ('[{"Key": "a", "Flags": 0, "Value": "MQ=="}]', "consul kv export"),
         ("{a:1}", "line 1: 'a:1' within braces has no value"),
         ("a: 1\nb: { host }\n", "line 2: 'host' within braces has no value"),
         (f"{tree.YAML_HEAD}\na: 1\n# end\n{tree.YAML_HEAD}\nb: 2", "line 5: the export lacks"),

@@ -1,0 +1,109 @@
+"""Finds valid YAML that does not mean what it appears to, such as `password: &Xy7z`, whose value is empty.
+
+What can only be a mistake is refused. What may be intended keeps YAML's meaning, and gets a warning. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+from functools import cached_property
+from typing import Any
+
+import yaml
+
+from kvorum.keyfiles.tree import FileError, Map
+
+_SPACE = "[\xa0\xad\u1680\u2000-\u200b\u200e\u200f\u202a-\u202f\u205f\u2060\u3000\ufeff]"
+FALSE_SPACE = re.compile(_SPACE)
+"""These characters look like a space or like nothing, but YAML treats them as letters."""
+_AT_EDGE = re.compile(f"^{_SPACE}|{_SPACE}$")
+_AS_SEPARATOR = re.compile(rf"^(?:-|\S+:){_SPACE}")
+_BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
+_QUOTE = "If it is part of the text, quote that"
+
+
+def false_space_advice(character: str) -> str:
+    name = unicodedata.name(character).lower()
+    return f"U+{ord(character):04X} ({name}) is not a space in YAML: replace or delete it. {_QUOTE}"
+
+
+class Pitfalls:
+    """Checks the events of one document. The methods raise FileError."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        self._warnings: list[tuple[int, str]] = []
+        self._unused_anchors: dict[str, list[Any]] = {}
+
+    def check_scalar(self, event: Any, *, is_key: bool) -> None:
+        if event.style:
+            if event.style in "|>" and not event.value:
+                self._warn(event, f"{event.style} begins a block without lines, so the value is empty. {_QUOTE}")
+            return
+        if event.anchor:
+            self._unused_anchors.setdefault(event.anchor, []).append(event)
+        if event.tag == "!":
+            self._report(event, f"YAML reads ! as a tag, and drops it. {_QUOTE}", is_mistake=not event.value)
+        if not event.value and re.match(r"[ \t]*#[^\s#]", self._after(event.end_mark)):
+            self._warn(event, f"# begins a comment, so the value is empty. {_QUOTE}")
+        if not event.value.isascii():
+            self._check_spaces(event, is_key)
+
+    def check_pair_in_braces(self, key: Any, name: str | bytes, value: Any) -> None:
+        """YAML reads `{host}` and `{a:1}` as a key with an empty value."""
+        if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
+            return
+        if not self._after(key.end_mark).lstrip().startswith(":"):
+            problem = f"{name[:100]!r} within braces has no value: write `key: value`, with the space"
+            raise FileError(key.start_mark.line + 1, f"{problem}. If the braces are part of a value, quote that")
+
+    def check_merges(self, node: Map, merges: list[Map]) -> None:
+        """`merges` are what each `<<` of the map offers. Parsers disagree on which of several takes precedence."""
+        own = {key.text for key, _ in node.pairs}
+        inherited: set[str | bytes] = set()
+        for merge in merges:
+            names = {key.text for key, _ in merge.pairs} - own
+            if names & inherited:
+                problem = "an earlier << has some of the same keys, and takes precedence. Write `<<: [*first, *second]`"
+                self._warnings.append((merge.line, problem))
+            inherited |= names
+
+    def note_alias(self, anchor: str) -> None:
+        self._unused_anchors.pop(anchor, None)
+
+    def finish(self) -> list[str]:
+        """Returns the warnings. They quote no value, because it may be a password."""
+        problem = f"YAML reads the word after & as an anchor, and drops it, but no alias uses it. {_QUOTE}"
+        for events in self._unused_anchors.values():
+            for event in events:
+                splits_word = re.match(r"&[\w-]++\S", self._after(event.start_mark)) is not None
+                self._report(event, problem, is_mistake=splits_word or not event.value)
+        return [f"line {line}: {problem}" for line, problem in sorted(self._warnings)]
+
+    def _check_spaces(self, event: Any, is_key: bool) -> None:
+        space = FALSE_SPACE.search(event.value)
+        if space is None:
+            return
+        mark = event.start_mark
+        begins_line = not self._lines[mark.line][: mark.column].strip(" -")
+        hides_level = begins_line and _AS_SEPARATOR.match(event.value)
+        is_mistake = bool(hides_level or (is_key and _AT_EDGE.search(event.value)))
+        if is_mistake or is_key or _BESIDE_SYNTAX.search(event.value):
+            self._report(event, false_space_advice(space[0]), is_mistake=is_mistake)
+
+    def _report(self, event: Any, problem: str, *, is_mistake: bool) -> None:
+        if is_mistake:
+            raise FileError(event.start_mark.line + 1, problem)
+        self._warn(event, problem)
+
+    def _warn(self, event: Any, problem: str) -> None:
+        self._warnings.append((event.start_mark.line + 1, problem))
+
+    def _after(self, mark: Any) -> str:
+        line: str = self._lines[mark.line]
+        return line[mark.column :]
+
+    @cached_property
+    def _lines(self) -> list[str]:
+        return self._text.split("\n")
