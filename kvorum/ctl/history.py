@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import sys
 import time
+from collections.abc import Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,7 @@ from kvorum._shared.cli import times
 from kvorum._shared.time_marks import BACK_MS
 from kvorum.core import browse
 from kvorum.core.browse import Version
-from kvorum.ctl import archives
+from kvorum.ctl import advice, archives
 from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
 from kvorum.ctl.options import Settings, with_settings
@@ -70,7 +71,8 @@ def history(
         if backup is not None and not listing.more and (client is None or listing.compact_revision > 1):
             listing.add_archive(backup, name, rev, live)
     listing.end(name, rev, has_archive=backup is not None)
-    _mention_undo(out)
+    if client is not None:
+        _mention_undo(out, **archive)
 
 
 def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int, full: bool) -> None:
@@ -101,9 +103,15 @@ def _prefix_history(settings: Settings, prefix: bytes, limit: int, revision: int
     _mention_undo(out)
 
 
-def _mention_undo(out: PagedOutput) -> None:
-    if out.items and not out.json and sys.stdout.isatty():
-        out.note("`kvorumctl undo --revision REVISION` takes back all that one revision changed; it shows a plan first")
+def _mention_undo(
+    out: PagedOutput, archive: str | None = None, age_identities: Sequence[str] = (), history: str | None = None
+) -> None:
+    if not out.items or out.json or not sys.stdout.isatty():
+        return
+    sources = [("archive", archive), ("history", history), *(("age-identity", file) for file in age_identities)]
+    flags = [f"--{name}={value}" for name, value in sources if value]
+    command = advice.command("undo", *flags, "--revision", "REVISION")
+    out.note(f"to take back all that one revision changed, after seeing the plan: {command}")
 
 
 def _when(one: Version) -> str:

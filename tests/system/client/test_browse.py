@@ -42,7 +42,7 @@ def test_history_ls_and_du(tmp_path: Path) -> None:
                 _, shown, notes = in_process.ctl(*arguments)
             assert shown == piped
             assert b"undo" not in piped_notes
-            assert (b"kvorumctl undo --revision" in notes) == (b"REVISION" in shown)
+            assert (f"--endpoints={cluster.endpoint(0)} undo --revision" in notes.decode()) == (b"REVISION" in shown)
 
         assert ctl("ls") == (0, "app\napp/\nsecret/\n", "")
         assert ctl("ls app") == (0, "app\napp/\\x07/\n", "")
