@@ -303,6 +303,8 @@ class Client(BrowseMethods):
     async def plan_undo(self, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
         """Plan the writes that put the keys under `prefix` back as they were. Nothing changes until Plan.apply().
 
+        `plan_undo("", revision=812)` takes back only what that revision has changed.
+
         Raises:
           Compacted: the target is compacted, and there is no archive or snapshot.
           UndoError: the backup lacks the target or belongs to another cluster, or the state file cannot be used.

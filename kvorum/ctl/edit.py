@@ -25,8 +25,11 @@ from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.options import Command, Settings, with_settings
 from kvorum.ctl.parameter_types import Bytes
 from kvorum.keyfiles import editing
+from kvorum.overview.addresses import is_etcd
 from kvorum.recipes.steps import run
 from kvorum.sync.client import Client
+from kvorum.undo.revisions import Revisions
+from kvorum.undo.selection import Selection
 
 
 @click.command("edit", cls=Command, short_help="Opens the value of a key in your editor")
@@ -44,6 +47,7 @@ def edit(settings: Settings, name: bytes) -> None:
     with settings.connected() as client:
         before = next(iter(client.get_response(name).kvs), pb.KeyValue(key=name))
         _check_permission(client, before)
+        offers_undo = sys.stderr.isatty() and not is_etcd(client.hello())
         copy = _write_copy(before)
         status = _run_editor(editor, copy)
         value = _read_copy(copy, before.value)
@@ -59,7 +63,7 @@ def edit(settings: Settings, name: bytes) -> None:
         try:
             if status:
                 raise Failure(Exit.ERROR, f"the editor ({editor}) exited with {status}")
-            run(client, editing.save(name, value, before.mod_revision))
+            revision = run(client, editing.save(name, value, before.mod_revision))
         except (Failure, errors.KvorumError) as error:
             doubt = " It may have been saved." if isinstance(error, errors.Ambiguous) else ""
             is_gone = isinstance(error, editing.Changed) and not error.revision
@@ -73,6 +77,11 @@ def edit(settings: Settings, name: bytes) -> None:
             raise
     shutil.rmtree(copy.parent)
     print("OK")
+    if offers_undo:
+        command = plans.revert_command(
+            Revisions.of(revision), Selection(name, exact=True), has_leases=bool(before.lease)
+        )
+        print(f"To revert this, run:\n  {command}", file=sys.stderr)
 
 
 def _editor() -> str:

@@ -35,8 +35,10 @@ class SelectingCommand(Command):
         return super().parse_args(ctx, rest)
 
 
-def selection(key: bytes | None, prefix: bytes | None) -> Selection:
+def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool = False) -> Selection:
     ctx = click.get_current_context()
+    if all_by_default and key is None and prefix is None and _KEY_IS_PREFIX not in ctx.meta:
+        return Selection(b"")
     if (key is None) == (prefix is None):
         raise click.UsageError("give either a KEY or --prefix PREFIX; --prefix '' selects all keys", ctx)
     try:

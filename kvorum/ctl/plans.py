@@ -21,6 +21,7 @@ import click
 from kvorum import errors
 from kvorum._shared.cli import progress
 from kvorum._shared.printable import printable
+from kvorum._shared.values.difference import ROWS, difference
 from kvorum.ctl import advice, go_format
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Settings
@@ -33,6 +34,8 @@ from kvorum.undo.selection import Selection
 SHOWN_KEYS = 20
 """How many keys of each action a plan lists, except with --dry-run."""
 SHOWN_VALUE_BYTES = 60
+SHOWN_ROWS = 20
+"""Of an update's difference, except with --dry-run."""
 REVISIONS_CHARACTERS_MAX = 2000
 """A longer list goes into a file, because a terminal's line holds 4,096 bytes."""
 SETTLE_SECONDS = 3.0
@@ -76,6 +79,9 @@ class Output:
             return go_format.hexed(raw[:limit]) + ("\\..." if raw[:limit] != raw else "")
         return printable(raw, limit)
 
+    def difference(self, old: bytes, new: bytes, limit: int = ROWS) -> list[str]:
+        return [str(row) for row in difference(old, new, limit=limit, hex=self._hex)]
+
 
 def lease_name(id: int) -> str:
     return f"lease {id % 2**64:016x}" if id else "no lease"
@@ -89,9 +95,11 @@ def state_directory() -> Path:
     return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "kvorum")
 
 
-def state_file(command: str, cluster_id: int, keys: Selection) -> Path:
+def state_file(command: str, cluster_id: int, keys: Selection, reverted: Revisions | None = None) -> Path:
     """The target is not part of the name, so that a repeated `--to-time 10m` finds the unfinished undo."""
     digest = hashlib.sha256(keys.key).hexdigest()[:16]
+    if reverted:
+        digest += "-" + hashlib.sha256(str(reverted).encode()).hexdigest()[:16]
     kind = "key-" if keys.exact else ""
     return state_directory() / f"{command}-{cluster_id:x}-{kind}{digest}.db"
 
@@ -112,8 +120,11 @@ def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: 
     else:
         out.line(title)
         listed = plan.changes() if whole else plan._first_changes(SHOWN_KEYS)
-        for change in listed:
+        for change, present in plan._with_present(listed):
             out.line(_describe(out, change))
+            if present is not None and present != change.value:
+                for row in out.difference(present, change.value, ROWS if whole else SHOWN_ROWS):
+                    out.line(f"    {row}")
         if not whole and (hidden := sum(max(count - SHOWN_KEYS, 0) for count in counts.values())):
             out.line(f"  ... and {hidden} more, which --dry-run lists")
         _print_totals(out, plan, wording)
@@ -309,9 +320,9 @@ def print_result(out: Output, plan: Plan, revert: str, **more: object) -> None:
         written = _writes(plan)
         skipped = sum(plan.counts.values()) - written
         text = f"Wrote {key_count(written)} and skipped {skipped}." if skipped else f"Wrote {key_count(written)}."
-        out.line(f"{text} {revert}" if written else text)
         exceptions = _exceptions(plan)
-        for change in islice(exceptions, SHOWN_KEYS):
-            out.line(_describe(out, change._replace(done=False)))
+        lines = [text, *(_describe(out, change._replace(done=False)) for change in islice(exceptions, SHOWN_KEYS))]
         if hidden := sum(1 for _ in exceptions):
-            out.line(f"  ... and {hidden} more")
+            lines.append(f"  ... and {hidden} more")
+        separator = "\n" if len(lines) > 1 else " "
+        out.line("\n".join(lines) + (separator + revert if written else ""))

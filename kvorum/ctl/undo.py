@@ -6,6 +6,7 @@ import functools
 import os
 import sys
 from contextlib import ExitStack
+from pathlib import Path
 from typing import Any, cast
 
 import click
@@ -13,7 +14,7 @@ import click
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.cli import progress, times
 from kvorum.core.interfaces import SyncClient
-from kvorum.ctl import archives, plans
+from kvorum.ctl import advice, archives, plans
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, announce
@@ -21,9 +22,10 @@ from kvorum.ctl.options import Settings, with_settings
 from kvorum.ctl.parameter_types import Revision
 from kvorum.ctl.plans import Output, key_count, lease_name
 from kvorum.recipes.steps import run
-from kvorum.undo import Difference, Plan
+from kvorum.undo import Conflict, Difference, Plan
 from kvorum.undo.comparing import Side
 from kvorum.undo.reading import Merge, check_revision
+from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
 _UNDO = plans.Wording(
@@ -111,7 +113,9 @@ def _print_difference(out: Output, difference: Difference) -> None:
     else:
         lease = "".join(f" ({lease_name(kv.lease)})" for kv in (old, new) if kv and kv.lease)
     lines = [f"{difference.kind} {out.text(key)}{lease}"]
-    if not (old and new and old.value == new.value):
+    if old and new and old.value != new.value and sys.stdout.isatty():
+        lines += [f"  {row}" for row in out.difference(old.value, new.value)]
+    elif not (old and new and old.value == new.value):
         lines += [f"  {sign} {out.text(kv.value)}" for sign, kv in (("-", old), ("+", new)) if kv]
     out.line("\n".join(lines))
 
@@ -128,6 +132,13 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 @click.command("undo", cls=SelectingCommand, short_help="Puts a key or a range of keys back as it was")
 @key_argument
 @prefix_option
+@click.option(
+    "--revision",
+    "revisions",
+    multiple=True,
+    metavar="REVS",
+    help="Take back only these revisions, such as 812 or 812,815-820. @FILE reads the list from a file.",
+)
 @click.option("--to-revision", type=Revision(), metavar="REV", help="Put the keys back as they were at this revision.")
 @click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at {times.HELP}.")
 @plans.yes_option
@@ -156,65 +167,104 @@ def undo(
     settings: Settings,
     one_key: bytes | None,
     prefix: bytes | None,
+    revisions: tuple[str, ...],
     yes: bool,
     dry_run: bool,
     skip_conflicts: bool,
     **options: Any,
 ) -> None:
     """Puts one KEY, or the keys under --prefix, back as they were, with new writes that watchers see. Shows the plan
-    and asks first.
+    and asks first. With --revision, it touches only the keys that those revisions changed, and needs no KEY.
 
-    It stops if somebody else changes a key of the range meanwhile. An undo that needs several transactions can be
+    It stops if somebody else changes one of the keys meanwhile. An undo that needs several transactions can be
     interrupted, and the same command resumes it.
     """
-    keys, out = selection(one_key, prefix), Output(settings)
-    if (options["to_revision"] is None) == (options["to_time"] is None):
-        raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time")
+    keys = selection(one_key, prefix, all_by_default=bool(revisions))
+    out = Output(settings)
+    reverted = _read_revisions(revisions) if revisions else None
+    if [reverted, options["to_revision"], options["to_time"]].count(None) != 2:
+        raise Failure(Exit.BAD_ARGS, "undo needs either --to-revision or --to-time, or else --revision")
     _check_revisions(options["to_revision"])
     archives.check(options["archive"], options["age_identities"], options["history"])
     if options["to_time"] is not None:
         times.announce("--to-time", options["to_time"])
     with settings.connected() as client:
-        path = options["state_file"] or plans.state_file("undo", client.hello().header.cluster_id, keys)
+        path = options["state_file"] or plans.state_file("undo", client.hello().header.cluster_id, keys, reverted)
         if dry_run and (options["restart"] or not os.path.exists(path)):
             path = None
         elif not options["state_file"]:
             plans.make_directory(path.parent)
-        options["state_file"] = path
+        options.update(state_file=path, revision=reverted and str(reverted), check_writes=not dry_run)
         try:
             with progress.clock("Planning"):
                 plan = client.plan_undo(keys.key, exact=keys.exact, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
-            _print_plan(out, plan, keys, whole=dry_run)
+            _print_plan(out, plan, keys, reverted, whole=dry_run)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
             if dry_run:
                 return
+            if not skip_conflicts:
+                _refuse_known_conflicts(plan)
             if plan.remaining and not yes:
                 plans.confirm()
-            _apply(plan, skip_conflicts, by_time=options["to_time"] is not None)
-            plans.print_result(out, plan, f"To revert this, undo to revision {plan.base_revision}.")
+            _apply(plan, skip_conflicts, by_time=options["to_time"] is not None, is_revert=bool(reverted))
+            revert = plans.revert_of(plan)
+            plans.print_result(out, plan, revert.text, undo=revert.command)
             if too_large := plan.counts.get("too-large"):
                 raise Failure(Exit.ERROR, f"{key_count(too_large)} not restored: {_UNDO.reasons['too-large']}")
 
 
-def _print_plan(out: Output, plan: Plan, keys: Selection, *, whole: bool) -> None:
+def _read_revisions(arguments: tuple[str, ...]) -> Revisions:
+    try:
+        return Revisions.of(",".join(Path(one[1:]).read_text() if one.startswith("@") else one for one in arguments))
+    except OSError as error:
+        raise Failure(Exit.IO, f"cannot read {error.filename}: {error.strerror}") from None
+    except ValueError as error:
+        raise Failure(Exit.BAD_ARGS, f"--revision: {error}") from None
+
+
+def _refuse_known_conflicts(plan: Plan) -> None:
+    try:
+        plan._refuse_known_conflicts()
+    except Conflict as conflict:
+        raise Failure(
+            Exit.ERROR,
+            f"nothing was changed: {conflict.text}\nTo leave such keys alone, repeat the command with "
+            "--skip-conflicts. To take back the later revision too, add it to --revision. This lists it:\n"
+            f"  {advice.command('history', '--', conflict.key)}",
+        ) from None
+
+
+def _name_revisions(revisions: Revisions) -> str:
+    count = sum(last - first + 1 for first, last in revisions.spans)
+    return f"revision {revisions}" if count == 1 else f"{count} revisions from {revisions.first} to {revisions.last}"
+
+
+def _print_plan(out: Output, plan: Plan, keys: Selection, reverted: Revisions | None, *, whole: bool) -> None:
     if not plan.verified:
         warn(f"nothing shows whether {plan.source} is a backup of this cluster: check the plan")
     source = f", read from {plan.source}" if plan.source else ""
     title = "Resuming the undo" if plan.resumed else "Undo"
     subject = f'the key "{out.text(keys.key)}"' if keys.exact else f'"{out.text(keys.key)}"'
-    title += f" of {subject} from revision {plan.base_revision} to {plan.revision}{source}:"
+    if reverted:
+        place = f" for {subject}" if keys.key else ""
+        title += f" of {_name_revisions(reverted)}{place}, at revision {plan.base_revision}{source}:"
+    else:
+        title += f" of {subject} from revision {plan.base_revision} to {plan.revision}{source}:"
     plans.print_plan(out, plan, _UNDO, title, whole=whole)
 
 
-def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool) -> None:
-    resume = f"To resume it, repeat the command with --to-revision {plan.revision}"
-    if by_time:
-        resume += " instead of --to-time"
-    after_conflict = (
-        f"{resume} and --skip-conflicts, which leaves such keys alone. --restart makes a new plan that includes them."
-    )
+def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool, is_revert: bool = False) -> None:
+    resume = "To resume it, repeat the command"
+    if is_revert:
+        after_conflict = f"{resume} with --skip-conflicts, which leaves such keys alone. --restart makes a new plan."
+    else:
+        resume += f" with --to-revision {plan.revision}{' instead of --to-time' if by_time else ''}"
+        after_conflict = (
+            f"{resume} and --skip-conflicts, which leaves such keys alone. --restart makes a new plan that includes "
+            "them."
+        )
     plans.apply(plan, _UNDO, skip_conflicts, resume=resume, after_conflict=after_conflict)

@@ -63,6 +63,8 @@ class WatchOnce(NamedTuple):
     until: float
     options: WatchOptions
     ending: Ending | None = None
+    requests_progress: bool = False
+    """While no event comes, ask for a progress notification, which then is the response."""
 
     def slices(self) -> Iterator[float]:
         """The seconds to wait, in parts."""
@@ -187,6 +189,8 @@ def _watch_once(client: SyncClient, step: WatchOnce, deadline: Deadline) -> Any:
         for seconds in step.slices():
             with contextlib.suppress(WatchTimedOut):
                 return responses.get(seconds)
+            if step.requests_progress:
+                client.request_progress()
     except StopIteration:  # must not be thrown into the recipe's generator
         raise ClientClosed() from None
     finally:

@@ -43,7 +43,7 @@ class Plan(BasePlan):
           skip_conflicts: leave the keys that others have changed as they are, and continue.
           progress: called with the number of keys written and their total.
         Raises:
-          Conflict: somebody else has changed a key of the range since the plan was made.
+          Conflict: somebody else has changed a key of the range since the plan was made, or the plan lists a conflict.
         """
         run(self._client, self._apply(skip_conflicts, progress))
 
@@ -64,7 +64,7 @@ class Plan(BasePlan):
 def plan_undo(client: SyncClient, prefix: Key, **options: Unpack[UndoOptions]) -> Plan:
     target = target_of(prefix, options)
     plan = Plan(client, options.get("state_file"))
-    run(client, plan._prepare(target, options.get("restart", False)))
+    run(client, plan._prepare(target, options.get("restart", False), options.get("check_writes", True)))
     return plan
 
 

@@ -34,7 +34,7 @@ async def plan_undo(client: AsyncClient, prefix: Key, **options: Unpack[UndoOpti
     target = target_of(prefix, options)
     plan = Plan(client, options.get("state_file"))
     try:
-        await run(client, plan._prepare(target, options.get("restart", False)))
+        await run(client, plan._prepare(target, options.get("restart", False), options.get("check_writes", True)))
     except BaseException:  # also a cancellation during the last step
         plan.close()
         raise

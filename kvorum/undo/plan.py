@@ -17,13 +17,14 @@ from kvorum import etcd_pb2 as pb
 from kvorum._iterators import guarded
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
-from kvorum.undo import batches, planning
+from kvorum.undo import batches, planning, readable, reverting
 from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
 from kvorum.undo.plan_file import UNCHANGED, UNKNOWN_REVISION, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
 from kvorum.undo.reading import check_revision, newest
-from kvorum.undo.results import Change, UndoError
+from kvorum.undo.results import Change, ChangedAgain, UndoError
+from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
@@ -35,7 +36,9 @@ class UndoOptions(TypedDict, total=False):
     """The options of an undo.
 
     Args:
-      to_revision, to_time: the target; give exactly one. A time is a datetime or seconds since the epoch.
+      to_revision, to_time: put the keys back as they were then. A time is a datetime or seconds since the epoch.
+      revision: instead, take back only these revisions: a number, several, or a text such as "812,815-820". A key that
+        another revision has changed again is a conflict. Keys that the user may not read are left out, with a warning.
       exact: select only the key that equals `prefix`.
       ended_leases: what happens to a key whose lease has ended. "skip", the default, leaves it as it is now. "detach"
         restores it without a lease, so that it never expires.
@@ -45,10 +48,12 @@ class UndoOptions(TypedDict, total=False):
       history: the number of the archive's history to read. By default it is the cluster's.
       state_file: keeps the plan and the progress, so that another process can resume. By default they are temporary.
       restart: make a new plan although `state_file` has an unfinished one.
+      check_writes: with False, planning needs only read permission, and apply() can be denied halfway.
     """
 
     to_revision: int | None
     to_time: float | datetime | None
+    revision: int | str | Iterable[int] | None
     ended_leases: Literal["skip", "detach"]
     live_leases: Literal["skip", "overwrite"]
     archive: Path | None
@@ -58,12 +63,19 @@ class UndoOptions(TypedDict, total=False):
     state_file: Path | None
     restart: bool
     exact: bool
+    check_writes: bool
 
 
 def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     if unknown := options.keys() - UndoOptions.__annotations__.keys():
         raise TypeError(f"unknown option {min(unknown)!r}")
     revision, moment = options.get("to_revision"), options.get("to_time")
+    reverted = None
+    if (chosen := options.get("revision")) is not None:
+        if revision is not None or moment is not None:
+            raise ValueError("give only one of revision, to_revision and to_time")
+        reverted = Revisions.of(chosen)
+        revision = reverted.first - 1
     if (revision is None) == (moment is None):
         raise ValueError("give either a revision or a time")
     if revision is not None:
@@ -100,6 +112,7 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
         backup,
         live_leases == "overwrite",
         history is not None,
+        reverted,
     )
 
 
@@ -116,24 +129,35 @@ class BasePlan:
         self.transactions = 0
         """How many transactions the remaining changes need."""
 
-    def _prepare(self, target: Target, restart: bool) -> Steps[None]:
+    def _prepare(self, target: Target, restart: bool, check_writes: bool = True) -> Steps[None]:
         try:
             file = self._file
             revision, use_backup = yield from planning.revision_of(target)
             self._guarded = Guarded(*target.keys.range)
             request_bytes = yield from self._request_bytes()
             if file.head is not None and file.head.started and not restart:
+                if target.reverted:
+                    self._guard_only_planned(next(file.rows()).key)
                 yield from self._check_resumable(target, revision)
                 self.resumed = True
+            elif target.reverted:
+                parts = yield from readable.parts_of(target.keys)
+                self._guard_only_planned(parts[0].start)
+                yield from reverting.make(file, target, parts, request_bytes)
+                if parts != [target.keys]:
+                    planning.warn("the plan covers only the keys that the user may read")
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
-            yield from self._find_limits(target.keys.start, request_bytes)
+            yield from self._find_limits(self._guarded.start, request_bytes)
             if self._head.overwrite_live is None and not target.overwrite_live:
                 yield from planning.spare_owners(file, self._limits)
-            yield from self._check_transactions()
+            yield from self._check_transactions(check_writes=check_writes)
         except BaseException:
             self.close()
             raise
+
+    def _guard_only_planned(self, readable_key: bytes) -> None:
+        self._guarded = Guarded(readable_key, b"", only_planned=True)
 
     def _request_bytes(self) -> Steps[int]:
         hello: pb.HelloResponse = yield api.hello()
@@ -153,17 +177,20 @@ class BasePlan:
         head = self._head
         if not head.revision:
             raise UndoError(f"{self._file.path} has an unfinished import. To discard it, give --restart")
-        header = yield from newest(target.keys.start)
+        header = yield from newest(self._guarded.start)
         overwrite = target.overwrite_live if head.overwrite_live is None else head.overwrite_live
-        if (head.cluster_id, head.prefix) != (header.cluster_id, target.keys.encode()):
+        if (head.cluster_id, head.prefix) != (header.cluster_id, target.encode()):
             problem = "of another cluster or prefix"
-            if target.keys.exact or Selection.decode(head.prefix).exact:
+            if target.reverted or head.prefix != self._keys.encode():
+                problem = "of another cluster, or of other keys or revisions"
+            elif target.keys.exact or Selection.decode(head.prefix).exact:
                 problem = "of another cluster or of other keys"
         elif header.revision < max(head.base_revision, head.last_revision):
             problem = "from before the cluster was restored"
         elif (head.revision, head.detach) != (revision, target.detach) or overwrite != target.overwrite_live:
+            moment = "" if target.reverted else f"--to-revision {head.revision} "
             problem = (
-                f"with another target. To resume it, give --to-revision {head.revision} "
+                f"with another target. To resume it, give {moment}"
                 f"--ended-leases {'detach' if head.detach else 'skip'} "
                 f"--live-leases {'overwrite' if overwrite else 'skip'}"
             )
@@ -171,7 +198,18 @@ class BasePlan:
             return
         raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")
 
+    def _refuse_known_conflicts(self) -> None:
+        """Once the plan has been started, its conflicts are those that the caller chose to skip."""
+        if (
+            not self._finished
+            and not self._head.started
+            and (row := next(self._file.rows("action = 'conflict'"), None))
+        ):
+            raise ChangedAgain(row.key)
+
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
+        if not skip_conflicts:
+            self._refuse_known_conflicts()
         if not self._finished and self.remaining:
             if not self._head.started:
                 self._file.update(started=True)
@@ -205,7 +243,7 @@ class BasePlan:
 
     @property
     def revision(self) -> int:
-        """The target revision."""
+        """The target revision, or the one before the first that is taken back."""
         return self._head.revision
 
     @property

@@ -1,8 +1,7 @@
 """The plan of an undo and its progress, in an SQLite file that one process at a time can open.
 
-The file has a row for every key that the range held at the target revision or when the plan was made, and the values to
-write. Applying it therefore needs neither the cluster's history nor a backup. Every method that writes is atomic, and
-durable unless it says otherwise.
+The file has a row for every key that the plan lists or guards, and the values to write. Applying it therefore needs
+neither the cluster's history nor a backup. Every method that writes is atomic, and durable unless it says otherwise.
 
 Private (docs/reference/python.md).
 """
@@ -47,7 +46,7 @@ COMMIT;
 @dataclass(frozen=True)
 class Head:
     cluster_id: int
-    prefix: str  # Selection.encode()
+    prefix: str  # Target.encode()
     revision: int  # the target
     base_revision: int  # the state that the plan was made from
     detach: bool

@@ -18,6 +18,7 @@ from kvorum.undo.backups import Backup, State
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, PlanFile, Row
 from kvorum.undo.reading import Merge, Stream, differs, newest
 from kvorum.undo.results import Difference, UndoError, name
+from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
 
 __all__: list[str] = []
@@ -41,6 +42,12 @@ class Target:
     overwrite_live: bool = False
     only_backup: bool = False
     """The target is in a chosen history of the backup, so the cluster's revisions and times do not apply."""
+    reverted: Revisions | None = None
+    """Only these are taken back. `revision` is the one before them."""
+
+    def encode(self) -> str:
+        """Head.prefix. With the revisions in it, releases up to 0.6.0 refuse to resume such a plan."""
+        return self.keys.encode() + (f"@{self.reverted}" if self.reverted else "")
 
 
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
@@ -62,10 +69,10 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
                 ) from None
             raise
     with ExitStack() as stack:
-        return (yield from _open(stack, target, b"\0", b"\0\0", None)).revision, True
+        return (yield from open_backup(stack, target, b"\0", b"\0\0", None)).revision, True
 
 
-def _open(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
+def open_backup(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
     """A range of the backup at `revision`, or else at the target's time."""
     assert target.backup is not None
     time, live = target.time if revision is None else None, (yield from backups.live_history())
@@ -81,21 +88,25 @@ def make(file: PlanFile, target: Target, revision: int, request_bytes_max: int, 
     with ExitStack() as stack:
         for _ in range(ATTEMPTS):
             header = yield from newest(start, revision)
-            if state is None and (use_backup or (yield from _is_compacted(start, revision))):
+            if state is None and (use_backup or (yield from is_compacted(start, revision))):
                 if target.backup is None:
-                    raise errors.Compacted(
-                        f"{errors.Compacted.text}: read revision {revision} from a backup, with --archive or --snapshot"
-                    )
-                state = yield from _open(stack, target, start, end, at)
+                    raise needs_backup(revision)
+                state = yield from open_backup(stack, target, start, end, at)
                 if state.revision != revision:
                     raise UndoError(f"{target.backup.location} has changed while it was read: try again")
             file.clear()
             try:
-                yield from _Planner(file, target, revision, header, state, request_bytes_max).run(at)
+                yield from Planner(file, target, revision, header, state, request_bytes_max).run(at)
             except errors.Compacted:
                 continue
             return
     raise UndoError("the cluster compacts its history faster than the range can be read: try a longer prefix")
+
+
+def needs_backup(revision: int) -> errors.Compacted:
+    return errors.Compacted(
+        f"{errors.Compacted.text}: read revision {revision} from a backup, with --archive or --snapshot"
+    )
 
 
 def spare_owners(file: PlanFile, limits: batches.Limits) -> Steps[None]:
@@ -108,7 +119,7 @@ def spare_owners(file: PlanFile, limits: batches.Limits) -> Steps[None]:
     file.update(overwrite_live=False)
 
 
-def _is_compacted(key: bytes, revision: int) -> Steps[bool]:
+def is_compacted(key: bytes, revision: int) -> Steps[bool]:
     try:
         yield api.get_response(key, revision=revision, count_only=True)
     except errors.Compacted:
@@ -116,7 +127,7 @@ def _is_compacted(key: bytes, revision: int) -> Steps[bool]:
     return False
 
 
-class _Planner:
+class Planner:
     """One attempt. `state` is the target revision if it comes from a backup."""
 
     def __init__(
@@ -136,7 +147,7 @@ class _Planner:
         self._regranted: set[int] | None = None
 
     def run(self, at: int | None) -> Steps[None]:
-        """`at` is as for _open()."""
+        """`at` is as for open_backup()."""
         target, header, state = self._target, self._header, self._state
         start, end = target.keys.range
         old = Stream(start, end, self._revision).page if state is None else backups.pages(state)
@@ -148,17 +159,23 @@ class _Planner:
                 count += 1
                 if state is not None:
                     self._compare_with_backup(pair)
-                row = yield from self._row(count, pair)
+                row = yield from self.row(count, pair)
                 rows.append(row)
                 if pair.old is not None and row.action != UNCHANGED:
                     values.append((count, pair.old.value))
             self._file.add(rows, values)
         if state is not None and not self._verified:
             yield from self._verify_backup(state, at)
+        self.save()
+
+    def save(self) -> None:
+        """Complete the plan."""
+        target = self._target
+        header = self._header
         self._file.save(
             Head(
                 header.cluster_id,
-                target.keys.encode(),
+                target.encode(),
                 self._revision,
                 header.revision,
                 target.detach,
@@ -168,7 +185,7 @@ class _Planner:
             )
         )
 
-    def _row(self, id: int, pair: Difference) -> Steps[Row]:
+    def row(self, id: int, pair: Difference) -> Steps[Row]:
         key, old, new = pair
         row = Row(id, key, UNCHANGED, new.mod_revision if new else 0, 0, False, 0, new.ByteSize() if new else 0)
         if not differs(pair):
@@ -202,6 +219,17 @@ class _Planner:
 
     # ---- does the backup belong to this cluster?
 
+    def check_backup(self) -> Steps[None]:
+        """The checks of run(), for a plan whose rows are added by others."""
+        if self._state is None:
+            return
+        merge = Merge(backups.pages(self._state), Stream(*self._target.keys.range, self._header.revision).page)
+        while pairs := (yield from merge.page()):
+            for pair in pairs:
+                self._compare_with_backup(pair)
+        if not self._verified:
+            yield from self._verify_backup(self._state, self._revision)
+
     def _compare_with_backup(self, pair: Difference) -> None:
         """A key that is older than the target revision must be in the backup, and equal if it has not changed since.
         This also accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID."""
@@ -226,7 +254,7 @@ class _Planner:
             first = None
         if witness := next((kv for kv in first or () if kv.create_revision <= self._revision), None):
             with ExitStack() as stack:
-                one = yield from _open(stack, self._target, witness.key, witness.key + b"\0", at)
+                one = yield from open_backup(stack, self._target, witness.key, witness.key + b"\0", at)
                 self._compare_with_backup(Difference(witness.key, next(one.kvs(), None), witness))
         elif state.cluster_id:
             raise UndoError(

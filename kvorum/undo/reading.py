@@ -115,7 +115,9 @@ class Merge:
 
 def differs(pair: Difference) -> bool:
     _, old, new = pair
-    return old is None or new is None or old.value != new.value or old.lease != new.lease
+    if old is None or new is None:
+        return old is not new
+    return old.value != new.value or old.lease != new.lease
 
 
 def check_revision(revision: int) -> None:

@@ -52,7 +52,8 @@ class UndoError(errors.Refused):
 
 
 class Conflict(UndoError):
-    """Somebody else has created, changed or deleted `key` since the plan was made. The undo has left it alone."""
+    """Somebody else has created, changed or deleted `key` since the plan was made, or since a revision that is to be
+    taken back. The undo has left it alone."""
 
     def __init__(self, key: bytes, expected_revision: int, revision: int) -> None:
         if not revision:
@@ -63,6 +64,14 @@ class Conflict(UndoError):
             verb = "created"
         when = f" at revision {revision}" if revision else ""
         super().__init__(f"somebody else has {verb} the key {name(key)}{when}, after the plan was made")
+        self.key = key
+
+
+class ChangedAgain(Conflict):
+    """The conflict was known when the plan was made."""
+
+    def __init__(self, key: bytes) -> None:
+        UndoError.__init__(self, f"a later revision has changed the key {name(key)} again")
         self.key = key
 
 

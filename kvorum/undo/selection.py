@@ -42,4 +42,5 @@ class Selection:
 
     @classmethod
     def decode(cls, text: str) -> Selection:
-        return cls(bytes.fromhex(text.removeprefix(_EXACT)), text.startswith(_EXACT))
+        """Ignores the revisions that can follow an @."""
+        return cls(bytes.fromhex(text.removeprefix(_EXACT).partition("@")[0]), text.startswith(_EXACT))

@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import groupby, islice
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
@@ -30,10 +30,6 @@ CHANGE_BYTES = 300
 """What a change takes in memory beside its key and value."""
 TIMES_MAX = 1000
 PROGRESS_SECONDS = 0.25
-
-
-class WatchingClient(SyncClient, Protocol):
-    def request_progress(self) -> None: ...
 
 
 class KeyChange(NamedTuple):
@@ -61,7 +57,7 @@ class Timeline:
 
     def __init__(
         self,
-        client: WatchingClient,
+        client: SyncClient,
         prefix: bytes,
         revision: int,
         value_bytes: int | None,

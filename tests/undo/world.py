@@ -4,15 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from copy import copy
+from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from kvorum import errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum.core.api import Request
 from kvorum.recipes.steps import Blocking, NextPart, Step, Steps, WatchOnce
 from kvorum.undo.backups import Backup
-from kvorum.undo.plan import BasePlan
+from kvorum.undo.plan import BasePlan, target_of
 from kvorum.undo.planning import Target
 from kvorum.undo.selection import Selection
 from kvorum.wire import METHODS, Method
@@ -80,6 +82,14 @@ class World:
         self.run(plan._prepare(Target(Selection(prefix, exact), revision, None, detach, backup, overwrite), restart))
         return plan
 
+    def revert(
+        self, revision: Any, path: Path | None = None, prefix: bytes = b"", backup: Backup | None = None, **options: Any
+    ) -> BasePlan:
+        plan = BasePlan(path)
+        target = target_of(prefix, cast(Any, {"revision": revision, **options}))
+        self.run(plan._prepare(replace(target, backup=backup), False))
+        return plan
+
     def apply(self, plan: BasePlan, *, skip_conflicts: bool = False) -> None:
         self.run(plan._apply(skip_conflicts, None))
 
@@ -102,7 +112,7 @@ class World:
             step.parts = step.parts or self._parts(pb.RangeRequest.FromString(step.request.payload))
             return next(step.parts, None)
         if isinstance(step, WatchOnce):
-            return self._watch(step.key, step.options["start_revision"] or 0)
+            return self._watch(step.key, step.options, step.requests_progress)
         return step.function() if isinstance(step, Blocking) else None
 
     def _parts(self, request: pb.RangeRequest) -> Iterator[pb.RangeResponse]:
@@ -114,14 +124,31 @@ class World:
                 return
             request.key = part.kvs[-1].key + b"\0"
 
-    def _watch(self, key: bytes, start: int) -> results.WatchResponse | None:
+    def _watch(self, key: bytes, options: Any, has_progress: bool) -> results.WatchResponse | None:
+        start = options["start_revision"]
+        end = options.get("range_end", key + b"\0")
         if start < self.store.keyspace.compacted:
             raise errors.Compacted
+        events: list[pb.Event] = []
         for revision in range(start, self.revision + 1):
-            if self.states[revision].get(key) != self.states[revision - 1].get(key):
-                event = pb.Event(kv=pb.KeyValue(key=key, mod_revision=revision))
-                return results.WatchResponse(pb.ResponseHeader(), [event])
-        return None
+            events += [
+                one for one in self._events(revision) if key <= one.kv.key and (end == b"\0" or one.kv.key < end)
+            ]
+            if len(events) >= 3:
+                break
+        header = pb.ResponseHeader(revision=self.revision)
+        return results.WatchResponse(header, events) if events or has_progress else None
+
+    def _events(self, revision: int) -> Iterator[pb.Event]:
+        old = self.states[revision - 1]
+        new = self.states[revision]
+        for key in sorted(old | new):
+            if old.get(key) != new.get(key):
+                yield pb.Event(
+                    type=pb.Event.PUT if key in new else pb.Event.DELETE,
+                    kv=new.get(key, pb.KeyValue(key=key, mod_revision=revision)),
+                    prev_kv=old.get(key) if revision > self.store.keyspace.compacted else None,
+                )
 
     def _call(self, method: Method, payload: bytes) -> Any:
         request: Any = METHODS[method].request.FromString(payload)
@@ -165,7 +192,7 @@ class Copy:
         assert revision is not None
         self.revision = revision
         self._kvs = [kv for key, kv in self._states[revision].items() if start <= key and (end is None or key < end)]
-        yield self
+        yield copy(self)
 
     def kvs(self, start: bytes = b"") -> Iterator[pb.KeyValue]:
         return iter(self._kvs)

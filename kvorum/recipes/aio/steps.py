@@ -129,7 +129,8 @@ async def _watch_once(client: AsyncClient, step: WatchOnce, deadline: Deadline) 
                 async with asyncio.timeout(seconds):
                     return await anext(responses)
             except TimeoutError:
-                continue
+                if step.requests_progress:
+                    client.request_progress()
             except StopAsyncIteration:
                 raise ClientClosed() from None
     return None

@@ -9,6 +9,7 @@ import pty
 import shlex
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -18,6 +19,7 @@ import pytest
 import kvorum
 import kvorum.aio
 from kvorum import errors, txn
+from kvorum.ctl import plans
 from kvorum.undo import Conflict
 from tests.backup.archived import Archived
 from tests.releases import trees
@@ -73,7 +75,8 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
         for title in ("What changed", "Undo"):
             printed = [kvorumctl(cluster.endpoint(0), *shlex.split(line)[1:]) for line in manual.commands(title)]
             assert {(one.code, one.err) for one in printed} == {(0, "")}
-            assert [printed[-1].out] == manual.blocks(manual.section(title), "text")
+            out = printed[-1].out.replace(f" --endpoints={cluster.endpoint(0)}", "")
+            assert [out] == manual.blocks(manual.section(title), "text")
         assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "3") == (0, "", "")
         assert kvorumctl(cluster.endpoint(0), "undo", "--prefix", "", "--to-revision", "5", "-y").code == 0
         assert kvorumctl(cluster.endpoint(0), "diff", "--prefix", "", "--from", "5") == (0, "", "")
@@ -83,6 +86,10 @@ def test_the_commands_of_the_manual(tmp_path: Path) -> None:
     ("line", "code", "text"),
     [
         ("undo --prefix a", 128, "either --to-revision or --to-time"),
+        ("undo a --revision 2 --to-revision 1", 128, "or else --revision"),
+        ("undo --revision 2 --prefix --yes", 1, "either a KEY or --prefix"),
+        ("undo --revision ''", 128, "no revision is given"),
+        ("undo --revision 2-999999", 1, "after the newest revision"),
         ("undo --to-revision 1", 1, "--prefix"),
         ("undo a --prefix '' --to-revision 1", 1, "either a KEY or --prefix"),
         ("undo --prefix --dry-run --to-revision 1", 1, "either a KEY or --prefix"),
@@ -235,6 +242,70 @@ def test_nothing_is_written_unless_the_user_may_write_everything(node: Node) -> 
     assert node.count("auth/") == 10
 
 
+def test_a_user_with_several_permissions_takes_back_a_revision(node: Node, caplog) -> None:
+    permitted = ["two/a/1", "two/a/x/2", "two/flat1", "two/flat2", "two/one"]
+    node.client.transaction(success=[txn.put(key, "v") for key in (*permitted, "two/hidden", "two/one2")])
+    line = f"undo --revision {node.client.delete_prefix('two/').header.revision}"
+    for setup in ("user add root:r", "role add root", "user grant-role root root"):
+        node.ctl(setup)  # another test may have done so
+    for user, kind in (("writer", "readwrite"), ("reader", "read")):
+        grants = [f"role grant-permission {user} {kind} two/{keys}" for keys in ("a/ --prefix", "fl --prefix", "one")]
+        for setup in (f"user add {user}:p", f"role add {user}", f"user grant-role {user} {user}", *grants):
+            assert node.ctl(setup).code == 0
+    assert node.ctl("auth enable").code == 0
+    try:
+        assert "5 to create" in node.ctl(f"--user reader:p {line} --dry-run").out
+        assert "may not write" in node.ctl(f"--user reader:p {line} --yes").err
+        assert "permission denied" in node.ctl(f"--user writer:p {line} --prefix two/h --yes").err
+        printed = node.ctl(f"--user writer:p {line} --yes")
+        assert (printed.code, "only the keys that the user may read" in caplog.text) == (0, True)
+    finally:
+        assert node.ctl("--user root:r auth disable").code == 0
+    assert [meta.key.decode() for _, meta in node.client.get_prefix("two/")] == permitted
+
+
+def test_the_printed_command_takes_back_only_the_undo(node: Node, monkeypatch) -> None:
+    monkeypatch.setattr(plans, "REVISIONS_CHARACTERS_MAX", 1)
+    line = f"undo --revision {node.fill_and_delete('back/', 20) + 1} --yes"
+    node.client.put("back/000003", "theirs")
+    refused = node.ctl(line)
+    assert (refused.code, node.count("back/")) == (1, 1)
+    assert 'has changed the key "back/000003" again' in refused.err
+    command = node.ctl(f"{line} --skip-conflicts").out.splitlines()[-1]
+    assert (node.count("back/"), "--revision @" in command) == (20, True)
+    node.client.put("back/new", "theirs")
+    assert node.ctl(f"undo --yes {command.partition(' undo ')[2]}").code == 0
+    assert [value for value, _ in node.client.get_prefix("back/")] == [b"theirs"] * 2
+
+
+def test_sigterm_prints_the_way_back(node: Node) -> None:
+    deletion = node.fill_and_delete("term/", 20) + 1
+    program = (
+        "import signal; from kvorum.ctl.main import main; from kvorum.undo.applying import Applier\n"
+        "record = Applier._record\n"
+        "def stop(*_): Applier._record = record; signal.raise_signal(signal.SIGTERM)\n"
+        "Applier._record = stop; main()"
+    )
+    command = [sys.executable, "-c", program, f"--endpoints={node.endpoint}", "undo", f"--revision={deletion}", "-y"]
+    stopped = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANG_SECONDS, check=False)
+    assert stopped.returncode == -signal.SIGTERM
+    assert stopped.stderr.endswith(f"undo --revision {deletion + 1}\n")
+    assert node.ctl(f"undo --revision {deletion} -y").out.endswith(f"--revision {deletion + 1}-{deletion + 3}\n")
+
+
+def test_both_clients_take_back_a_revision_within_a_namespace(node: Node) -> None:
+    revision = node.client.put("view/a", "v").header.revision
+    assert node.client.undo("view/other", revision=revision) == {}
+    assert node.client.namespace("view/").undo("", revision=revision) == {"delete": 1}
+
+    async def main() -> None:
+        async with kvorum.aio.client(node.endpoint, timeout=30) as client:
+            assert await client.undo("view/other", revision=revision) == {}
+            assert await client.namespace("view/").undo("", revision=[revision + 1]) == {"create": 1}
+
+    asyncio.run(main())
+
+
 def test_prefix_is_also_a_switch_and_is_suggested_if_one_key_is_unchanged(node: Node) -> None:
     target = node.client.put("-shop/a", "old").header.revision
     node.client.put("-shop/a", "new")
@@ -318,6 +389,7 @@ def test_a_compacted_revision_is_read_from_a_snapshot(node: Node, tmp_path: Path
     assert "--archive or --snapshot" in node.ctl(line).err
     assert "cannot read the snapshot" in node.ctl(f"{line} --snapshot {tmp_path}/missing").err
     assert "cannot read the archive" in node.ctl(f"{line} --archive {tmp_path}/missing").err
+    assert "20 to create" in node.ctl(f"undo --revision {target + 1} --dry-run --snapshot {tmp_path}/db").out
     for key, count in (("snap/00000", 0), ("snap/000001", 1)):
         printed = node.ctl(f"undo {key} --to-revision {target} -y --snapshot {tmp_path}/db")
         assert printed.code == 0

@@ -1,0 +1,61 @@
+"""What chosen revisions have done to each key, in a temporary SQLite database.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing, contextmanager
+from typing import NamedTuple
+
+from kvorum import etcd_pb2 as pb
+from kvorum.undo.results import Difference, UndoError
+
+__all__: list[str] = []
+
+_ADD = """
+INSERT INTO effects VALUES (?, ?, ?, 0)
+ON CONFLICT (key) DO UPDATE SET is_mixed = is_mixed OR after IS NOT excluded.before, after = excluded.after
+"""
+
+
+class Effect(NamedTuple):
+    """A key's content before the first chosen change and after the last. `is_mixed` says that another revision has
+    changed it between two of them."""
+
+    key: bytes
+    before: bytes | None
+    after: bytes | None
+    is_mixed: bool
+
+
+def content(kv: pb.KeyValue | None) -> bytes | None:
+    """A serialized KeyValue with only the value and the lease."""
+    return None if kv is None else pb.KeyValue(value=kv.value, lease=kv.lease).SerializeToString()
+
+
+class Effects:
+    def __init__(self, db: sqlite3.Connection) -> None:
+        self._db = db
+        db.execute("CREATE TABLE effects (key BLOB PRIMARY KEY, before BLOB, after BLOB, is_mixed INT)")
+
+    def add(self, changes: Iterable[Difference]) -> None:
+        """The changes of a key must come in the order of their revisions."""
+        rows = ((key, content(old), content(new)) for key, old, new in changes)
+        self._db.executemany(_ADD, ((key, before, after) for key, before, after in rows if before != after))
+
+    def __iter__(self) -> Iterator[Effect]:
+        """In key order, and without the keys whose changes cancel each other."""
+        rows = self._db.execute("SELECT * FROM effects WHERE is_mixed OR before IS NOT after ORDER BY key")
+        return map(Effect._make, rows)
+
+
+@contextmanager
+def temporary() -> Iterator[Effects]:
+    try:
+        with closing(sqlite3.connect("", check_same_thread=False)) as db:
+            yield Effects(db)
+    except sqlite3.OperationalError as error:
+        raise UndoError(f"cannot keep the keys in a temporary file (set TMPDIR to move it): {error}") from error

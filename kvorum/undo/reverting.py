@@ -1,0 +1,142 @@
+"""Makes the plan that takes back chosen revisions.
+
+A watch replays what they have changed. For compacted ones, the states before and after them are compared instead.
+As in git, content decides: a key is put back if it still has the value and the lease that the chosen revisions left,
+and no other revision has changed it between them. So changes can be taken back one after the other, newest first.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from itertools import islice
+from time import monotonic
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.watch import WatchOptions
+from kvorum.recipes.steps import Steps, WatchOnce
+from kvorum.undo import backups, effects, planning
+from kvorum.undo.backups import State
+from kvorum.undo.effects import Effect, Effects, content
+from kvorum.undo.plan_file import UNCHANGED, PlanFile
+from kvorum.undo.planning import Planner, Target
+from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
+from kvorum.undo.results import Difference, UndoError
+from kvorum.undo.revisions import Revisions
+from kvorum.undo.selection import Selection
+
+__all__: list[str] = []
+
+WATCH_SECONDS = 10.0
+"""After this silence of a watch, a read checks for an outage. The next watch gets twice as long."""
+
+
+def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[None]:
+    """Replace the content of `file` with a new plan. `parts` are the target's keys that the user may read."""
+    chosen = target.reverted
+    assert chosen is not None
+    for _ in range(planning.ATTEMPTS):
+        header = yield from newest(parts[0].start, chosen.last)
+        archived = yield from _archived_spans(target, chosen, parts)
+        file.clear()
+        with ExitStack() as stack:
+            found = stack.enter_context(effects.temporary())
+            state = (yield from _open(stack, target, chosen.first - 1)) if archived else None
+            planner = Planner(file, target, chosen.first - 1, header, state, request_bytes_max)
+            try:
+                yield from planner.check_backup()
+                for first, last in archived:
+                    yield from _compare(found, target, first, last, state if first == chosen.first else None)
+                if rest := chosen.spans[len(archived) :]:
+                    for part in parts:
+                        yield from _replay(found, part, Revisions(rest))
+                yield from _add_rows(file, planner, iter(found), header.revision)
+            except errors.Compacted:
+                continue
+            planner.save()
+            return
+    raise UndoError("the cluster compacts its history faster than the revisions can be read")
+
+
+def _archived_spans(target: Target, chosen: Revisions, parts: list[Selection]) -> Steps[list[tuple[int, int]]]:
+    """The first of the chosen spans, which need the backup."""
+    spans = []
+    for first, last in chosen.spans:
+        if not target.only_backup and not (yield from planning.is_compacted(parts[0].start, first - 1)):
+            break
+        if target.backup is None:
+            raise planning.needs_backup(first - 1)
+        if parts != [target.keys]:  # they can lack keys that are compacted
+            raise errors.PermissionDenied(
+                f"{errors.PermissionDenied.text}: with a backup, give a KEY or a --prefix that the user may read"
+            )
+        spans.append((first, last))
+    return spans
+
+
+def _open(stack: ExitStack, target: Target, revision: int) -> Steps[State]:
+    state = yield from planning.open_backup(stack, target, *target.keys.range, revision)
+    if state.revision != revision:
+        raise UndoError(f"the backup has revision {state.revision} in place of {revision}")
+    return state
+
+
+def _compare(found: Effects, target: Target, first: int, last: int, before: State | None) -> Steps[None]:
+    """Add the effect of consecutive revisions. `before` is the state before them, if that is open already."""
+    with ExitStack() as stack:
+        before = before or (yield from _open(stack, target, first - 1))
+        if target.only_backup or (yield from planning.is_compacted(target.keys.start, last)):
+            after = backups.pages((yield from _open(stack, target, last)))
+        else:
+            after = Stream(*target.keys.range, last).page
+        merge = Merge(backups.pages(before), after)
+        while changes := (yield from merge.differences()):
+            found.add(changes)
+
+
+def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[None]:
+    """Each watch is used for one response, so long gaps between the chosen revisions are not read."""
+    start, end = keys.range
+    seconds = WATCH_SECONDS
+    reached = 0
+    while (revision := chosen.next_from(reached + 1)) is not None:
+        options: WatchOptions = {"start_revision": revision, "prev_kv": True}
+        if not keys.exact:
+            options["range_end"] = end
+        response = yield WatchOnce(start, monotonic() + seconds, options, requests_progress=True)
+        if response is None:
+            yield from newest(start)
+            seconds *= 2
+            continue
+        found.add(_change(event) for event in response._wire if event.kv.mod_revision in chosen)
+        reached = max(reached, response.revision)
+
+
+def _change(event: pb.Event) -> Difference:
+    new = None if event.type == pb.Event.DELETE else event.kv
+    if event.HasField("prev_kv"):
+        return Difference(event.kv.key, event.prev_kv, new)
+    if new is None or new.version != 1:  # a watch leaves out a previous value that has been compacted
+        raise errors.Compacted
+    return Difference(new.key, None, new)
+
+
+def _add_rows(file: PlanFile, planner: Planner, found: Iterator[Effect], base_revision: int) -> Steps[None]:
+    count = 0
+    while page := list(islice(found, LOOKUP_KEYS)):
+        rows = []
+        values = []
+        kvs = yield from look_up([effect.key for effect in page], base_revision)
+        for effect, present in zip(page, kvs, strict=True):
+            count += 1
+            before = None if effect.before is None else pb.KeyValue.FromString(effect.before)
+            row = yield from planner.row(count, Difference(effect.key, before, present))
+            if effect.is_mixed or (content(present) != effect.after and row.action not in (UNCHANGED, "lease-ended")):
+                row = row._replace(action="conflict")
+            if row.action != UNCHANGED:
+                rows.append(row)
+                values.append((count, before.value if before else b""))
+        file.add(rows, values)

@@ -1,0 +1,113 @@
+"""Taking back chosen revisions: the cases that the model test does not reach."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvorum import errors
+from kvorum.recipes.steps import WatchOnce
+from kvorum.undo import UndoError
+from kvorum.undo.revisions import Revisions
+from tests.undo.world import Copy, World, contents, is_write
+
+
+def test_revisions_are_sorted_and_joined() -> None:
+    assert str(Revisions.of("9,3-6, 4,7\n12")) == str(Revisions.of([12, 9, *range(3, 8)])) == "3-7,9,12"
+
+
+@pytest.mark.parametrize("given", ["", [], 0, 1, -3, True, "5-", "5 - 7", "7-5", "010", "5..7", [2.5]])
+def test_malformed_revisions_are_refused(given) -> None:
+    with pytest.raises(ValueError, match=r"revision|range"):
+        Revisions.of(given)
+
+
+def test_changes_are_taken_back_one_after_the_other() -> None:
+    world = World()
+    revisions = [world.put(b"a", value) for value in (b"", b"1", b"2")]
+    for revision in reversed(revisions):
+        with world.revert(revision) as plan:
+            world.apply(plan)
+        assert contents(world.now) == contents(world.states[revision - 1])
+
+
+def test_the_rules_for_leases_apply() -> None:
+    world = World()
+    world.grant(7)
+    put = world.put(b"a", lease=7)
+    with world.revert(put) as spared, world.revert(put, live_leases="overwrite") as deleted:
+        assert (spared.counts, deleted.counts) == ({"lease-live": 1}, {"delete": 1})
+    world.revoke(7)
+    world.grant(7)
+    with world.revert(put + 1) as skipped, world.revert(put + 1, ended_leases="detach") as detached:
+        assert skipped.counts == {"lease-ended": 1}
+        world.apply(detached)
+    assert contents(world.now) == {b"a": (b"v", 0)}
+
+
+def test_a_compaction_during_the_replay_does_not_make_an_update_a_creation() -> None:
+    world = World()
+    world.put(b"a", b"old")
+    update = world.put(b"a", b"new")
+
+    def compact(step, perform):
+        if isinstance(step, WatchOnce):
+            world.store.compact(update)
+        return perform()
+
+    world.intercept = compact
+    with pytest.raises(errors.Compacted, match="--archive"):
+        world.revert(update)
+
+
+def test_a_backup_of_another_cluster_is_refused() -> None:
+    world = World()
+    other = World()
+    world.put(b"a", b"ours")
+    other.put(b"a", b"theirs")
+    world.store.compact(world.put(b"b"))
+    with pytest.raises(UndoError, match="another cluster"):
+        world.revert(3, backup=Copy(other))
+
+
+def lose_writes(world: World, plan) -> None:
+    def lose(step, perform):
+        if is_write(step):
+            raise errors.TimedOut
+        return perform()
+
+    world.intercept = lose
+    with pytest.raises(errors.TimedOut):
+        world.apply(plan)
+
+
+def test_a_wider_deletion_is_not_taken_for_the_lost_transaction() -> None:
+    world = World()
+    world.put(b"b")
+    with world.revert(world.put(b"a")) as plan:
+        lose_writes(world, plan)
+        world.delete(b"a", b"c")
+        world.apply(plan)
+        assert (plan.remaining, plan.written_revisions, plan._unaccounted_key()) == (0, [], b"a")
+
+
+def test_a_state_file_resumes_only_the_same_revisions(tmp_path) -> None:
+    world = World()
+    world.put(b"a")
+    world.put(b"b")
+    with world.revert(2, tmp_path / "state") as plan:
+        lose_writes(world, plan)
+    with pytest.raises(UndoError, match="other keys or revisions"):
+        world.revert("2-3", tmp_path / "state")
+    with pytest.raises(UndoError, match="other keys or revisions"):
+        world.plan(b"", 1, tmp_path / "state")
+
+
+def test_a_state_file_of_an_earlier_release_knows_the_revisions_of_its_puts() -> None:
+    world = World(operations=1)
+    target = world.put(b"a")
+    world.delete(b"a")
+    world.put(b"b")
+    with world.plan(b"", target) as plan:
+        world.apply(plan)
+        plan._file.update([row._replace(done=True) for row in plan._file.rows()])
+        assert (plan.written_revisions, plan._unaccounted_key()) == (world.own[:1], b"b")
