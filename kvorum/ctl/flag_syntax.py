@@ -1,11 +1,13 @@
 """Makes click accept etcdctl's syntax for flags: --prefix=true, --prefix=0, and --endpoints=A --endpoints=B.
 
 The last occurrence of a boolean flag wins. It overrides the flag's default and its environment variable.
+
+Unlike in etcdctl, an option does not take the next option as its value: `--prefix $UNSET --dry-run` is an error.
 """
 
 from __future__ import annotations
 
-from itertools import islice
+from collections.abc import Iterator
 
 import click
 from click.core import ParameterSource
@@ -55,12 +57,12 @@ def _plain(
         option = options.get(name)
         if arg == "--" or (group and not arg.startswith("-")):
             groups.append([arg, *rest])
-        elif isinstance(option, ListOption) and (given := [value] if equals else [*islice(rest, 1)]):
+        elif isinstance(option, ListOption) and (given := [value] if equals else _next_value(ctx, name, rest)):
             earlier = [one[1] for one in groups if one[0] == name]
             ctx.meta[f"{LAST_LIST}{option.name}"] = [*map(str.strip, given[0].split(","))] if earlier else []
             groups.append([name, ",".join([*earlier[-1:], *given])])
         elif option is not None and not option.is_flag:
-            groups.append([arg, *islice(rest, 0 if equals else 1)])
+            groups.append([arg] if equals else [arg, *_next_value(ctx, name, rest)])
         elif option is None or (equals and (value not in BOOLEANS or name not in option.opts)):
             groups.append([arg])
         else:
@@ -71,3 +73,22 @@ def _plain(
             else:
                 off.append(option)
     return [arg for one in groups for arg in one], off
+
+
+def option_names(ctx: click.Context) -> set[str]:
+    options = [param for param in ctx.command.get_params(ctx) if isinstance(param, click.Option)]
+    return {name for option in options for name in (*option.opts, *option.secondary_opts)}
+
+
+def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]:
+    """Take the value of the option `name`, if a word is left. A password may begin like an option."""
+    value = next(rest, None)
+    if value is None:
+        return []
+    following = value if name.endswith("password") else value.partition("=")[0]
+    if following in option_names(ctx) and not ctx.resilient_parsing:
+        joined = f"{name}=VALUE" if name.startswith("--") else f"{name}VALUE"
+        raise click.UsageError(
+            f"{name} needs a value, but the option {following} follows. If that is the value, write {joined}", ctx
+        )
+    return [value]
