@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
-from pathlib import Path
 
 import click
 
 from kvorum._shared.cli import progress, times
 from kvorum._shared.printable import printable
-from kvorum.ctl import advice, plans
+from kvorum.ctl import advice, plans, prune_check
 from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.key_selection import SelectingCommand
+from kvorum.ctl.key_selection import SelectingCommand, prefix_words
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
 from kvorum.ctl.options import Command, Settings, is_given, with_settings
 from kvorum.ctl.parameter_types import Bytes
@@ -22,9 +22,9 @@ from kvorum.keyfiles.exporting import Export
 from kvorum.keyfiles.tree import FileError
 from kvorum.keyfiles.writing import FORMATS
 from kvorum.overview.addresses import is_etcd
-from kvorum.recipes.steps import run
 from kvorum.undo.importing import ImportPlan, Wanted
-from kvorum.undo.reading import newest
+from kvorum.undo.plan_file import PlanFile
+from kvorum.undo.results import UndoError
 
 DIFFERS = 10
 """The exit code of --exit-code. The lower ones are errors."""
@@ -100,6 +100,7 @@ def export(
 @click.argument("file", default="-", metavar="[FILE]")
 @click.option("--prefix", type=Bytes(), help="Put this before each key of the file, such as prod/.")
 @click.option("--prune", is_flag=True, help="Also delete the keys below --prefix that the file lacks.")
+@click.option("--force", is_flag=True, help="With --prune: go on although --prefix looks mistaken.")
 @plans.yes_option
 @plans.dry_run_option
 @click.option("--exit-code", is_flag=True, help=f"With --dry-run: exit with {DIFFERS} if anything differs.")
@@ -112,14 +113,15 @@ def export(
     "keeps the lease.  [default: skip]",
 )
 @plans.skip_conflicts_option
-@plans.state_file_option
-@click.option("--restart", is_flag=True, help="Discard an unfinished import, and make a new plan.")
+@click.option("--state-file", metavar="FILE", help="Has no effect: an import saves no state.")
+@click.option("--restart", is_flag=True, help="Has no effect: an import always makes a new plan.")
 @with_settings
 def import_keys(
     settings: Settings,
     file: str,
     prefix: bytes | None,
     prune: bool,
+    force: bool,
     yes: bool,
     dry_run: bool,
     exit_code: bool,
@@ -141,6 +143,10 @@ def import_keys(
         raise Failure(Exit.BAD_ARGS, "--prune needs --prefix. To prune the whole store, give --prefix ''")
     if exit_code and not dry_run:
         raise Failure(Exit.BAD_ARGS, "--exit-code needs --dry-run")
+    if force and not prune:
+        warn("--force has no effect without --prune")
+    if state_file or restart:
+        warn(f"{'--state-file' if state_file else '--restart'} has no effect: an import always makes a new plan")
     if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
@@ -151,20 +157,18 @@ def import_keys(
         shown = printable(prefix, 100)
         warn(f'--prune covers every key that starts with "{shown}", not only those below "{shown}/"')
     wanted = Wanted(prefix or b"", content.values, prune, live_leases == "overwrite", frozenset(content.leased))
-    with settings.connected() as client:
-        path = None
-        if not dry_run:
-            cluster_id = run(client, newest(wanted.guarded.start)).cluster_id
-            path = _state_file(state_file, cluster_id, wanted)
-        with ImportPlan(client, path) as plan:
-            with progress.clock("Planning"):
-                plan.prepare(wanted, restart)
-            _print_plan(out, plan, wanted, whole=dry_run)
-            if dry_run:
-                raise click.exceptions.Exit(DIFFERS if exit_code and (plan.remaining or plan.withheld) else Exit.OK)
-            if plan.remaining and not yes:
-                plans.confirm(has_read_stdin=file == "-")
-            _apply(out, plan, wanted, skip_conflicts, has_undo=not is_etcd(client.hello()))
+    with settings.connected() as client, ImportPlan(client) as plan:
+        with progress.clock("Planning"):
+            plan.prepare(wanted, dry_run=dry_run)
+        if prune and not force:
+            prune_check.refuse_mistaken_prefix(client, plan, wanted)
+        _print_plan(out, plan, wanted, whole=dry_run)
+        if dry_run:
+            raise click.exceptions.Exit(DIFFERS if exit_code and (plan.remaining or plan.withheld) else Exit.OK)
+        if plan.remaining and not yes:
+            plans.confirm(has_read_stdin=file == "-")
+        _remove_saved_plan(plan.cluster_id, wanted)
+        _apply(out, plan, wanted, skip_conflicts, has_undo=not is_etcd(client.hello()))
 
 
 def _read(file: str, prefix: bytes, with_leases: bool) -> reading.Content:
@@ -192,38 +196,38 @@ def _read(file: str, prefix: bytes, with_leases: bool) -> reading.Content:
     return content
 
 
-def _state_file(given: str | None, cluster_id: int, wanted: Wanted) -> Path:
-    if given:
-        return Path(given)
+def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
+    """An interrupted import of 0.6.0 has left its plan, whose values may be secret. This import supersedes it."""
     path = plans.state_file("import", cluster_id, wanted.keys)
-    plans.make_directory(path.parent)
-    return path
+    if os.path.exists(path):
+        try:
+            PlanFile(path).close(remove=True)
+        except UndoError as error:
+            warn(f"the plan of an earlier import is not removed: {error.text}")
 
 
 def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: bool) -> None:
-    if plan.replaced_revision:
-        warn(f"this plan replaces that of an unfinished import, which began at revision {plan.replaced_revision}")
-    title = "Resuming the import" if plan.resumed else "Import"
     place = f' into "{out.text(wanted.prefix)}"' if wanted.prefix else ""
-    title += f" of {key_count(len(wanted.values))}{place} at revision {plan.base_revision}:"
+    title = f"Import of {key_count(len(wanted.values))}{place} at revision {plan.base_revision}:"
     plans.print_plan(out, plan, _IMPORT, title, whole=whole)
 
 
 def _apply(out: plans.Output, plan: ImportPlan, wanted: Wanted, skip_conflicts: bool, *, has_undo: bool) -> None:
     after_conflict = (
-        "To leave such keys alone, repeat the command with --skip-conflicts. To make a new plan that includes them, "
-        "repeat it with --restart."
+        "Repeating the command makes a new plan, which overwrites that change, also with --skip-conflicts. To keep "
+        "the change, make it in the file too."
     )
-    plans.apply(plan, _IMPORT, skip_conflicts, resume="To resume it, repeat the command", after_conflict=after_conflict)
-    keys, revision = wanted.keys, str(plan.base_revision)
-    prefix = [b"--prefix=" + keys.key] if keys.key.startswith(b"-") else ["--prefix", keys.key]
+    resume = "To resume it, repeat the command"
     if has_undo:
-        selected = ["--to-revision", revision, "--", keys.key] if keys.exact else [*prefix, "--to-revision", revision]
-        leases = ["--live-leases", "overwrite"] if plan.writes_leased_keys else []
-        command = advice.command("undo", *leases, *selected)
-        plans.print_result(out, plan, f"To revert this, run:\n  {command}", undo=command)
+        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict)
+        revert = plans.revert_of(plan)
+        plans.print_result(out, plan, revert.text, undo=revert.command)
     else:
-        command = advice.command("export", *prefix, "--rev", revision)
+        command = advice.command("export", *prefix_words(wanted.keys.key), "--rev", str(plan.base_revision))
+        way_back = f"`{command}` prints the keys as they were"
+        resume += f". {way_back}"
+        after_conflict += f" {way_back}."
+        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict, has_undo=False)
         plans.print_result(out, plan, f"`undo` needs kvorum. This prints the keys as they were:\n  {command}")
     if plan.withheld:
         raise Failure(

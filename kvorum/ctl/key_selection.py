@@ -53,3 +53,8 @@ def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool =
         return Selection(key or prefix or b"", exact=key is not None and _KEY_IS_PREFIX not in ctx.meta)
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, str(error)) from None
+
+
+def prefix_words(prefix: bytes) -> list[bytes]:
+    """--prefix in a command that is printed for the user."""
+    return [b"--prefix=" + prefix] if prefix.startswith(b"-") else [b"--prefix", prefix]

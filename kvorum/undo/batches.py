@@ -95,6 +95,21 @@ def operations_max(key: bytes, wanted: int) -> Steps[int]:
     return fits
 
 
+def accepts(key: bytes, size: int) -> Steps[bool]:
+    """Whether a transaction of `size` bytes is within etcd's --max-request-bytes, which no response reports.
+
+    The limit applies only to writes, so this pads the deletion of `key`, in a branch that does not run.
+    """
+    framing = 3 * (1 + _varint_bytes(size))
+    try:
+        yield api.transaction(failure=[txn.delete(key.ljust(size - framing, b"\0"))])
+    except errors.RequestTooLarge:
+        return False
+    except (errors.PermissionDenied, errors.NoSpace):  # etcd has checked the size first
+        return True
+    return True
+
+
 def check_permissions(batches: Iterable[list[Row]]) -> Steps[None]:
     """Raise PermissionDenied, with the first such key, unless the user may make every write."""
     try:

@@ -1,23 +1,29 @@
 """The plan of an import: an undo's plan whose values come from a file instead of the past.
 
+The plan is temporary. A crash is harmless at any point, because the next import compares the file with the cluster
+again, and so writes what is still missing.
+
 Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+import sys
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
+from kvorum.core import api
 from kvorum.recipes.steps import Steps, run
+from kvorum.sync.client import Client
 from kvorum.undo import Plan, batches, planning
 from kvorum.undo.applying import Guarded
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, Row
-from kvorum.undo.reading import Merge, Pages, Stream, newest
+from kvorum.undo.reading import LOOKUP_KEYS, Merge, Pages, Stream, look_up, newest
 from kvorum.undo.results import Difference, UndoError, name
 from kvorum.undo.selection import Selection
 
@@ -38,12 +44,17 @@ class Wanted:
 
     @cached_property
     def keys(self) -> Selection:
-        """What an undo of the import selects. Without a prefix, that is no more than the file's keys need."""
+        """Contains all that the import writes. Without a prefix, that is no more than the file's keys need."""
         if self.prefix or self.prune or not self.values:
             return Selection(self.prefix)
         first, last = min(self.values), max(self.values)
         common = next((at for at, byte in enumerate(first) if byte != last[at]), len(first))
         return Selection(first[:common], exact=first == last)
+
+    @property
+    def start(self) -> bytes:
+        """A key that the user must be able to read."""
+        return next(iter(self.values), self.keys.start)
 
     @cached_property
     def guarded(self) -> Guarded:
@@ -72,14 +83,13 @@ class Wanted:
 class ImportPlan(Plan):
     """Its `source` is the checksum of what is wanted, and its `revision` is 0."""
 
-    replaced_revision = 0
-    """The base revision of an unfinished import whose plan this one has replaced, or 0."""
+    def __init__(self, client: Client) -> None:
+        super().__init__(client, None)
 
-    def prepare(self, wanted: Wanted, restart: bool) -> None:
-        """Resume the state file's plan if it has the same content and was confirmed. Otherwise make a new one."""
-        self._guarded = wanted.guarded
+    def prepare(self, wanted: Wanted, *, dry_run: bool = False) -> None:
+        """Compare the file with the cluster. A dry run needs no permission to write."""
         try:
-            run(self._client, self._prepare_import(wanted, restart))
+            run(self._client, self._prepare_import(wanted, dry_run))
         except BaseException:
             self.close()
             raise
@@ -90,32 +100,49 @@ class ImportPlan(Plan):
         return self._file.count("action = 'lease-live' AND request_bytes")
 
     @property
-    def writes_leased_keys(self) -> bool:
-        return bool(self._file.count(f"lease AND action IN {WRITES}"))
+    def cluster_id(self) -> int:
+        return self._head.cluster_id
 
-    def _prepare_import(self, wanted: Wanted, restart: bool) -> Steps[None]:
+    def pruned_keys(self) -> Iterator[bytes]:
+        return (row.key for row in self._file.rows("action = 'delete'"))
+
+    def _prepare_import(self, wanted: Wanted, dry_run: bool = False) -> Steps[None]:
+        self._guarded = wanted.guarded
+        yield from self._make(wanted)
         request_bytes = yield from self._request_bytes()
-        header = yield from newest(wanted.guarded.start)
-        head = self._file.head
-        if head is not None and head.revision:
-            raise UndoError(f"{self._file.path} is the state file of an undo: choose another with --state-file")
-        if head is not None and head.started:
-            is_same = (head.cluster_id, head.source) == (header.cluster_id, wanted.checksum)
-            is_restored = header.revision < max(head.base_revision, head.last_revision)
-            self.resumed = is_same and not is_restored and not restart
-            if not self.resumed and (head.last_revision or head.pending):
-                self.replaced_revision = head.base_revision
-        if not self.resumed:
-            yield from self._make(wanted, request_bytes)
-        yield from self._find_limits(wanted.guarded.start, request_bytes)
-        yield from self._check_transactions()
+        yield from self._find_limits(wanted.start, request_bytes)
+        hello: pb.HelloResponse = yield api.hello()
+        if not hello.request_bytes_max:
+            yield from self._find_raised_limit()
+        if row := self._largest_oversized():
+            limit = f"{hello.request_bytes_max:,}" if hello.request_bytes_max else "lower"
+            raise UndoError(
+                f"the key {name(row.key)} needs a transaction of {row.request_bytes:,} bytes, but the "
+                f"cluster's --max-request-bytes is {limit}. Nothing was written"
+            )
+        yield from self._check_transactions(check_writes=not dry_run)
 
-    def _make(self, wanted: Wanted, request_bytes_max: int) -> Steps[None]:
+    def _largest_oversized(self) -> Row | None:
+        rows = self._file.rows(f"action IN {WRITES} AND request_bytes > {self._limits.request_bytes}")
+        return max(rows, key=lambda row: row.request_bytes, default=None)
+
+    def _find_raised_limit(self) -> Steps[None]:
+        """Try the size of the largest write, then double the size for as long as that saves transactions."""
+        unlimited = batches.pack(self._file.unwritten(), self._limits._replace(request_bytes=sys.maxsize))
+        useful = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
+        while self._limits.request_bytes < useful:
+            largest = self._largest_oversized()
+            size = largest.request_bytes if largest else min(2 * self._limits.request_bytes, useful)
+            if not (yield from batches.accepts(next(self._file.unwritten()).key, size)):
+                return
+            self._limits = self._limits._replace(request_bytes=size)
+
+    def _make(self, wanted: Wanted) -> Steps[None]:
         for _ in range(planning.ATTEMPTS):
-            header = yield from newest(wanted.guarded.start)
+            header = yield from newest(wanted.start)
             self._file.clear()
             try:
-                yield from self._add_rows(wanted, header.revision, request_bytes_max)
+                yield from self._add_rows(wanted, header.revision)
             except errors.Compacted:
                 continue
             head = Head(
@@ -132,10 +159,10 @@ class ImportPlan(Plan):
             return
         raise UndoError("the cluster compacts its history faster than the range can be read: try a longer prefix")
 
-    def _add_rows(self, wanted: Wanted, revision: int, request_bytes_max: int) -> Steps[None]:
+    def _add_rows(self, wanted: Wanted, revision: int) -> Steps[None]:
         if not wanted.values and not wanted.prune:
             return
-        merge = Merge(wanted.pages(), Stream(wanted.guarded.start, wanted.guarded.end, revision).page)
+        merge = Merge(wanted.pages(), _present(wanted, revision))
         count = 0
         while pairs := (yield from merge.page()):
             rows, values = [], []
@@ -144,15 +171,31 @@ class ImportPlan(Plan):
                     continue
                 count += 1
                 row = _row(count, pair, wanted)
-                if row.request_bytes > request_bytes_max:
-                    raise UndoError(
-                        f"the key {name(row.key)} needs a transaction of {row.request_bytes:,} bytes, but the "
-                        f"cluster's --max-request-bytes is {request_bytes_max:,}. Nothing was written"
-                    )
                 rows.append(row)
                 if pair.old is not None and row.action in WRITES:
                     values.append((count, pair.old.value))
             self._file.add(rows, values)
+
+
+def _present(wanted: Wanted, revision: int) -> Pages:
+    """One range is the fastest to read. If the user may not read the keys between the file's, each is looked up."""
+    stream = Stream(wanted.guarded.start, wanted.guarded.end, revision)
+    unread: Iterator[bytes] | None = None
+
+    def page() -> Steps[Iterable[pb.KeyValue] | None]:
+        nonlocal unread
+        if unread is None:
+            try:
+                return (yield from stream.page())
+            except errors.PermissionDenied:
+                if wanted.prune:
+                    raise
+                unread = (key for key in wanted.values if key >= stream.start)
+        if not (keys := list(islice(unread, LOOKUP_KEYS))):
+            return None
+        return list(filter(None, (yield from look_up(keys, revision))))
+
+    return page
 
 
 def _row(id: int, pair: Difference, wanted: Wanted) -> Row:

@@ -14,15 +14,14 @@ KEYS = [b"o", b"p", b"p/", b"p/a", b"p/a/b", b"p/b", b"p/c", b"p/\xff", b"p0", b
 INSIDE = [key for key in KEYS if key.startswith(b"p/")]
 
 
-def plan_of(world, wanted, path=None, restart=False):
-    plan = ImportPlan(None, path)
-    plan._guarded = wanted.guarded
-    world.run(plan._prepare_import(wanted, restart))
+def plan_of(world, wanted):
+    plan = ImportPlan(None)
+    world.run(plan._prepare_import(wanted))
     return plan
 
 
 @pytest.mark.parametrize("seed", range(25))
-def test_the_result_is_that_of_the_model_and_an_undo_reverts_it(seed, tmp_path):
+def test_the_result_is_that_of_the_model_and_an_undo_reverts_it(seed):
     rng, world = random.Random(seed), World(operations=2)
     world.grant(7)
     for key in rng.sample(KEYS, 6):
@@ -50,9 +49,8 @@ def test_the_result_is_that_of_the_model_and_an_undo_reverts_it(seed, tmp_path):
     world.intercept = unreliable
     while True:
         try:
-            with plan_of(world, wanted, tmp_path / "state") as plan:
+            with plan_of(world, wanted) as plan:
                 world.apply(plan)
-                assert plan.base_revision == base
                 break
         except (errors.TimedOut, KeyboardInterrupt):
             continue
@@ -84,18 +82,18 @@ def test_which_changes_since_the_plan_stop_it(changed, prune, stops):
     assert bool(world.own) != stops
 
 
-def test_a_conflict_is_skipped_in_the_next_run_but_another_file_gets_a_new_plan(tmp_path):
-    world, path, wanted = World(), tmp_path / "state", Wanted(b"", {b"a": b"1", b"b": b"1"})
-    with plan_of(world, wanted, path) as plan:
+@pytest.mark.parametrize("skip_conflicts", [False, True])
+def test_the_run_after_a_conflict_lists_the_changed_key(skip_conflicts):
+    world = World()
+    wanted = Wanted(b"", {b"a": b"1", b"b": b"1"})
+    with plan_of(world, wanted) as plan:
         world.put(b"a", b"theirs")
         with pytest.raises(Conflict):
             world.apply(plan)
-    (tmp_path / "copy").write_bytes(path.read_bytes())
-    with plan_of(world, Wanted(b"", {b"a": b"2"}), tmp_path / "copy") as plan:
-        assert (plan.resumed, plan.counts) == (False, {"update": 1})
-    with plan_of(world, wanted, path) as plan:
-        world.apply(plan, skip_conflicts=True)
-    assert contents(world.now) == {b"a": (b"theirs", 0), b"b": (b"1", 0)}
+    with plan_of(world, wanted) as plan:
+        assert (plan.resumed, plan.counts) == (False, {"update": 1, "create": 1})
+        world.apply(plan, skip_conflicts=skip_conflicts)
+    assert contents(world.now) == {b"a": (b"1", 0), b"b": (b"1", 0)}
 
 
 def test_a_value_that_no_transaction_can_hold_is_refused_before_any_write():
@@ -116,9 +114,9 @@ def test_the_computed_size_of_a_write_is_that_of_protobuf():
         assert batches.request_bytes(key, value, revision, lease) == size
 
 
-def test_a_plan_continues_after_its_state_file_could_not_be_written(tmp_path):
+def test_a_plan_continues_after_its_state_file_could_not_be_written():
     world, values = World(operations=1), {b"a": b"1", b"b": b"1", b"c": b"1"}
-    with plan_of(world, Wanted(b"", values), tmp_path / "state") as plan:
+    with plan_of(world, Wanted(b"", values)) as plan:
         database = plan._file._db
 
         def fail_the_next_save(step, perform):

@@ -24,6 +24,27 @@ FAILING = (
         'assert release.failure().kind == "ambiguous"',
     ),
     Excepted(
+        ("0.6.0",),
+        "system/client/test_files.py::test_a_copy_has_the_same_bytes_and_a_second_import_writes_nothing",
+        Reason.INTERNALS,
+        "Its last line lists the directory of an import's saved plan. An import now saves none.",
+        "FileNotFoundError",
+    ),
+    Excepted(
+        ("0.6.0",),
+        "system/client/test_files.py::test_permissions_are_obeyed",
+        Reason.CORRECTED,
+        "The command that an import printed also reverted the writes of others. It now names the import's revisions.",
+        "--to-revision",
+    ),
+    Excepted(
+        ("0.6.0",),
+        "system/client/test_files.py::test_the_commands_of_the_manual",
+        Reason.CORRECTED,
+        "The command that an import printed also reverted the writes of others. It now names the import's revisions.",
+        "manual.blocks",
+    ),
+    Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
         "client/test_login.py::test_a_call_is_sent_again_once_when_its_token_was_refused",
         Reason.CORRECTED,

@@ -12,7 +12,10 @@ import pytest
 
 import kvorum
 from kvorum import txn
+from kvorum.ctl import plans
 from kvorum.undo import timeline
+from kvorum.undo.plan_file import PlanFile
+from kvorum.undo.selection import Selection
 from tests.support import etcds, manual
 from tests.support.children import Child
 from tests.system.harness.cluster import ROOT, Cluster
@@ -100,7 +103,7 @@ def test_a_copy_has_the_same_bytes_and_a_second_import_writes_nothing(endpoint, 
     assert ctl(endpoint, "import --prefix to/ --prune --dry-run --exit-code", export.out).code == 0
     assert "Nothing to write" in ctl(endpoint, "import --prefix to/ --prune", export.out).out
     outside = client.get_response("to0")
-    assert (outside.header.revision, outside.count, list(state_home.iterdir())) == (revision, 1, [])
+    assert (outside.header.revision, outside.count, state_home.exists()) == (revision, 1, False)
 
 
 def test_etcdctls_output_is_imported(etcd, cluster):
@@ -221,15 +224,18 @@ def test_permissions_are_obeyed(cluster, monkeypatch):
     for line in (
         *("user add root:r", "user grant-role root root", "user add ada:secret", "role add app"),
         *("user grant-role ada app", "role grant-permission app readwrite app/ --prefix"),
+        "role grant-permission app readwrite web/ --prefix",
         *("role grant-permission app read ro/ --prefix", "auth enable"),
     ):
         assert ctl(endpoint, line).code == 0
     monkeypatch.setenv("EDITOR", "false")
     try:
-        printed = ctl(endpoint, "--user ada:secret import -y", "app: {a: 1, b: 2}")
-        assert printed.out.splitlines()[-1].endswith(
-            "--user=ada undo --prefix app/ --to-revision " + printed.out.split()[6][:-1]
-        )
+        printed = ctl(endpoint, "--user ada:secret import -y", "{app: {a: 1, b: 2}, web: {a: 3}}")
+        undo = printed.out.splitlines()[-1].partition("--user=ada ")[2]
+        assert undo.startswith("undo --revision ")
+        assert "Wrote 3 keys" in ctl(endpoint, f"--user ada:secret {undo} -y").out
+        assert ctl(endpoint, "--user ada:secret import --prefix ro/ --prune --dry-run --exit-code", "a: 1").code == 10
+        assert "permission denied" in ctl(endpoint, "--user ada:secret import --dry-run", "{app/a: 1, b: 2}").err
         assert ctl(endpoint, "--user ada:secret history --prefix app/").code == 0
         for line in "export", "import -y --prefix ro/", "edit ro/a", "history --prefix other/":
             printed = ctl(endpoint, f"--user ada:secret {line}", "a: 1")
@@ -263,3 +269,63 @@ def test_the_recovery_file_of_a_crashed_editor_is_kept(endpoint, monkeypatch, st
 def test_a_prune_without_a_separator_warns(endpoint):
     assert "not only those below" in ctl(endpoint, "import --prefix prod --prune --dry-run", '{"/a": 1}').err
     assert ctl(endpoint, "import --prefix prod/ --prune --dry-run", '{"a": 1}').err == ""
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize(
+    ("prefix", "key", "meant"),
+    [
+        ("prod", "url", "import --prefix prod/ --prune"),
+        ("", "url", "import --prefix prod/ --prune"),
+        ("", "/url", "import --prefix prod"),
+        ("prod/", "/url", "import --prefix prod"),
+        ("prod/", "prod/url", "import --prefix ''"),
+        ("prod/", "staging/url", "import --prefix prod/ --prune"),
+        ("app", "size", "import --prefix app. --prune"),
+        ("new/", "url", None),
+        ("prod/", "url", None),
+        ("prod/", "only", None),
+        ("prod/", "rl", None),
+        ("prod/", "host", None),
+        ("prod/", "db/url", None),
+        ("app", ".size", None),
+        ("", "prod/url", None),
+    ],
+)
+def test_only_a_mistaken_prefix_needs_force_to_prune(endpoint, client, prefix, key, meant):
+    keys = b"app.size", b"prod/db_host", b"prod/url", b"products/1", b"staging/only", b"staging/url"
+    client.transaction(success=[txn.put(one, "old") for one in keys])
+    line = f"import --prefix '{prefix}' --prune -y"
+    printed = ctl(endpoint, line, f"{key}: new")
+    if meant:
+        assert (printed.code, stored(client, b"")) == (128, dict.fromkeys(keys, b"old"))
+        assert f" {meant}\n" in printed.err
+        printed = ctl(endpoint, f"{line} --force", f"{key}: new")
+    assert (printed.code, stored(client, prefix.encode())) == (0, {key.encode(): b"new"})
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_the_saved_plan_of_an_earlier_release_is_removed(endpoint, client, state_home):
+    state_home.mkdir(parents=True)
+    saved = plans.state_file("import", client.hello().header.cluster_id, Selection(b"p/"))
+    PlanFile(saved).close(remove=False)
+    assert ctl(endpoint, "import --prefix p/ --dry-run", "a: 1").code == 0
+    assert saved.exists()
+    printed = ctl(endpoint, f"import --prefix p/ -y -w json --restart --state-file {state_home}/given", "a: 1")
+    result = json.loads(printed.out.splitlines()[-1])
+    assert (printed.code, result["resumed"], result["counts"]) == (0, False, {"create": 1})
+    assert list(state_home.iterdir()) == []
+
+
+@pytest.mark.soak
+def test_a_raised_request_limit_of_etcd_is_used(tmp_path):
+    with etcds.etcd(tmp_path, settings={"max-request-bytes": "3000000"}) as running:
+        endpoint = f"http://{running.endpoints[0]}"
+        for size in 3_000_000, 5_000_000:  # etcd refuses the first, and gRPC the second
+            printed = ctl(endpoint, "import -y", json.dumps({"a": "", "b": "x" * size}))
+            assert (printed.code, ctl(endpoint, "get a").out) == (1, "")
+            assert 'the key "b" needs a transaction' in printed.err
+        for sizes, transactions in ([2_000_000, 900_000], "one transaction"), ([2_999_900] * 2, "2 transactions"):
+            values = {str(number): "x" * size for number, size in enumerate(sizes)}
+            assert transactions in ctl(endpoint, "import -y", json.dumps(values)).out
+            assert json.loads(ctl(endpoint, "export").out) == values
