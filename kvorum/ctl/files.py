@@ -8,6 +8,7 @@ import sys
 
 import click
 
+from kvorum._shared.bounded_read import read_at_most
 from kvorum._shared.cli import progress, times
 from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans, prune_check
@@ -101,6 +102,7 @@ def export(
 @click.option("--prefix", type=Bytes(), help="Put this before each key of the file, such as prod/.")
 @click.option("--prune", is_flag=True, help="Also delete the keys below --prefix that the file lacks.")
 @click.option("--force", is_flag=True, help="With --prune: go on although --prefix looks mistaken.")
+@click.option("--document", type=click.IntRange(min=1), metavar="N", help="Of several documents, import the Nth.")
 @plans.yes_option
 @plans.dry_run_option
 @click.option("--exit-code", is_flag=True, help=f"With --dry-run: exit with {DIFFERS} if anything differs.")
@@ -122,6 +124,7 @@ def import_keys(
     prefix: bytes | None,
     prune: bool,
     force: bool,
+    document: int | None,
     yes: bool,
     dry_run: bool,
     exit_code: bool,
@@ -134,7 +137,7 @@ def import_keys(
     """Creates and updates keys so that they have the values in FILE, or in standard input. Shows the plan and asks
     first.
 
-    The file is a map in JSON or YAML, as `export` writes it, whose nested levels are joined with /. It can also be the
+    The file is JSON or YAML, as `export` writes it, whose nested levels are joined with /. It can also be the
     output of `consul kv export` or `etcdctl get -w json`. The import stops at a key that has changed since the plan.
     If it needs several transactions, it can be interrupted, and the same command resumes it.
     """
@@ -150,7 +153,7 @@ def import_keys(
     if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
-    content = _read(file, prefix or b"", with_leases)
+    content = _read(file, prefix or b"", with_leases, document)
     if prune and not content.values:
         raise Failure(Exit.INVALID_INPUT, "the file has no keys, so it does not prune. To delete all, use `del`")
     if prune and prefix and prefix[-1:].isalnum():
@@ -171,22 +174,25 @@ def import_keys(
         _apply(out, plan, wanted, skip_conflicts, has_undo=not is_etcd(client.hello()))
 
 
-def _read(file: str, prefix: bytes, with_leases: bool) -> reading.Content:
+def _read(file: str, prefix: bytes, with_leases: bool, document: int | None) -> reading.Content:
+    source = "standard input" if file == "-" else file
     try:
         if file != "-":
             with open(file, "rb") as stream:
-                raw = stream.read(reading.BYTES_MAX + 1)
+                raw = read_at_most(stream, reading.BYTES_MAX + 1)
         elif sys.stdin is None or sys.stdin.isatty():
             raise click.UsageError("give a FILE, or pipe it into standard input")
         else:
-            raw = sys.stdin.buffer.read(reading.BYTES_MAX + 1)
+            raw = read_at_most(sys.stdin.buffer, reading.BYTES_MAX + 1)
     except OSError as error:
         raise Failure(Exit.IO, f"cannot read {file}: {error.strerror}") from None
     try:
         with progress.clock("Reading"):
-            content = reading.read(raw, prefix, with_leases=with_leases)
+            content = reading.read(raw, prefix, with_leases=with_leases, document=document)
     except FileError as error:
-        raise Failure(Exit.INVALID_INPUT, f"{'standard input' if file == '-' else file}: {error}") from None
+        raise Failure(Exit.INVALID_INPUT, f"{source}: {error}") from None
+    for warning in content.warnings:
+        warn(f"{source}: {warning}")
     _note_leases(len(content.leased))
     if content.flagged:
         _note(f"Consul's flags of {key_count(content.flagged)} are not imported")

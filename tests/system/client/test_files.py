@@ -329,3 +329,11 @@ def test_a_raised_request_limit_of_etcd_is_used(tmp_path):
             values = {str(number): "x" * size for number, size in enumerate(sizes)}
             assert transactions in ctl(endpoint, "import -y", json.dumps(values)).out
             assert json.loads(ctl(endpoint, "export").out) == values
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_a_document_is_chosen_and_a_doubtful_line_is_reported(endpoint, client):
+    file = "a: 1\n---\ncolor: #fff"
+    assert "line 3: # begins a comment" in ctl(endpoint, "import --prefix p/ --document 2 -y", file).err
+    assert stored(client, b"p/") == {b"color": b""}
+    assert "--prefix p/ --prune --document=2\n" in ctl(endpoint, "import --prefix p --prune --document 2", file).err
