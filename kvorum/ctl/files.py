@@ -208,8 +208,9 @@ def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
     if os.path.exists(path):
         try:
             PlanFile(path).close(remove=True)
-        except UndoError as error:
-            warn(f"the plan of an earlier import is not removed: {error.text}")
+            path.with_name(f"{path.name}-journal").unlink(missing_ok=True)  # of a process that was killed
+        except (UndoError, OSError) as error:
+            warn(f"the plan of an earlier import is not removed: {error}")
 
 
 def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: bool) -> None:

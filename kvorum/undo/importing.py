@@ -18,8 +18,8 @@ from itertools import islice
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
+from kvorum.core.interfaces import SyncClient
 from kvorum.recipes.steps import Steps, run
-from kvorum.sync.client import Client
 from kvorum.undo import Plan, batches, planning
 from kvorum.undo.applying import Guarded
 from kvorum.undo.plan_file import UNCHANGED, WRITES, Head, Row
@@ -83,7 +83,7 @@ class Wanted:
 class ImportPlan(Plan):
     """Its `source` is the checksum of what is wanted, and its `revision` is 0."""
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: SyncClient) -> None:
         super().__init__(client, None)
 
     def prepare(self, wanted: Wanted, *, dry_run: bool = False) -> None:

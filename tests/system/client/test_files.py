@@ -309,6 +309,7 @@ def test_the_saved_plan_of_an_earlier_release_is_removed(endpoint, client, state
     state_home.mkdir(parents=True)
     saved = plans.state_file("import", client.hello().header.cluster_id, Selection(b"p/"))
     PlanFile(saved).close(remove=False)
+    Path(f"{saved}-journal").write_bytes(bytes(1024))
     assert ctl(endpoint, "import --prefix p/ --dry-run", "a: 1").code == 0
     assert saved.exists()
     printed = ctl(endpoint, f"import --prefix p/ -y -w json --restart --state-file {state_home}/given", "a: 1")
