@@ -46,6 +46,13 @@ FAILING = (
     ),
     Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
+        "system/client/test_undo.py::test_the_commands_of_the_manual",
+        Reason.CORRECTED,
+        "The way back that an undo printed also reverted the writes of others. It now names the undo's revisions.",
+        "manual.blocks",
+    ),
+    Excepted(
+        ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
         "client/test_login.py::test_a_call_is_sent_again_once_when_its_token_was_refused",
         Reason.CORRECTED,
         "A call failed if other users changed twice while it ran. Now it is repeated until its deadline.",
