@@ -101,7 +101,7 @@ def export(
 @click.argument("file", default="-", metavar="[FILE]")
 @click.option("--prefix", type=Bytes(), help="Put this before each key of the file, such as prod/.")
 @click.option("--prune", is_flag=True, help="Also delete the keys below --prefix that the file lacks.")
-@click.option("--force", is_flag=True, help="With --prune: go on although --prefix looks mistaken.")
+@click.option("--force", is_flag=True, help="With --prune: go on although the file or prefix looks mistaken.")
 @click.option("--document", type=click.IntRange(min=1), metavar="N", help="Of several documents, import the Nth.")
 @plans.yes_option
 @plans.dry_run_option
@@ -156,6 +156,10 @@ def import_keys(
     content = _read(file, prefix or b"", with_leases, document)
     if prune and not content.values:
         raise Failure(Exit.INVALID_INPUT, "the file has no keys, so it does not prune. To delete all, use `del`")
+    if prune and content.has_only_empty_collections and not force:
+        raise Failure(
+            Exit.INVALID_INPUT, "the file has only empty maps or lists, so it does not prune. --force prunes anyway"
+        )
     if prune and prefix and prefix[-1:].isalnum():
         shown = printable(prefix, 100)
         warn(f'--prune covers every key that starts with "{shown}", not only those below "{shown}/"')

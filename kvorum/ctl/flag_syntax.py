@@ -2,7 +2,8 @@
 
 The last occurrence of a boolean flag wins. It overrides the flag's default and its environment variable.
 
-Unlike in etcdctl, an option does not take the next option as its value: `--prefix $UNSET --dry-run` is an error.
+An option takes any word as its value, except in a command that has --dry-run, which none of etcdctl's has. There it
+takes no other option, because `--prefix $UNSET --dry-run` would write.
 """
 
 from __future__ import annotations
@@ -86,7 +87,8 @@ def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]
     if value is None:
         return []
     following = value if name.endswith("password") else value.partition("=")[0]
-    if following in option_names(ctx) and not ctx.resilient_parsing:
+    names = option_names(ctx)
+    if "--dry-run" in names and following in names and not ctx.resilient_parsing:
         joined = f"{name}=VALUE" if name.startswith("--") else f"{name}VALUE"
         raise click.UsageError(
             f"{name} needs a value, but the option {following} follows. If that is the value, write {joined}", ctx

@@ -11,7 +11,6 @@ from kvorum.ctl.parameter_types import Bytes
 from kvorum.undo.selection import Selection
 
 _KEY_IS_PREFIX = "--prefix has no value"
-_KEY_OR_PREFIX = "give either a KEY or --prefix PREFIX; --prefix '' selects all keys"
 
 key_argument = click.argument("one_key", type=Bytes(), required=False, metavar="[KEY]")  # "key" is the TLS flag
 prefix_option = click.option(
@@ -22,8 +21,7 @@ prefix_option = click.option(
 
 
 class SelectingCommand(Command):
-    """Its --prefix has no value if it is the last word, or if another of the command's flags follows. It then needs
-    the argument, so that an unset shell variable does not select all keys."""
+    """Its --prefix has no value if it is the last word, or if another of the command's flags follows."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         flags = option_names(ctx)
@@ -35,12 +33,7 @@ class SelectingCommand(Command):
                 ctx.meta[_KEY_IS_PREFIX] = True
                 del rest[position]
                 break
-        rest = super().parse_args(ctx, rest)
-        if _KEY_IS_PREFIX in ctx.meta and not ctx.resilient_parsing:
-            arguments = [ctx.params[param.name] for param in self.params if isinstance(param, click.Argument)]
-            if all(value is None for value in (*arguments, ctx.params["prefix"])):
-                raise click.UsageError(_KEY_OR_PREFIX, ctx)
-        return rest
+        return super().parse_args(ctx, rest)
 
 
 def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool = False) -> Selection:
@@ -48,7 +41,7 @@ def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool =
     if all_by_default and key is None and prefix is None and _KEY_IS_PREFIX not in ctx.meta:
         return Selection(b"")
     if (key is None) == (prefix is None):
-        raise click.UsageError(_KEY_OR_PREFIX, ctx)
+        raise click.UsageError("give either a KEY or --prefix PREFIX; --prefix '' selects all keys", ctx)
     try:
         return Selection(key or prefix or b"", exact=key is not None and _KEY_IS_PREFIX not in ctx.meta)
     except ValueError as error:

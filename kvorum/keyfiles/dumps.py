@@ -14,6 +14,7 @@ class Entry(NamedTuple):
     value: bytes
     has_lease: bool = False
     has_flags: bool = False
+    is_empty_collection: bool = False
 
 
 def _fields(node: Node | None) -> dict[str | bytes, Node]:

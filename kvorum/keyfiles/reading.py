@@ -25,6 +25,8 @@ class Content(NamedTuple):
     """The number of keys whose Consul flags are lost."""
     warnings: list[str]
     """The lines that may not mean what their author intended."""
+    has_only_empty_collections: bool
+    """As in `{"data": {}}`, which a generator writes when it has found nothing."""
 
 
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
@@ -35,8 +37,10 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
     values: dict[bytes, bytes] = {}
     leased = []
     flagged = size = 0
+    has_only_empty_collections = True
     root, warnings = _parse(_decode(raw), document)
     for entry in _entries(root):
+        has_only_empty_collections &= entry.is_empty_collection
         key = prefix + entry.key
         if not key:
             raise FileError(entry.line, "the key is empty. It stands for the prefix itself, so it needs --prefix")
@@ -52,7 +56,7 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
         else:
             values[key] = entry.value
     del root  # sorting needs its memory
-    return Content({key: values[key] for key in sorted(values)}, leased, flagged, warnings)
+    return Content({key: values[key] for key in sorted(values)}, leased, flagged, warnings, has_only_empty_collections)
 
 
 def _decode(raw: bytes) -> str:
@@ -97,8 +101,10 @@ def _flattened(node: Map | Items, parent: bytes, depth: int) -> Iterator[Entry]:
         levels[key] = name.line
         if isinstance(child, Scalar):
             yield Entry(name.line, key, _encoded(child))
-        elif (value := _leaf_value(child)) is not None:
-            yield Entry(name.line, key, value)
+        elif next(_children(child), None) is None:  # its presence can matter, as with `tls: {}`
+            yield Entry(name.line, key, b"", is_empty_collection=True)
+        elif (binary := _binary_value(child)) is not None:
+            yield Entry(name.line, key, binary)
         else:
             yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1)
 
@@ -115,11 +121,8 @@ def _key(name: Scalar) -> bytes:
     return _encoded(name)
 
 
-def _leaf_value(node: Map | Items) -> bytes | None:
-    """None if the node is a level. An empty one is a key, because its presence can matter, as with `tls: {}`."""
+def _binary_value(node: Map | Items) -> bytes | None:
     match node:
-        case Map(pairs=[]) | Items(items=[]):
-            return b""
         case Map(pairs=[(Scalar(text=tree.BINARY_VALUE), Scalar() as encoded)]):
             return tree.base64_field(encoded)
     return None

@@ -338,3 +338,24 @@ def test_a_document_is_chosen_and_a_doubtful_line_is_reported(endpoint, client):
     assert "line 3: # begins a comment" in ctl(endpoint, "import --prefix p/ --document 2 -y", file).err
     assert stored(client, b"p/") == {b"color": b""}
     assert "--prefix p/ --prune --document=2\n" in ctl(endpoint, "import --prefix p --prune --document 2", file).err
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize("file", ['{"data": {}}', "data: []"])
+def test_empty_collections_need_force_to_prune(endpoint, client, file):
+    client.put("p/a", "1")
+    line = "import --prefix p/ --prune -y"
+    assert (ctl(endpoint, line, file).code, stored(client, b"p/")) == (3, {b"a": b"1"})
+    assert (ctl(endpoint, f"{line} --force", file).code, stored(client, b"p/")) == (0, {b"data": b""})
+    assert ctl(endpoint, line, "{tls: {}, b: ''}").code == 0
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize("line", ["export --prefix", "export --prefix --format json", "export '' --prefix"])
+def test_an_export_with_a_bare_prefix_has_all_keys(endpoint, client, line):
+    client.put("p/a", "1")
+    assert json.loads(ctl(endpoint, line).out) == {"p/a": "1"}
+
+
+def test_a_command_of_etcdctl_takes_any_word_as_a_value(cluster):
+    assert ctl(cluster.endpoint(0), "user add dashes --new-user-password -w").code == 0
