@@ -13,6 +13,7 @@ import click
 
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.cli import progress, times
+from kvorum._shared.values.difference import LINE_BYTES
 from kvorum.core.interfaces import SyncClient
 from kvorum.ctl import advice, archives, plans
 from kvorum.ctl.errors import Exit, Failure, warn
@@ -117,6 +118,8 @@ def _print_difference(out: Output, difference: Difference) -> None:
         lines += [f"  {row}" for row in out.difference(old.value, new.value)]
     elif not (old and new and old.value == new.value):
         lines += [f"  {sign} {out.text(kv.value)}" for sign, kv in (("-", old), ("+", new)) if kv]
+        if old and new and max(len(old.value), len(new.value)) > LINE_BYTES:
+            lines += [f"    {row}" for row in out.difference(old.value, new.value)]
     out.line("\n".join(lines))
 
 

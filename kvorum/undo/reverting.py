@@ -3,12 +3,14 @@
 A watch replays what they have changed. For compacted ones, the states before and after them are compared instead.
 As in git, content decides: a key is put back if it still has the value and the lease that the chosen revisions left,
 and no other revision has changed it between them. So changes can be taken back one after the other, newest first.
+The exception is a key whose newest write has only repeated its content: no undo does that, so somebody wants it kept.
 
 Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import ExitStack
 from itertools import islice
@@ -21,7 +23,7 @@ from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import backups, effects, planning
 from kvorum.undo.backups import State
 from kvorum.undo.effects import Effect, Effects, content
-from kvorum.undo.plan_file import UNCHANGED, PlanFile
+from kvorum.undo.plan_file import UNCHANGED, WRITES, PlanFile
 from kvorum.undo.planning import Planner, Target
 from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
 from kvorum.undo.results import Difference, UndoError
@@ -51,9 +53,12 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
                 for first, last in archived:
                     yield from _compare(found, target, first, last, state if first == chosen.first else None)
                 if rest := chosen.spans[len(archived) :]:
+                    seen: set[int] = set()
                     for part in parts:
-                        yield from _replay(found, part, Revisions(rest))
-                yield from _add_rows(file, planner, iter(found), header.revision)
+                        seen |= yield from _replay(found, part, Revisions(rest))
+                    if parts != [target.keys]:
+                        _refuse_hidden(chosen, seen)
+                yield from _add_rows(file, planner, iter(found), chosen, header.revision)
             except errors.Compacted:
                 continue
             planner.save()
@@ -97,8 +102,11 @@ def _compare(found: Effects, target: Target, first: int, last: int, before: Stat
             found.add(changes)
 
 
-def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[None]:
-    """Each watch is used for one response, so long gaps between the chosen revisions are not read."""
+def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int]]:
+    """Returns the chosen revisions that have written any of the keys.
+
+    Each watch is used for one response, so long gaps between the chosen revisions are not read."""
+    seen: set[int] = set()
     start, end = keys.range
     seconds = WATCH_SECONDS
     reached = 0
@@ -111,8 +119,21 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[None]:
             yield from newest(start)
             seconds *= 2
             continue
-        found.add(_change(event) for event in response._wire if event.kv.mod_revision in chosen)
+        events = [event for event in response._wire if event.kv.mod_revision in chosen]
+        found.add(map(_change, events))
+        seen.update(event.kv.mod_revision for event in events)
         reached = max(reached, response.revision)
+    return seen
+
+
+def _refuse_hidden(chosen: Revisions, seen: set[int]) -> None:
+    for first, last in chosen.spans:
+        for revision in range(first, last + 1):
+            if revision not in seen:
+                raise errors.PermissionDenied(
+                    f"{errors.PermissionDenied.text}: revision {revision} changed no selected key that the user may "
+                    "read. Leave it out, or give a KEY or a --prefix that the user may read"
+                )
 
 
 def _change(event: pb.Event) -> Difference:
@@ -124,17 +145,41 @@ def _change(event: pb.Event) -> Difference:
     return Difference(new.key, None, new)
 
 
-def _add_rows(file: PlanFile, planner: Planner, found: Iterator[Effect], base_revision: int) -> Steps[None]:
+def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:
+    """The keys that another revision has last written with the content that they had. If the history is compacted
+    there, that cannot be ruled out."""
+    by_revision: dict[int, list[pb.KeyValue]] = defaultdict(list)
+    for kv in kvs:
+        if kv.mod_revision not in chosen and kv.version > 1:
+            by_revision[kv.mod_revision].append(kv)
+    repeated: set[bytes] = set()
+    for revision, written in by_revision.items():
+        keys = [kv.key for kv in written]
+        try:
+            previous = yield from look_up(keys, revision - 1)
+        except errors.Compacted:
+            repeated.update(keys)
+        else:
+            repeated.update(new.key for old, new in zip(previous, written, strict=True) if content(old) == content(new))
+    return repeated
+
+
+def _add_rows(
+    file: PlanFile, planner: Planner, found: Iterator[Effect], chosen: Revisions, base_revision: int
+) -> Steps[None]:
     count = 0
     while page := list(islice(found, LOOKUP_KEYS)):
         rows = []
         values = []
         kvs = yield from look_up([effect.key for effect in page], base_revision)
-        for effect, present in zip(page, kvs, strict=True):
+        pairs = list(zip(page, kvs, strict=True))
+        repeated = yield from _repeated([kv for effect, kv in pairs if kv and content(kv) == effect.after], chosen)
+        for effect, present in pairs:
             count += 1
             before = None if effect.before is None else pb.KeyValue.FromString(effect.before)
             row = yield from planner.row(count, Difference(effect.key, before, present))
-            if effect.is_mixed or (content(present) != effect.after and row.action not in (UNCHANGED, "lease-ended")):
+            has_changed = content(present) != effect.after and row.action not in (UNCHANGED, "lease-ended")
+            if effect.is_mixed or has_changed or (effect.key in repeated and row.action in WRITES):
                 row = row._replace(action="conflict")
             if row.action != UNCHANGED:
                 rows.append(row)

@@ -19,7 +19,17 @@ from kvorum.undo.plan_file import WRITES
 from tests.undo.world import Copy, World, is_write
 
 KEYS = [folder + name for folder in (b"app/", b"stock/", b"web/") for name in (b"", b"1", b"2", b"\xff")]
-RARE = {"changed since", "changed between", "already back", "backup", "resumed", "abandoned", "alternated", "settled"}
+RARE = {
+    "changed since",
+    "changed between",
+    "already back",
+    "backup",
+    "resumed",
+    "abandoned",
+    "alternated",
+    "settled",
+    "repeated",
+}
 
 
 class Trial:
@@ -44,6 +54,9 @@ class Trial:
         key = self.random.choice(KEYS)
         if self.random.random() < 0.3:
             self.world.delete(key, self.random.choice([b"", key + b"\xff"]))
+        elif self.world.now and self.random.random() < 0.3:
+            key = max(self.world.now.values(), key=lambda kv: kv.mod_revision).key
+            self.world.put(key, self.world.now[key].value)
         else:
             self.world.put(key, b"other %d" % self.world.revision)
 
@@ -116,6 +129,12 @@ class Trial:
         if present != steps[-1][1]:
             self.seen["changed since"] += 1
             return "conflict", b""
+        kv = self.world.states[plan.base_revision].get(key)
+        if kv and kv.version > 1 and kv.mod_revision not in chosen:
+            previous = kv.mod_revision - 1
+            if previous < self.world.store.keyspace.compacted or self.value(key, previous) == present:
+                self.seen["repeated"] += 1
+                return "conflict", b""
         return ("delete", b"") if wanted is None else ("create" if present is None else "update", wanted)
 
     def apply(self, plan: BasePlan, reopen: Callable[[], BasePlan] | None) -> None:

@@ -30,6 +30,17 @@ def test_changes_are_taken_back_one_after_the_other() -> None:
         assert contents(world.now) == contents(world.states[revision - 1])
 
 
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_key_that_another_client_has_put_with_the_same_value_is_a_conflict(is_compacted: bool) -> None:
+    world = World()
+    ours = world.put(b"a")
+    theirs = world.put(b"a")
+    if is_compacted:
+        world.store.compact(theirs)
+    with world.revert(ours, backup=Copy(world)) as one, world.revert([ours, theirs], backup=Copy(world)) as both:
+        assert (one.counts, both.counts) == ({"conflict": 1}, {"delete": 1})
+
+
 def test_the_rules_for_leases_apply() -> None:
     world = World()
     world.grant(7)

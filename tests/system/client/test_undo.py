@@ -246,6 +246,7 @@ def test_a_user_with_several_permissions_takes_back_a_revision(node: Node, caplo
     permitted = ["two/a/1", "two/a/x/2", "two/flat1", "two/flat2", "two/one"]
     node.client.transaction(success=[txn.put(key, "v") for key in (*permitted, "two/hidden", "two/one2")])
     line = f"undo --revision {node.client.delete_prefix('two/').header.revision}"
+    hidden = node.client.put("hidden", "v").header.revision
     for setup in ("user add root:r", "role add root", "user grant-role root root"):
         node.ctl(setup)  # another test may have done so
     for user, kind in (("writer", "readwrite"), ("reader", "read")):
@@ -257,6 +258,7 @@ def test_a_user_with_several_permissions_takes_back_a_revision(node: Node, caplo
         assert "5 to create" in node.ctl(f"--user reader:p {line} --dry-run").out
         assert "may not write" in node.ctl(f"--user reader:p {line} --yes").err
         assert "permission denied" in node.ctl(f"--user writer:p {line} --prefix two/h --yes").err
+        assert f"denied: revision {hidden} " in node.ctl(f"--user writer:p {line},{hidden} --yes").err
         printed = node.ctl(f"--user writer:p {line} --yes")
         assert (printed.code, "only the keys that the user may read" in caplog.text) == (0, True)
     finally:
@@ -276,6 +278,14 @@ def test_the_printed_command_takes_back_only_the_undo(node: Node, monkeypatch) -
     node.client.put("back/new", "theirs")
     assert node.ctl(f"undo --yes {command.partition(' undo ')[2]}").code == 0
     assert [value for value, _ in node.client.get_prefix("back/")] == [b"theirs"] * 2
+
+
+def test_a_pipe_gets_long_values_whole_and_what_differs(node: Node) -> None:
+    revision = node.client.put("long", "line\n" * 50 + "old").header.revision
+    node.client.put("long", "line\n" * 50 + "new")
+    lines = node.ctl(f"diff long --from {revision}").out.splitlines()
+    assert [line.count("line") for line in lines[1:3]] == [50, 50]
+    assert lines[-2:] == ["    - old", "    + new"]
 
 
 def test_sigterm_prints_the_way_back(node: Node) -> None:
