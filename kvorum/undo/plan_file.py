@@ -13,7 +13,7 @@ import os
 import sqlite3
 import stat
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
@@ -221,6 +221,8 @@ class PlanFile:
                     self._db.rollback()
                     self._db.execute("PRAGMA locking_mode = NORMAL")
                     self._db.execute("PRAGMA user_version")  # SQLite deletes its journal with the next read
+                    with suppress(FileNotFoundError):  # that of a killed process stays if nothing was written since
+                        os.unlink(f"{self.path}-journal")
                     os.unlink(self.path)
             elif self.path and self.head is not None and self._db.in_transaction:
                 self.update()

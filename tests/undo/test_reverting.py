@@ -7,6 +7,7 @@ import pytest
 from kvorum import errors
 from kvorum.recipes.steps import WatchOnce
 from kvorum.undo import UndoError
+from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.revisions import Revisions
 from tests.undo.world import Copy, World, contents, is_write
 
@@ -122,3 +123,10 @@ def test_a_state_file_of_an_earlier_release_knows_the_revisions_of_its_puts() ->
         world.apply(plan)
         plan._file.update([row._replace(done=True) for row in plan._file.rows()])
         assert (plan.written_revisions, plan._unaccounted_key()) == (world.own[:1], b"b")
+
+
+def test_the_journal_of_a_killed_process_is_removed_with_the_state_file(tmp_path) -> None:
+    PlanFile(tmp_path / "state").close(remove=False)
+    (tmp_path / "state-journal").write_bytes(bytes(512) + b"old pages")
+    PlanFile(tmp_path / "state").close(remove=True)
+    assert not list(tmp_path.iterdir())
