@@ -165,6 +165,7 @@ MODULES = {
         "cluster.raft.reads",
         "cluster.raft.ready",
         "cluster.replica.crash_detector",
+        "cluster.replica.distances",
         "cluster.replica.health",
         "cluster.replica.leader_contact",
         "cluster.replica.lost_entries",

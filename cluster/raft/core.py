@@ -36,7 +36,7 @@ Every decision that safety depends on is a small method, so that tests can repla
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from cluster.raft.config import Config
 from cluster.raft.elections import Elections, Role
@@ -210,7 +210,13 @@ class Raft(Elections):
         self._heartbeat_elapsed += 1
         if self._heartbeat_elapsed >= self.config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
+            self._reads.round += 1  # a round without reads, which shows who responds, and how soon
             leading.heartbeat(self._reads.round)
+
+    def set_distances(self, distances: Mapping[int, float]) -> None:
+        """Tell a leader the round trips to the members that respond. Safety does not depend on them."""
+        if self._leading:
+            self._leading.set_distances(distances)
 
     def propose(self, data: bytes, context: int = 0) -> None:
         """Append `data`, which must not be empty, to the log of the leader.

@@ -19,8 +19,9 @@ Pure.
 
 from __future__ import annotations
 
+import math
 from collections import deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from cluster.raft.config import Config
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES, Log, entry_bytes
@@ -135,6 +136,10 @@ class Leadership:
 
     def set_own_read_round(self, round: int) -> None:
         self._own.read_round = round
+
+    def set_distances(self, distances: Mapping[int, float]) -> None:
+        for peer, progress in self._peers:
+            progress.distance = distances.get(peer, math.inf)
 
     # Proposals
 
@@ -275,11 +280,14 @@ class Leadership:
             self.finish_transfer()
 
     def request_confirmation(self, round: int) -> None:
-        """Send the heartbeats of a new round of reads, to just enough voters for a majority. Recently active voters
-        come first, then those that have confirmed the newest round. If one of them does not respond, the reads wait for
-        the next regular heartbeat, and the next round goes to another voter."""
-        order = [(not one.recent_active, -one.read_round, peer) for peer, one in self._peers if peer in self._voters]
-        for _, _, peer in sorted(order)[: self._voters.enough_others]:
+        """Send the heartbeats of a new round of reads, to just enough voters for a majority. Those that have
+        confirmed the newest round come first, and among them the nearest. If one of them does not respond, the reads
+        wait for the next periodic heartbeat, and the next round goes to another voter."""
+        voters = [(peer, progress) for peer, progress in self._peers if peer in self._voters]
+        order = [
+            (-progress.read_round, progress.distance, not progress.recent_active, peer) for peer, progress in voters
+        ]
+        for _, _, _, peer in sorted(order)[: self._voters.enough_others]:
             self._send_heartbeat(peer, self._progress[peer], round)
 
     def _send_heartbeat(self, peer: int, progress: Progress, round: int) -> None:

@@ -21,6 +21,7 @@ on its disk. Everything else here is a guess. A wrong guess costs a message but 
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from dataclasses import dataclass
 from enum import Enum
@@ -99,6 +100,8 @@ class Progress:
     """The highest commit index that was sent to this member and that it could use."""
     read_round: int = 0
     """The newest round of reads that this member has confirmed."""
+    distance: float = math.inf
+    """The round trip to this member; infinite if it has not responded lately."""
 
     def maybe_update(self, index: int) -> bool:
         """Record that the member's log is durable up to `index`. Returns whether `match` has grown."""

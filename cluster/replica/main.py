@@ -117,6 +117,7 @@ def build(
         session=epoch << 32,
         nonce=new_nonce(),
         catch_up_entries=node.snapshot_catchup_entries,
+        clock=time.monotonic,
         strict_reconfig=node.strict_reconfig_check,
         members_unknown=applied < first - 1,
         has_damaged_store=bool(reported(Path(node.store_dir))) or exists(aside(Path(node.store_dir))),

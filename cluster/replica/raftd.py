@@ -31,7 +31,7 @@ Whether this member can lead, and the status that it reports, are decided in clu
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from cluster.ipc.change_request import unpack
@@ -92,6 +92,7 @@ from cluster.replica.auto_join.sponsor import Policy, Sponsor
 from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.cluster_tokens import ClusterTokens
 from cluster.replica.crash_detector import CrashDetector
+from cluster.replica.distances import Distances
 from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import Handover
 from cluster.replica.health import Health, Vitals
@@ -169,6 +170,7 @@ class Raftd:
         membership: tuple[int, bytes],
         election_ticks: int,
         catch_up_entries: int,
+        clock: Callable[[], float],
         session: int = 0,
         nonce: int = 0,
         strict_reconfig: bool = True,
@@ -223,6 +225,7 @@ class Raftd:
         self._silent_ticks = 0
         self._status = Status(0, 0, 0, 0)
         self._contact = LeaderContact(core)
+        self._distances = Distances(core, clock)
         self._lost_entries = LostEntries(core)
         self._crashes = CrashDetector(core)
         self._has_old_members = False
@@ -316,6 +319,8 @@ class Raftd:
         m = self._lost_entries.screen(m)
         if m.type is peer.MessageType.PROPOSE:
             self._proposer = m.sender
+        elif m.type is peer.MessageType.HEARTBEAT_REPLY:
+            self._distances.on_response(m.sender, m.context)
         self._crashes.on_message(m)
         self.core.step(m)
         self._contact.on_message(m)
@@ -609,6 +614,7 @@ class Raftd:
         if self._health.update_eligibility(self._vitals()):
             self._send_durable_index()
         self.core.tick()
+        self._distances.tick()
         self._crashes.campaign_after_restart()
         silence = self._contact.tick()
         if silence and not self._has_old_members:  # they would count the message as a failure

@@ -108,6 +108,7 @@ class RaftdHarness:
         nonce: int = 0,
     ) -> None:
         self.connections = 0
+        self.now = 0.0
         self.wal = Wal(terms, hard_state)
         self.wal_readable = False
         self.peer_messages: list[peer.Message] = []
@@ -144,6 +145,7 @@ class RaftdHarness:
             membership=(0, self.membership.data),
             election_ticks=ELECTION,
             catch_up_entries=CATCH_UP,
+            clock=lambda: self.now,
             session=7 << 32,
             listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
             auto_join=auto_join,

@@ -314,6 +314,7 @@ class Node:
             membership=(membership.index, membership.data),
             election_ticks=ELECTION_TICKS,
             catch_up_entries=sizes.catch_up_entries,
+            clock=lambda: self.world.now / 1e6,
             session=epoch << 32,
             members_unknown=applied < found.prev[0],
             listening=Listening(ELECTION_TICKS, ELECTION_TICKS, lambda: 0),  # the network has no connections

@@ -5,11 +5,13 @@
                         └── failed, or raft restarted ───┘ the next request has a new context
 
 A read index confirms only reads that arrived before it was requested. Each request has its own context, so a late
-response to an earlier request cannot confirm a later one (etcd #20418). One request is in flight at a time, and the
-reads that arrive meanwhile share the next one. So the busier a node is, the more reads share a request.
+response to an earlier request cannot confirm a later one (etcd #20418). If the members are near, one request is in
+flight at a time, and the reads that arrive meanwhile share the next one. So the busier a node is, the more reads share
+a request. If they are distant, that would cost up to a second round trip, so requests overlap. Only this choice depends
+on a clock.
 
-A request without a response is *overdue* after an election timeout, and another is sent. Its reads accept the response
-to it or to any later request, so a leader also serves them if the round trip to its followers is longer than that.
+A request without a response is *overtaken* by the next one, at the latest after an election timeout. Its reads accept
+the response to it or to any later request, so a leader also serves them if its round trips are longer than that.
 
 A process that has just started opens the store as of the last flush, which can be older than what the node has revealed
 before. So it serves no reads, not even serializable ones, until one read index is confirmed and applied. Without a
@@ -29,11 +31,18 @@ removes reads by age, whatever they wait for. Pure.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.apply.proposer.callers import Caller
+
+DISTANT_SECONDS: Final = 0.001
+"""The members are distant if no recent request took less. Unlike the mean, that hardly grows with the load."""
+RECENT_SECONDS: Final = 2.0
+OVERLAP: Final = 32
+"""An overlapping request needs one new read for every so many that wait. This bounds the requests in a round trip."""
 
 
 class Read(NamedTuple):
@@ -45,17 +54,18 @@ class Read(NamedTuple):
 
 
 class _Request(NamedTuple):
-    """A request for a read index, and the reads that it is for. `sent` is a tick."""
+    """A request for a read index, and the reads that it is for. `sent` is a tick, and `sent_at` the clock's time."""
 
     context: int
     reads: list[Read]
     sent: int
+    sent_at: float = 0.0
 
 
 class PendingReads:
-    """All waiting reads, in lists by what they wait for."""
+    """All waiting reads, in lists by what they wait for. `clock` counts seconds."""
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Callable[[], float]) -> None:
         self.recovering = True
         """The store can still be older than what this node revealed before its restart."""
         self.wants_index = True
@@ -64,11 +74,14 @@ class PendingReads:
         """The tick in which the latest request was sent whose index is applied."""
         self.waiting = 0
         """The number of waiting reads."""
+        self._clock = clock
+        self._near_at = -math.inf  # when a request last took less than DISTANT_SECONDS
+        self._is_distant = False
         self._context = 0
         self._arrived: list[Read] = []
         self._serializable: list[Read] = []  # wait for the end of the recovery
         self._in_flight: _Request | None = None
-        self._overdue: list[_Request] = []  # oldest first; each has reads
+        self._overtaken: list[_Request] = []  # oldest first; each has reads
         self._confirmed: deque[tuple[int, _Request]] = deque()  # by index
 
     def add(self, read: Read, *, serializable: bool = False) -> None:
@@ -79,24 +92,31 @@ class PendingReads:
     def start_request(self, now: int) -> int | None:
         """Begin a request for all reads that have arrived. Returns its context, or None if no request is needed now."""
         if self._in_flight is not None:
-            return None
-        if not (self._arrived or self._overdue or (self.wants_index and not self._confirmed)):
+            if not (self._is_distant and self._arrived and len(self._arrived) * OVERLAP >= self.waiting):
+                return None
+            self.retry_request(now)
+        if not (self._arrived or self._overtaken or (self.wants_index and not self._confirmed)):
             return None
         self._context += 1
-        self._in_flight = _Request(self._context, self._arrived, now)
+        self._in_flight = _Request(self._context, self._arrived, now, self._clock())
         self._arrived = []
         return self._context
 
     def confirmed(self, context: int, upto: int) -> None:
-        """The reads of this request, and of the overdue ones before it, can be served once entry `upto` is applied."""
-        while self._overdue and self._overdue[0].context <= context:
-            self._await_index(self._overdue.pop(0), upto)
+        """The reads of this request, and of the overtaken ones before it, can be served once entry `upto` is
+        applied."""
+        while self._overtaken and self._overtaken[0].context <= context:
+            self._await_index(self._overtaken.pop(0), upto)
         request = self._in_flight
         if request is not None and request.context == context:
             self._in_flight = None
             self._await_index(request, upto)
 
     def _await_index(self, request: _Request, upto: int) -> None:
+        now = self._clock()
+        if now - request.sent_at < DISTANT_SECONDS:
+            self._near_at = now
+        self._is_distant = now - self._near_at > RECENT_SECONDS
         at = len(self._confirmed)  # normally a later request has a higher index
         while at and self._confirmed[at - 1][0] > upto:
             at -= 1
@@ -110,7 +130,7 @@ class PendingReads:
             self._arrived[:0] = request.reads
 
     def retry_request(self, sent_before: int | None = None) -> None:
-        """Allow another request: the one in flight is overdue if it was sent at or before this tick. Without a tick,
+        """Allow another request: the one in flight is overtaken if it was sent at or before this tick. Without a tick,
         it has failed."""
         request = self._in_flight
         if request is None:
@@ -120,7 +140,7 @@ class PendingReads:
         elif request.sent <= sent_before:
             self._in_flight = None
             if request.reads:
-                self._overdue.append(request)
+                self._overtaken.append(request)
 
     def pop_ready(self, applied: int) -> list[Read]:
         """Remove and return the reads that can be served, given that the store has applied entry `applied`."""
@@ -156,8 +176,8 @@ class PendingReads:
 
     def _lists(self) -> list[list[Read]]:
         request = self._in_flight.reads if self._in_flight is not None else []
-        overdue = [one.reads for one in self._overdue]
-        return [self._arrived, self._serializable, *overdue, request, *[one.reads for _, one in self._confirmed]]
+        overtaken = [one.reads for one in self._overtaken]
+        return [self._arrived, self._serializable, *overtaken, request, *[one.reads for _, one in self._confirmed]]
 
     def _remove(self, lists: list[list[Read]], matches: Callable[[Read], bool]) -> list[Read]:
         removed: list[Read] = []
@@ -166,7 +186,7 @@ class PendingReads:
             reads[:] = [read for read in reads if not matches(read)]
         if removed:
             self.waiting -= len(removed)
-            self._overdue = [one for one in self._overdue if one.reads]
+            self._overtaken = [one for one in self._overtaken if one.reads]
             first = list(self._confirmed)[:1] if self.recovering else []  # the recovery still needs this index
             self._confirmed = deque([one for one in self._confirmed if one[1].reads] or first)
         return removed

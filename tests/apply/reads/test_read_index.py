@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import random
+
+import pytest
+
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.reads.read_index import PendingReads, Read
 
@@ -16,7 +20,7 @@ def names(reads: list[Read]) -> list[bytes]:
 
 def recovered() -> PendingReads:
     """Of a process that has caught up with what was shown before it."""
-    reads = PendingReads()
+    reads = PendingReads(lambda: 0.0)
     reads.end_recovery()
     reads.wants_index = False
     return reads
@@ -84,7 +88,7 @@ def test_a_question_that_failed_or_got_lost_is_asked_again_for_all_of_its_reads(
 
 def test_a_restarted_process_shows_nothing_before_it_has_caught_up() -> None:
     """K4: its store is as old as its last flush."""
-    reads = PendingReads()
+    reads = PendingReads(lambda: 0.0)
     reads.add(read(b"early"), serializable=True)
     context = reads.start_request(0)
     assert context is not None, "asked for, though no linearizable read waits"
@@ -96,7 +100,7 @@ def test_a_restarted_process_shows_nothing_before_it_has_caught_up() -> None:
 
 def test_without_a_leader_serializable_reads_are_answered_in_the_end() -> None:
     """D6."""
-    reads = PendingReads()
+    reads = PendingReads(lambda: 0.0)
     reads.add(read(b"early"), serializable=True)
     reads.add(read(b"linearizable"))
     reads.start_request(0)
@@ -107,7 +111,7 @@ def test_without_a_leader_serializable_reads_are_answered_in_the_end() -> None:
 
 
 def test_a_read_is_given_up_by_its_age_whatever_it_waits_for() -> None:
-    reads = PendingReads()
+    reads = PendingReads(lambda: 0.0)
     reads.add(read(b"confirmed", 1))
     context = reads.start_request(1)
     assert context is not None
@@ -135,3 +139,64 @@ def test_a_late_response_confirms_only_the_reads_that_arrived_before_its_request
     assert names(reads.pop_ready(0)) == [b"a", b"b"]
     assert names(reads.expire(9)) == [b"c"]
     assert (reads.waiting, reads.start_request(9)) == (0, None)
+
+
+class Timed:
+    def __init__(self) -> None:
+        self.now = 0.0
+        self.reads = PendingReads(lambda: self.now)
+        self.reads.end_recovery()
+        self.reads.wants_index = False
+
+    def request(self, name: bytes = b"") -> int | None:
+        self.reads.add(read(name))
+        return self.reads.start_request(0)
+
+    def overlaps_after(self, round_trip: float, count: int) -> bool:
+        for _ in range(count):
+            first, second = self.request(), self.request()
+            self.now += round_trip
+            self.reads.confirmed(second or first, 0)
+            self.reads.pop_ready(0)
+        return second is not None
+
+
+def test_requests_overlap_while_the_members_are_distant() -> None:
+    timed = Timed()
+    assert not timed.overlaps_after(0.0003, 5)
+    assert not timed.overlaps_after(0.04, 5), "a short delay"
+    assert timed.overlaps_after(0.04, 100)
+    assert not timed.overlaps_after(0.0003, 2)
+
+
+def test_many_reads_in_one_round_trip_need_few_requests() -> None:
+    timed = Timed()
+    assert timed.overlaps_after(0.04, 3)
+    assert sum(timed.request() is not None for _ in range(20_000)) < 300
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_a_read_is_served_once_and_only_by_a_request_that_followed_it(seed: int) -> None:
+    """Each step commits an entry, and a read is named after the step of its arrival."""
+    dice, timed = random.Random(seed), Timed()
+    reads, indexes, waiting = timed.reads, {}, set()
+    for step in range(300):
+        timed.now += dice.choice([0, 0, 0.0005, 1])
+        if dice.random() < 0.6:
+            waiting.add(step)
+            reads.add(read(b"%d" % step))
+        if context := reads.start_request(step):
+            indexes[context] = step
+        if indexes and dice.random() < 0.4:
+            context = dice.choice(list(indexes)[-5:])
+            if dice.random() < 0.2:
+                reads.failed(context)
+            else:
+                reads.confirmed(context, indexes[context])
+        applied = step - dice.randrange(8)
+        for name in names(reads.pop_ready(applied)):
+            assert int(name) <= applied
+            waiting.remove(int(name))
+    reads.retry_request(300)
+    reads.confirmed(reads.start_request(300) or 0, 300)
+    assert sorted(map(int, names(reads.pop_ready(300)))) == sorted(waiting)

@@ -1,0 +1,49 @@
+"""Measures the round trips from a leader to the other members, with the rounds that its periodic heartbeats begin.
+
+A member's distance is its shortest round trip in the last election timeout. Unlike the mean, that hardly grows with the
+load. A member that has not responded in that time has none. Distances only choose among members, and any choice is
+safe. Pure, except for the clock.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import NamedTuple
+
+from cluster.raft.core import Raft
+
+
+class _Heartbeat(NamedTuple):
+    round: int
+    sent_at: float
+    round_trips: dict[int, float]
+
+
+class Distances:
+    """`clock` counts seconds."""
+
+    def __init__(self, core: Raft, clock: Callable[[], float]) -> None:
+        self._core = core
+        self._clock = clock
+        self._heartbeats: deque[_Heartbeat] = deque(maxlen=core.config.election_ticks)  # the newest first
+
+    def tick(self) -> None:
+        """Give the core the distances. Call this after the core's tick, whose heartbeats are about to leave."""
+        core = self._core
+        if core.leader != core.id:
+            self._heartbeats.clear()
+            return
+        shortest: dict[int, float] = {}
+        for heartbeat in self._heartbeats:
+            for member, seconds in heartbeat.round_trips.items():
+                shortest[member] = min(seconds, shortest.get(member, seconds))
+        core.set_distances(shortest)
+        self._heartbeats.appendleft(_Heartbeat(core.read_round, self._clock(), {}))
+
+    def on_response(self, member: int, round: int) -> None:
+        for heartbeat in self._heartbeats:
+            if heartbeat.round <= round:
+                if heartbeat.round == round and member not in heartbeat.round_trips:
+                    heartbeat.round_trips[member] = self._clock() - heartbeat.sent_at
+                return
