@@ -162,6 +162,8 @@ MODULES = {
         "cluster.raft.validation",
         "cluster.raft.progress",
         "cluster.raft.quorum",
+        "cluster.raft.offers",
+        "cluster.raft.read_indexes",
         "cluster.raft.reads",
         "cluster.raft.ready",
         "cluster.replica.crash_detector",

@@ -15,7 +15,7 @@
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
-#                                          its network plugins, iptables, HAProxy, nginx, nft and Atheris
+#                                          its network plugins, iptables, HAProxy, nginx, nft, Spin and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -215,6 +215,7 @@ soak)
     has haproxy || optional haproxy
     get_nginx
     has nft || optional nftables
+    has spin || optional spin
     has clang || optional clang libclang-rt-dev
     . ops/locked.sh
     pip_install .venv --only-binary :all: atheris || say "Atheris has no build for this machine, so its test is skipped"

@@ -68,6 +68,7 @@ from cluster.ipc.message_types import (
     Identify,
     Install,
     Message,
+    ReadDelayed,
     ReadFailed,
     ReadIndex,
     ReadReady,
@@ -318,11 +319,16 @@ class Applyd:
             case Tick():
                 self._tick()
             case Status():
+                if item.term != self.raft.status.term:
+                    self._lessor.lookahead.clear()
                 self.raft.update(item)
                 self.feed.term_changed(self.raft.high_water.term)
             case ReadReady():
                 if item.session == session:
                     self._reads.pending.confirmed(item.context, item.upto)
+            case ReadDelayed():
+                if item.session == session:
+                    self._reads.pending.delayed(item.context, item.bound)
             case ReadFailed():
                 if item.session == session:
                     self._reads.pending.failed(item.context)

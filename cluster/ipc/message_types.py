@@ -3,7 +3,8 @@
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, RelayRequest, ForwardResponse,
                       MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
-                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming, Resend
+                      ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming, Resend,
+                      ReadDelayed
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, RevisionRequest, Identify, AuditLines
     apply ──▶ watch   WatchAttached, WatchLost, Changes, Progress, History, RevisionPart, Rules, Identified
 
@@ -393,8 +394,8 @@ class Status(NamedTuple):
 
 
 class Upcoming(NamedTuple):
-    """Committed entries that are not on the leader's slow disk yet, so they must not be applied
-    (cluster/apply/leases/lookahead.py). Committed brings them again."""
+    """Entries of the leader that wait for a slow disk, so they must not be applied
+    (cluster/apply/leases/lookahead.py). Unless the term changes, Committed brings them again."""
 
     session: int
     entries: list[Entry]
@@ -413,6 +414,15 @@ class ReadReady(NamedTuple):
     session: int
     context: int
     upto: int
+
+
+class ReadDelayed(NamedTuple):
+    """The leadership is confirmed for this ReadIndex, and its index will be at most `bound`, but it waits for a
+    follower's disk (cluster/raft/offers.py). The response follows."""
+
+    session: int
+    context: int
+    bound: int
 
 
 class ReadFailed(NamedTuple):
@@ -641,4 +651,5 @@ Message = (
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
     | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines | Damaged | Upcoming
+    | ReadDelayed
 )  # fmt: skip

@@ -38,6 +38,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     43: (types.Discard, struct.Struct("<QQ")),
     46: (types.Damaged, struct.Struct("<QB")),
     48: (types.Resend, struct.Struct("<Q")),
+    49: (types.ReadDelayed, struct.Struct("<QQQ")),
     20: (types.WatchAttach, struct.Struct("<QB")),
     21: (types.WatchAck, struct.Struct("<QQq")),
     23: (types.WatchDetach, struct.Struct("<Q")),

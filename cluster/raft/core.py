@@ -1,11 +1,12 @@
 """The consensus core: one member of a Raft cluster, without a clock, a disk or a network.
 
-    Raft            messages, commits, reads, and changes of the membership
-      Elections     terms, votes and roles: its base class                            elections.py
+    Raft            messages, commits, and changes of the membership
+      Elections     terms, votes and roles: a base class                              elections.py
+      ReadIndexes   linearizable reads: a base class                                  read_indexes.py, reads.py
       Leadership    leader state: the followers' progress, and replication            leadership.py
       Log           the entries, and the configurations among them                    log.py, membership.py
       Writes        what goes to the disk, and the messages that wait for it          writes.py
-      Reads         read indexes: their rounds and requests                           reads.py
+      Offers        what followers may commit by themselves                           offers.py
 
 `step` (a peer's message), `tick`, `propose`, `read_index`, `campaign`, `transfer_leadership`, `change`, `restore` and
 `appended` are the inputs. They change this object and queue the results. `ready` returns all results since the last
@@ -39,12 +40,12 @@ import random
 from collections.abc import Collection, Mapping, Sequence
 
 from cluster.raft.config import Config
-from cluster.raft.elections import Elections, Role
+from cluster.raft.elections import Role
 from cluster.raft.leadership import Leadership, TransferRefused
 from cluster.raft.log import Log
 from cluster.raft.membership import Change, ChangeKind, ChangeRefused, changed, leave_joint
 from cluster.raft.message import DropReason, Message, MessageType, ProposalDropped
-from cluster.raft.reads import Reads
+from cluster.raft.read_indexes import ReadIndexes
 from cluster.raft.ready import Append, Ready, SnapshotMetadata
 from cluster.raft.writes import written_bytes
 from storage.log.configuration import Configuration, encode, members
@@ -65,7 +66,7 @@ __all__ = [
 ]
 
 
-class Raft(Elections):
+class Raft(ReadIndexes):
     """The Raft state machine of one member. Not thread-safe.
 
     Args:
@@ -79,8 +80,7 @@ class Raft(Elections):
         self._ticks = 0
         self._heartbeat_elapsed = 0
         self._acknowledged = 0  # the last index acknowledged to the leader of this term
-        self._leading: Leadership | None = None
-        self._reads = Reads(rng.getrandbits(63))
+        self._offer = 0  # the highest index that the leader of this term has offered
         self._handlers = {
             MessageType.PRE_VOTE: self._on_vote,
             MessageType.PRE_VOTE_REPLY: self._on_vote_reply,
@@ -97,6 +97,9 @@ class Raft(Elections):
             MessageType.READ_INDEX: self._on_read_index,
             MessageType.READ_INDEX_REPLY: self._on_read_index_reply,
             MessageType.COMMITTED: self._on_committed,
+            MessageType.OFFER: self._on_offer,
+            MessageType.REPORT: self._on_report,
+            MessageType.READ_BOUND: self._on_read_bound,
         }
         self._reset(self.term)
 
@@ -120,11 +123,6 @@ class Raft(Elections):
     def transferee(self) -> int:
         """The member that this leader is transferring the leadership to; 0 if there is none."""
         return self._leading.transferee if self._leading else 0
-
-    @property
-    def read_round(self) -> int:
-        """The newest round of reads that this member has opened as a leader."""
-        return self._reads.round
 
     @property
     def alone(self) -> bool:
@@ -155,10 +153,10 @@ class Raft(Elections):
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether `appended` would have an effect now. It has none for a leader whose followers have not responded
-        yet."""
+        """Whether `appended` would have an effect now. It has none for a leader that makes no offers, and whose
+        followers have not responded yet."""
         in_flight = self.writes.in_flight
-        if not in_flight or self._leading is None:
+        if not in_flight or self._leading is None or self._leading.offers.near:
             return bool(in_flight)
         if self.log.committed > self.log.stable_index or self._leading.waits_for_own_disk:
             return True
@@ -204,8 +202,7 @@ class Raft(Elections):
             if not leading.check_quorum():
                 self._become_follower(self.term)
                 return
-            if not self._committed_in_term():  # the followers' disks hang or are full: don't let reads wait for them
-                self._out.failed_reads += self._reads.drop(self.id)
+            self._fail_stalled_reads(leading)
             self._leave_joint()  # in case a leadership transfer delayed it
         self._heartbeat_elapsed += 1
         if self._heartbeat_elapsed >= self.config.heartbeat_ticks:
@@ -217,6 +214,7 @@ class Raft(Elections):
         """Tell a leader the round trips to the members that respond. Safety does not depend on them."""
         if self._leading:
             self._leading.set_distances(distances)
+            self._leading.offers.choose({id: distances[id] for id in distances if self._may_commit_alone(id)})
 
     def propose(self, data: bytes, context: int = 0) -> None:
         """Append `data`, which must not be empty, to the log of the leader.
@@ -237,19 +235,6 @@ class Raft(Elections):
             self._send(Message(MessageType.PROPOSE, self.leader, self.id, self.term, context=context, data=data))
         else:
             raise ProposalDropped(DropReason.NO_LEADER)
-
-    def read_index(self, context: int) -> None:
-        """Request the index that this member must have applied before it serves a linearizable read that has arrived.
-
-        The result appears in `Ready.reads`. On failure, `context` appears in `Ready.failed_reads`: immediately if no
-        leader is known or too many reads are pending; later if the leader or the term changes, or the leader does not
-        respond for an election timeout.
-
-        Args:
-          context: 64 bits that identify this request and no other.
-        """
-        if not self.leader or not self._reads.add(self.id, context):
-            self._out.failed_reads.append(context)
 
     def resend(self, member: int) -> None:
         """Repeat the requests for which `member` owes a response, because messages to or from it may have been lost.
@@ -365,11 +350,14 @@ class Raft(Elections):
         if self._leading:
             self._leading.set_own_match(self.log.stable_index)
             self._advance_commit(self._leading)
+            self._send_offers(self.log.stable_index)
         elif self.role is Role.CANDIDATE:
             # This write held the candidate's vote for itself. The requests for votes leave only now, so the others get
             # a whole timeout to respond.
             self._elapsed = 0
             self._record_vote(self.id, True)
+        else:
+            self._take_offer()
 
     def _is_current(self, append: Append) -> bool:
         """Whether the log still contains what was written. The index alone could belong to a replaced entry (ABA)."""
@@ -407,6 +395,7 @@ class Raft(Elections):
     def _reset(self, term: int) -> None:
         super()._reset(term)
         self._acknowledged = 0
+        self._offer = 0
         self._heartbeat_elapsed = 0
         self._leading = None
         self._out.failed_reads += self._reads.drop(self.id)
@@ -459,7 +448,23 @@ class Raft(Elections):
 
     def _on_heartbeat(self, m: Message) -> None:
         self._on_commit(m)
-        self._send(Message(MessageType.HEARTBEAT_REPLY, m.sender, self.id, self.term, context=m.context))
+        if m.force and not self.writes.is_restoring:
+            self._send(Message(MessageType.REPORT, m.sender, self.id, self.term, self._reported(), context=m.context))
+        else:
+            self._send(Message(MessageType.HEARTBEAT_REPLY, m.sender, self.id, self.term, context=m.context))
+
+    def _reported(self) -> int:
+        """The most that this member can have committed by itself in this term, even before a crash."""
+        stable = self.log.stable_index
+        return stable if self.log.matches(stable, self.term) else 0
+
+    def _on_offer(self, m: Message) -> None:
+        self._offer = max(self._offer, m.index)
+        self._take_offer()
+
+    def _take_offer(self) -> None:
+        if self._offer > self.log.committed:
+            self.learn_commit(min(self._offer, self.log.stable_index), self.term)
 
     def _on_commit(self, m: Message) -> None:
         self._follow(m)
@@ -476,7 +481,9 @@ class Raft(Elections):
 
     def _commit_to(self, index: int) -> None:
         log = self.log
-        log.commit_to(index)
+        if index > log.committed:
+            log.commit_to(index)
+            self._complete_bounded_reads()
         if log.configurations.next <= log.committed:
             self._switch_configuration()
 
@@ -561,9 +568,18 @@ class Raft(Elections):
     def _on_append_reply(self, m: Message) -> None:
         leading = self._leading
         if leading and leading.on_append_reply(m):
-            self._advance_commit(leading)
-            if m.sender == leading.transferee:
-                leading.finish_transfer()
+            self._on_new_match(leading, m.sender)
+
+    def _on_report(self, m: Message) -> None:
+        leading = self._leading
+        if leading and leading.on_report(m):
+            self._on_new_match(leading, m.sender)
+        self._on_heartbeat_reply(m)
+
+    def _on_new_match(self, leading: Leadership, member: int) -> None:
+        self._advance_commit(leading)
+        if member == leading.transferee:
+            leading.finish_transfer()
 
     def _advance_commit(self, leading: Leadership) -> None:
         index = self._durable_at_majority(leading)
@@ -572,6 +588,21 @@ class Raft(Elections):
             self._commit_to(index)
             if self.voters.joint:
                 self._leave_joint()
+            self._confirm_reads(leading)
+
+    def _send_offers(self, index: int) -> None:
+        leading = self._leading
+        if leading and self._may_offer(leading):
+            for member in leading.offers.recipients():
+                if self._may_commit_alone(member):
+                    leading.offer(member, index)
+
+    def _may_offer(self, leading: Leadership) -> bool:
+        """With no change pending, the present voters decide about the whole log."""
+        return self._may_change(leading)
+
+    def _may_commit_alone(self, follower: int) -> bool:
+        return self._confirms_alone(follower)
 
     def _durable_at_majority(self, leading: Leadership) -> int:
         return leading.durable_at_majority()
@@ -581,48 +612,6 @@ class Raft(Elections):
         return self.log.term(index) == self.term
 
     def _on_heartbeat_reply(self, m: Message) -> None:
-        if self._leading and self._leading.on_heartbeat_reply(m, self._reads.round):
+        if self._leading:
+            self._leading.on_heartbeat_reply(m, self._reads.round)
             self._confirm_reads(self._leading)
-
-    # Reads
-
-    def _committed_in_term(self) -> bool:
-        return self.log.term(self.log.committed) == self.term
-
-    def _open_round(self, leading: Leadership) -> None:
-        if self._reads.waiting and self._committed_in_term():
-            self._reads.open_round(self.log.committed)
-            leading.set_own_read_round(self._reads.round)
-            leading.request_confirmation(self._reads.round)
-            self._confirm_reads(leading)  # a single voter is a majority
-
-    def _confirm_reads(self, leading: Leadership) -> None:
-        for (sender, context), index in self._reads.confirm(leading.round_at_majority()):
-            if sender == self.id:
-                self._out.reads.append((context, index))
-            else:
-                m = Message(MessageType.READ_INDEX_REPLY, sender, self.id, self.term, index=index, context=context)
-                self._send(m)
-
-    def _on_read_index(self, m: Message) -> None:
-        leading = self._leading
-        if leading and self._confirms_alone(m.sender) and self._committed_in_term():
-            reply = Message(MessageType.READ_INDEX_REPLY, m.sender, self.id, self.term, context=m.context)
-            reply.index = self.log.committed
-            self._send(reply)
-        elif not leading or not self._reads.add(m.sender, m.context):
-            self._reject_read(m)
-
-    def _confirms_alone(self, follower: int) -> bool:
-        """Whether the leader and this follower form a majority. See reads.py."""
-        return self.voters.enough_others == 1 and follower in self.voters
-
-    def _reject_read(self, m: Message) -> None:
-        self._send(Message(MessageType.READ_INDEX_REPLY, m.sender, self.id, self.term, context=m.context, reject=True))
-
-    def _on_read_index_reply(self, m: Message) -> None:
-        contexts = self._reads.complete(m.context)
-        if m.reject:
-            self._out.failed_reads += contexts
-        else:
-            self._out.reads += [(context, m.index) for context in contexts]

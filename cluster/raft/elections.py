@@ -13,7 +13,7 @@ return, because that member may have ignored the first request while it still ha
 the same, which takes more than three voters, the higher one soon tries again. These rules only withhold or repeat
 pre-votes, so they cannot affect safety.
 
-`Elections` is the base class of `Raft` (core.py), which adds log replication, reads and membership changes. Pure.
+`Elections` is a base class of `Raft` (core.py), which adds log replication, reads and membership changes. Pure.
 """
 
 from __future__ import annotations

@@ -26,6 +26,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from cluster.raft.config import Config
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES, Log, entry_bytes
 from cluster.raft.message import DropReason, Message, MessageType
+from cluster.raft.offers import Offers
 from cluster.raft.progress import Inflights, Progress, ProgressState
 from cluster.raft.quorum import VoteResult, Voters
 from cluster.raft.writes import WRITTEN_BYTES, Writes
@@ -71,6 +72,7 @@ class Leadership:
         """The member that is to become the leader; 0 if no transfer is pending."""
         self.last_change = 0
         """The newest entry that may change the configuration. No other change is allowed until it is committed."""
+        self.offers = Offers()
         self._progress: dict[int, Progress] = {}
         self._set_members(members)
         self._own = self._progress[config.id]
@@ -106,6 +108,10 @@ class Leadership:
         match = {id: progress.match for id, progress in self._progress.items()}
         match[self._id] = self._log.last_index
         return self._voters.quorum_value(match) > self._log.committed
+
+    @property
+    def has_open_offer(self) -> bool:
+        return self.offers.highest > self._log.committed
 
     def round_at_majority(self) -> int:
         """The newest round of reads that a majority has confirmed."""
@@ -189,6 +195,8 @@ class Leadership:
         self._voters = voters
         self._set_members(members)
         self._send_last_append(leaving)
+        for peer, _ in leaving:
+            self.offers.on_removed(peer)
 
     def resign(self) -> None:
         """Step down after this member's removal: send the others the commit index, and ask one of them to take over."""
@@ -216,7 +224,10 @@ class Leadership:
             self._on_reject(m.sender, progress, m)
             return False
         assert m.index <= self._log.last_index, f"{m.sender} acknowledged {m.index} of {self._log.last_index}"
-        grown = progress.maybe_update(m.index)
+        return self._acknowledge(progress, m.index)
+
+    def _acknowledge(self, progress: Progress, index: int) -> bool:
+        grown = progress.maybe_update(index)
         progress.next = max(progress.next, self._log.first_index)  # a stale response may refer to a compacted entry
         return grown
 
@@ -244,21 +255,29 @@ class Leadership:
         for _, progress in self._peers:
             progress.next = max(progress.next, self._log.first_index)
 
-    def on_heartbeat_reply(self, m: Message, newest: int) -> bool:
-        """Returns whether the sender has confirmed a later round of reads than before. `newest` is the leader's latest
-        round."""
+    def on_report(self, m: Message) -> bool:
+        """A report acknowledges the entries that its sender may have committed. Returns whether its match index has
+        advanced."""
         progress = self._progress.get(m.sender)
         if progress is None:
             return False
+        self.offers.on_report(m.sender, m.context)
+        index = min(m.index, self.offers.offered_to(m.sender))
+        return index > progress.match and self._acknowledge(progress, index)
+
+    def on_heartbeat_reply(self, m: Message, newest: int) -> None:
+        """`newest` is the leader's latest round of reads."""
+        progress = self._progress.get(m.sender)
+        if progress is None:
+            return
+        if m.force:
+            self.offers.on_old_member(m.sender)
         progress.recent_active = True
         if not progress.heartbeat_acknowledged:
             progress.heartbeat_acknowledged = True
             progress.suspect_loss(self._log.last_index)
         assert m.context <= newest, f"{m.sender} confirms round {m.context} of {newest}"
-        if m.context <= progress.read_round:
-            return False
-        progress.read_round = m.context
-        return True
+        progress.read_round = max(progress.read_round, m.context)
 
     # Sending
 
@@ -274,6 +293,7 @@ class Leadership:
         progress = self._progress.get(peer)
         if progress is None:
             return
+        self.offers.on_reconnected(peer)
         progress.heartbeat_acknowledged = False
         self._send_heartbeat(peer, progress, round)
         if peer == self.transferee:
@@ -282,18 +302,31 @@ class Leadership:
     def request_confirmation(self, round: int) -> None:
         """Send the heartbeats of a new round of reads, to just enough voters for a majority. Those that have
         confirmed the newest round come first, and among them the nearest. If one of them does not respond, the reads
-        wait for the next periodic heartbeat, and the next round goes to another voter."""
+        wait for the next periodic heartbeat, and the next round goes to another voter. While an offer is open, all
+        voters are asked."""
         voters = [(peer, progress) for peer, progress in self._peers if peer in self._voters]
         order = [
             (-progress.read_round, progress.distance, not progress.recent_active, peer) for peer, progress in voters
         ]
-        for _, _, _, peer in sorted(order)[: self._voters.enough_others]:
+        count = len(order) if self.has_open_offer else self._voters.enough_others
+        for _, _, _, peer in sorted(order)[:count]:
             self._send_heartbeat(peer, self._progress[peer], round)
 
     def _send_heartbeat(self, peer: int, progress: Progress, round: int) -> None:
         commit = min(progress.match, self._log.committed)
         progress.sent_commit = max(progress.sent_commit, commit)
-        self._send(Message(MessageType.HEARTBEAT, peer, self._id, self._term, commit=commit, context=round))
+        heartbeat = Message(MessageType.HEARTBEAT, peer, self._id, self._term, commit=commit, context=round)
+        heartbeat.force = bool(self.offers.near) or self.has_open_offer
+        self._send(heartbeat)
+
+    def offer(self, peer: int, index: int) -> None:
+        """Let a member that is being sent entries commit them up to `index`. This replaces the message with that
+        commit index."""
+        progress = self._progress[peer]
+        if progress.state is ProgressState.REPLICATE and index > self._log.committed:
+            self.offers.record(peer, index)
+            progress.sent_commit = index
+            self._send(Message(MessageType.OFFER, peer, self._id, self._term, index=index))
 
     def replicate(self) -> None:
         """Send each member what it needs."""

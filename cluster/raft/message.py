@@ -6,6 +6,7 @@
     APPEND    more: the heads of its entries, and their data as a body (storage/log/entry.py)
     PROPOSE   the proposal's data as a body
     the other types have neither
+    HEARTBEAT and its reply have `force` in the top bit of `context`, which releases before 0.7.0 return unread
 
 The body is a separate part of the ZeroMQ message, so long data is not copied to put a head before it. Each message has
 exactly one encoding: `encode` returns the same bytes that `decode` accepted. A decoded message may be stale or meant
@@ -45,8 +46,9 @@ class MessageType(IntEnum):
     `hint`, where I have `log_term`."""
     HEARTBEAT = 7
     """I am the leader. You have entry `commit`, and it is committed. `context`: the newest round of reads, 0 for
-    none."""
+    none. `force`: respond with a REPORT."""
     HEARTBEAT_REPLY = 8
+    """`force`: I was asked for a REPORT, which my release does not know."""
     COMMIT = 9
     """You have entry `commit`, and it is committed. There is no response."""
     TIMEOUT_NOW = 10
@@ -61,6 +63,12 @@ class MessageType(IntEnum):
     """`index` is the read index. `reject`: I am not the leader."""
     COMMITTED = 15
     """`index`@`log_term` is committed. Any member that knows this may send it, in any term, because it stays true."""
+    OFFER = 16
+    """I have my log up to `index` on disk, and we two are a majority: commit what you have of it on yours."""
+    REPORT = 17
+    """A HEARTBEAT_REPLY with `index`: the last entry on my disk if it is of this term, or else 0."""
+    READ_BOUND = 18
+    """`index` is a read index for request `context` once you have committed it. A READ_INDEX_REPLY follows."""
 
 
 class DropReason(StrEnum):
@@ -133,6 +141,7 @@ _HINT: Final = 8
 _CONTEXT: Final = 16
 _REJECT: Final = 1
 _FORCE: Final = 2
+_FORCE_IN_CONTEXT: Final = 1 << 63
 
 
 class _Layout:
@@ -140,6 +149,7 @@ class _Layout:
 
     def __init__(self, type: MessageType, fields: int, flags: int = 0) -> None:
         self.type, self.fields, self.flags = type, fields, flags
+        self.is_heartbeat = type in (MessageType.HEARTBEAT, MessageType.HEARTBEAT_REPLY)
         head = struct.Struct("<BBBBQQQ" + "Q" * fields.bit_count())
         self.size, self.pack, self.unpack = head.size, head.pack, head.unpack_from
 
@@ -162,6 +172,9 @@ _LAYOUTS: Final[dict[int, _Layout]] = {
         _Layout(MessageType.READ_INDEX, _CONTEXT),
         _Layout(MessageType.READ_INDEX_REPLY, _INDEX | _CONTEXT, _REJECT),
         _Layout(MessageType.COMMITTED, _INDEX | _LOG_TERM),
+        _Layout(MessageType.OFFER, _INDEX),
+        _Layout(MessageType.REPORT, _INDEX | _CONTEXT),
+        _Layout(MessageType.READ_BOUND, _INDEX | _CONTEXT),
     ]
 }
 _REASONS: Final[list[DropReason | None]] = [None, *DropReason]
@@ -172,9 +185,14 @@ _CONFIG: Final = int(EntryKind.CONFIG)
 def encode(m: Message) -> tuple[bytes, bytes]:
     """The head and the body of a message, which must be one that `decode` accepts."""
     layout = _LAYOUTS[m.type]
-    flags, reason = _REJECT * m.reject | _FORCE * m.force, 0 if m.reason is None else _REASONS.index(m.reason)
+    flags = _REJECT * m.reject | _FORCE * m.force
+    reason = 0 if m.reason is None else _REASONS.index(m.reason)
+    context = m.context
+    if m.force and layout.is_heartbeat:
+        flags ^= _FORCE
+        context |= _FORCE_IN_CONTEXT
     numbers = [VERSION, m.type, flags, reason, m.to, m.sender, m.term]
-    for bit, number in enumerate([m.index, m.log_term, m.commit, m.hint, m.context]):
+    for bit, number in enumerate([m.index, m.log_term, m.commit, m.hint, context]):
         if layout.fields >> bit & 1:
             numbers.append(number)
     head = layout.pack(*numbers)
@@ -217,6 +235,9 @@ def _decode(head: bytes, data: bytes) -> Message:
     if not 0 < term < NUMBER_MAX:
         raise MalformedMessage(f"{type.name} of term {term}")
     context = numbers.pop() if layout.fields & _CONTEXT else 0
+    if layout.is_heartbeat and context >= _FORCE_IN_CONTEXT:
+        flags |= _FORCE
+        context ^= _FORCE_IN_CONTEXT
     hint = numbers.pop() if layout.fields & _HINT else 0
     commit = numbers.pop() if layout.fields & _COMMIT else 0
     log_term = numbers.pop() if layout.fields & _LOG_TERM else 0

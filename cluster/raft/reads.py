@@ -10,6 +10,8 @@ sent after all of its reads had arrived. Rounds have ascending numbers. A heartb
 response confirms that round and all earlier ones. A read never joins a round that is already open. The heartbeats of a
 round go only to enough members for a majority (leadership.py).
 
+If followers commit by themselves, a round begins with a *bound* instead of the commit index (offers.py).
+
 There are no lease-based reads, which trust a clock: a process that was paused would return stale data.
 
 A follower sends its leader one request for all reads that wait. **The request also confirms the leader**, like a
@@ -42,7 +44,7 @@ class Read(NamedTuple):
 
 class Round(NamedTuple):
     number: int
-    index: int  # type: ignore[assignment]  # hides tuple.index, which is not used
+    bound: int
     reads: list[Read]
 
 
@@ -61,6 +63,7 @@ class Reads:
         self._waiting: list[Read] = []
         self._rounds: deque[Round] = deque()
         self._forwarded: dict[int, Forwarded] = {}
+        self._bounds: dict[int, int] = {}  # by request to the leader
         self._request = request
         self._count = 0
         self.round = 0
@@ -70,6 +73,10 @@ class Reads:
     def waiting(self) -> bool:
         return bool(self._waiting)
 
+    @property
+    def has_rounds(self) -> bool:
+        return bool(self._rounds)
+
     def add(self, sender: int, context: int) -> bool:
         """Returns False if there are too many reads already."""
         if self._count >= READS_MAX:
@@ -78,20 +85,32 @@ class Reads:
         self._waiting.append(Read(sender, context))
         return True
 
-    def open_round(self, index: int) -> None:
-        """Open a round for all waiting reads, whose read index is `index`. Send its heartbeats after this."""
+    def open_round(self, bound: int) -> None:
+        """Open a round for all waiting reads. No member has committed more than `bound` in this term. Send the round's
+        heartbeats after this."""
         self.round += 1
-        self._rounds.append(Round(self.round, index, self._waiting))
+        self._rounds.append(Round(self.round, bound, self._waiting))
         self._waiting = []
 
-    def confirm(self, number: int) -> list[tuple[Read, int]]:
-        """A majority has confirmed round `number`. Returns the reads of all rounds up to it, with their indexes."""
+    def confirm(self, number: int, *, committed: int, reported: int) -> list[tuple[Read, int]]:
+        """A majority has confirmed round `number`. Returns the reads of the rounds up to it, with their indexes. A
+        round waits while its bound is not `committed`, unless all open offers were `reported` on in that round."""
         confirmed: list[tuple[Read, int]] = []
         while self._rounds and self._rounds[0].number <= number:
-            _, index, reads = self._rounds.popleft()
-            confirmed += [(read, index) for read in reads]
+            if self._rounds[0].bound > committed and self._rounds[0].number > reported:
+                break
+            _, bound, reads = self._rounds.popleft()
+            confirmed += [(read, min(bound, committed)) for read in reads]
         self._count -= len(confirmed)
         return confirmed
+
+    def up_to(self, number: int) -> list[tuple[Read, int]]:
+        """The reads of the rounds up to `number`, with their bounds. They keep waiting."""
+        return [(read, round.bound) for round in self._rounds if round.number <= number for read in round.reads]
+
+    def abandon(self, number: int) -> list[Read]:
+        """Remove and return the reads of the rounds up to `number`."""
+        return [read for read, _ in self.confirm(number, committed=0, reported=number)]
 
     def forward(self, deadline: int) -> int:
         """Put all waiting reads into one request to the leader, which fails at the tick `deadline`. Returns its
@@ -105,11 +124,21 @@ class Reads:
         """The numbers of the requests that await the leader's response."""
         return list(self._forwarded)
 
+    def set_bound(self, request: int, bound: int) -> None:
+        if request in self._forwarded:
+            self._bounds[request] = bound
+
+    def complete_up_to(self, committed: int) -> list[tuple[int, int]]:
+        """Remove the requests whose bound is committed. Returns their contexts, each with that bound."""
+        covered = [(request, bound) for request, bound in self._bounds.items() if bound <= committed]
+        return [(context, bound) for request, bound in covered for context in self.complete(request)]
+
     def complete(self, request: int) -> list[int]:
         """Remove a request and return its contexts. Unknown and ended requests have none."""
         forwarded = self._forwarded.pop(request, None)
         if forwarded is None:
             return []
+        self._bounds.pop(request, None)
         self._count -= len(forwarded.contexts)
         return forwarded.contexts
 
@@ -132,5 +161,6 @@ class Reads:
         self._waiting = []
         self._rounds.clear()
         self._forwarded.clear()
+        self._bounds.clear()
         self._count = 0
         return dropped

@@ -38,7 +38,7 @@ def validate_message(raft: Raft, m: Message) -> str:
     if type is MessageType.HEARTBEAT or type is MessageType.COMMIT:
         if m.commit > raft.log.last_index:
             return f"it assumes that this member has entry {m.commit}, but its log ends at {raft.log.last_index}"
-    elif type is not MessageType.APPEND and type is not MessageType.TIMEOUT_NOW:
+    elif type not in (MessageType.APPEND, MessageType.OFFER, MessageType.TIMEOUT_NOW):
         return _validate_in_current_term(raft, m) if m.term == raft.term else ""
     if m.term == raft.term and raft.leader not in (0, m.sender):
         return f"it claims to lead term {m.term}, which {raft.leader:x} leads"
@@ -50,7 +50,7 @@ def _validate_in_current_term(raft: Raft, m: Message) -> str:
     if m.type is MessageType.APPEND_REPLY:
         if raft.leader == raft.id and not m.reject and m.index > raft.log.last_index:
             return f"it acknowledges entry {m.index}, and the log ends at {raft.log.last_index}"
-    elif m.type is MessageType.HEARTBEAT_REPLY:
+    elif m.type is MessageType.HEARTBEAT_REPLY or m.type is MessageType.REPORT:
         if raft.leader == raft.id and m.context > raft.read_round:
             return f"it confirms round {m.context} of reads, and the newest is {raft.read_round}"
     elif m.type is MessageType.VOTE_REPLY:

@@ -142,6 +142,11 @@ class Writes:
         self._snapshot = snapshot
         self.unproven_change = NEVER
 
+    @property
+    def is_restoring(self) -> bool:
+        """Whether the log begins after a snapshot, and the disk does not know that yet."""
+        return self._snapshot is not None or any(append.snapshot is not None for append in self.in_flight)
+
     def entries_that_fit(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
         """The longest prefix of `entries` that fits on the disk."""
         size = sum(written_bytes(entry) for entry in entries)

@@ -4,7 +4,8 @@
                      |-- the window --|--- next ---|
 
 Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. A
-leader with a slow disk also announces the other committed entries, so that leases are renewed meanwhile. Pure.
+leader whose reads wait for a disk also announces the entries that they wait for, so that leases are renewed meanwhile.
+Pure.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ class ApplyFeed:
         self._fed = 0  # the last entry that was sent in this session
         self._slices: deque[tuple[int, int]] = deque()  # (last index, bytes) of those that are not applied yet
         self._bytes = 0
-        self._announced = 0  # the last entry that was announced in this session
+        self._announced = 0  # the last entry that was announced in this session and term
+        self._announced_term = 0
 
     def begin(self, session: int, applied: int) -> None:
         """Start a session with a store whose applied index is `applied`."""
@@ -66,9 +68,12 @@ class ApplyFeed:
             self._bytes += size
             self._link.to_apply(Committed(self._session, entries))
 
-    def announce(self) -> None:
-        """Show apply one slice of the committed entries that wait for this member's disk."""
-        first, last = max(self._fed, self._announced) + 1, self._core.commit
+    def announce(self, last: int) -> None:
+        """Show apply one slice of the entries up to `last` that it cannot apply yet."""
+        if self._announced_term != self._core.term:
+            self._announced_term = self._core.term
+            self._announced = 0
+        first = max(self._fed, self._announced) + 1
         if self._session and first <= last and self._bytes < SIZES.entry_window and not self.store_has_gap:
             entries = self._core.log.slice(first, last, SLICE_BYTES)
             self._announced = entries[-1].index

@@ -67,7 +67,7 @@ class LostEntries:
         if m.type is MessageType.HEARTBEAT:
             self._end_suspicion()
         if is_unverified:  # the leader has more entries to send, and their append commits these
-            return Message(m.type, m.to, m.sender, m.term, context=m.context)
+            return Message(m.type, m.to, m.sender, m.term, context=m.context, force=m.force)
         return m
 
     def tick(self) -> None:

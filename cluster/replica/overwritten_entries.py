@@ -45,7 +45,7 @@ class OverwrittenEntries:
             self._has_new_heartbeat = True
             if m.commit >= self._index:
                 self._index = 0
-        return m.type is MessageType.READ_INDEX_REPLY and m.sender == self._core.leader
+        return m.type in (MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND) and m.sender == self._core.leader
 
     def _other_term(self, m: Message) -> int:
         """The index of the last committed entry that the append covers, if it has another term there; otherwise 0."""

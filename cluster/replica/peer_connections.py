@@ -33,6 +33,8 @@ EXPRESS_TYPES: Final = frozenset(
         MessageType.APPEND_REPLY,
         MessageType.READ_INDEX,
         MessageType.READ_INDEX_REPLY,
+        MessageType.READ_BOUND,
+        MessageType.REPORT,
     }
 )
 _NONE: Final = -1

@@ -67,6 +67,7 @@ from cluster.ipc.message_types import (
     PeerResponse,
     Propose,
     QuorumSilence,
+    ReadDelayed,
     ReadFailed,
     ReadIndex,
     ReadReady,
@@ -319,7 +320,7 @@ class Raftd:
         m = self._lost_entries.screen(m)
         if m.type is peer.MessageType.PROPOSE:
             self._proposer = m.sender
-        elif m.type is peer.MessageType.HEARTBEAT_REPLY:
+        elif m.type is peer.MessageType.HEARTBEAT_REPLY or m.type is peer.MessageType.REPORT:
             self._distances.on_response(m.sender, m.context)
         self._crashes.on_message(m)
         self.core.step(m)
@@ -635,10 +636,21 @@ class Raftd:
             self._release()
             self._sponsor.promote_self()
         self._snapshots.tick()
-        if self.core.leader == self.core.id and self._write_ticks >= SLOW_TICKS:
-            self._feed.announce()
+        if self.core.leader == self.core.id:
+            self._look_ahead()
         self._send_status(always=True)
         self._reporter.tick(self._ticks, self.link.stuck_peers())
+
+    def _look_ahead(self) -> None:
+        """Let apply renew leases while its reads wait for a disk (cluster/apply/leases/lookahead.py)."""
+        delayed = self.core.delayed_reads()
+        if delayed:
+            context, bound = delayed[-1]
+            self._feed.announce(bound)
+            if number := self._ids.number_of(context):
+                self.link.to_apply(ReadDelayed(self._session, number, bound))
+        elif self._write_ticks >= SLOW_TICKS:
+            self._feed.announce(self.core.commit)
 
     @property
     def _write_ticks(self) -> int:

@@ -47,7 +47,13 @@ def messages(draw: st.DrawFn) -> Message:
         index = draw(st.integers(place[0], NUMBER_MAX - 100))
         return Message(*head, index=index, hint=place[0], log_term=place[1], reject=True)
     if type is M.HEARTBEAT:
-        return Message(*head, commit=draw(numbers), context=draw(words))
+        return Message(*head, commit=draw(numbers), context=draw(numbers), force=draw(st.booleans()))
+    if type is M.HEARTBEAT_REPLY:
+        return Message(*head, context=draw(numbers), force=draw(st.booleans()))
+    if type is M.OFFER:
+        return Message(*head, index=draw(numbers))
+    if type in (M.REPORT, M.READ_BOUND):
+        return Message(*head, index=draw(numbers), context=draw(words))
     if type is M.COMMITTED:
         return Message(*head, *place)
     if type is M.COMMIT:
@@ -58,7 +64,7 @@ def messages(draw: st.DrawFn) -> Message:
         return Message(*head, context=draw(words), reason=draw(st.sampled_from(DropReason)))
     if type is M.READ_INDEX_REPLY:
         return Message(*head, context=draw(words), index=draw(numbers), reject=draw(st.booleans()))
-    if type in (M.READ_INDEX, M.HEARTBEAT_REPLY):
+    if type is M.READ_INDEX:
         return Message(*head, context=draw(words))
     assert type is M.TIMEOUT_NOW
     return Message(*head)
@@ -199,6 +205,12 @@ def test_the_error_names_what_is_wrong_with_a_message(head: bytes, body: bytes, 
     """One case for each kind of error."""
     with pytest.raises(MalformedMessage, match=complaint):
         decode(head, body)
+
+
+def test_an_earlier_release_takes_a_request_for_a_report_as_a_round_and_returns_it() -> None:
+    round = struct.pack("<Q", 1 << 63 | 7)
+    assert encode(Message(M.HEARTBEAT, 1, 2, 5, context=7, force=True)) == (head(M.HEARTBEAT) + bytes(8) + round, b"")
+    assert decode(head(M.HEARTBEAT_REPLY) + round) == Message(M.HEARTBEAT_REPLY, 1, 2, 5, context=7, force=True)
 
 
 def test_the_bytes_of_an_append_are_as_documented() -> None:

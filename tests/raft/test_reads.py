@@ -10,10 +10,10 @@ def test_a_round_confirms_itself_and_all_before_it() -> None:
     for context, index in ((1, 5), (2, 6), (3, 7)):
         assert reads.add(9, context)
         reads.open_round(index)
-    assert reads.confirm(0) == []
-    assert reads.confirm(2) == [(Read(9, 1), 5), (Read(9, 2), 6)]
-    assert reads.confirm(2) == []
-    assert reads.confirm(3) == [(Read(9, 3), 7)]
+    assert reads.confirm(0, committed=9, reported=0) == []
+    assert reads.confirm(2, committed=9, reported=0) == [(Read(9, 1), 5), (Read(9, 2), 6)]
+    assert reads.confirm(2, committed=9, reported=0) == []
+    assert reads.confirm(3, committed=9, reported=0) == [(Read(9, 3), 7)]
 
 
 def test_a_read_joins_no_round_that_was_opened_before_it() -> None:
@@ -21,7 +21,7 @@ def test_a_read_joins_no_round_that_was_opened_before_it() -> None:
     reads.add(9, 1)
     reads.open_round(5)
     reads.add(9, 2)
-    assert reads.confirm(1) == [(Read(9, 1), 5)]
+    assert reads.confirm(1, committed=9, reported=0) == [(Read(9, 1), 5)]
     assert reads.waiting
 
 
@@ -65,7 +65,12 @@ def test_a_change_of_term_fails_own_reads_and_drops_those_of_others() -> None:
     reads.add(1, 4)
     reads.add(9, 5)
     assert reads.drop(1) == [1, 2, 4]
-    assert (reads.drop(1), reads.waiting, reads.confirm(99), reads.expire(99)) == ([], False, [], [])
+    assert (reads.drop(1), reads.waiting, reads.confirm(99, committed=9, reported=0), reads.expire(99)) == (
+        [],
+        False,
+        [],
+        [],
+    )
     assert reads.round == 1, "no answer of before fits a round of after"
 
 
@@ -76,7 +81,7 @@ def test_the_number_of_waiting_reads_is_bounded() -> None:
         assert not reads.add(1, 0)
         if ends == "confirmed":
             reads.open_round(5)
-            assert len(reads.confirm(reads.round)) == READS_MAX
+            assert len(reads.confirm(reads.round, committed=9, reported=0)) == READS_MAX
         elif ends == "answered":
             assert len(reads.complete(reads.forward(10))) == READS_MAX
         elif ends == "expired":

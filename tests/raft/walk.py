@@ -12,7 +12,7 @@ checks:
     membership           majorities are those of the committed configuration; a member without a vote neither leads nor
                          requests votes
     acknowledgement      no message claims more than what is on its sender's disk; no write counts before it is complete
-    reads                a read index is not below the highest commit index of any member when the read arrived
+    reads                a read index, or its bound, covers all that any member had ever committed when the read arrived
     progress             after the end of all faults (`finish`), the members agree, commit and answer reads
 
 The members run the shipped core. To test the walk itself, test_walk.py runs members with a known bug, which it must
@@ -66,7 +66,7 @@ IDS = range(1, 7)
 
 
 class Walk(Cluster):
-    """`habits` replace random choices: nodes, learners, late, twice, lost, or the weight of an event."""
+    """`habits` replace random choices: nodes, learners, late, twice, lost, offers, or the weight of an event."""
 
     def __init__(self, seed: int, raft: type[Raft] = Raft, **habits: float) -> None:
         self.dice = random.Random(seed)
@@ -94,6 +94,8 @@ class Walk(Cluster):
         drawn["learners"] = self.dice.choice([0, 0, 1]) if drawn["nodes"] > 1 else 0
         drawn |= habits
         self.weights = {thing: drawn[thing] for thing in WEIGHTS}
+        self.has_offers = bool(drawn.get("offers", seed % 3))
+        self.offers_taken = 0
         self.late, self.twice, self.lost = drawn["late"], drawn["twice"], drawn["lost"]
         super().__init__(
             int(drawn["nodes"]),
@@ -139,7 +141,7 @@ class Walk(Cluster):
                         break
                 self.turn(id)
             case "read":
-                self.asked[number] = max(other.commit for other in self.members.values())
+                self.asked[number] = len(self.committed) - 1
                 raft.read_index(number)
                 self.turn(id)
             case "move" if raft.role is Role.LEADER:
@@ -283,7 +285,7 @@ class Walk(Cluster):
         since = max((at for at in self.configurations if at <= raft.applicable), default=0)
         if log.first_index - 1 == disk.prev[0] and max(disk.hard_state.commit, disk.prev[0]) < since:
             raise Violation(f"member {id} uses the change {since}, but its disk does not have this commit index")
-        for context, index in self.reads[id].items():
+        for context, index in [*self.reads[id].items(), *raft.delayed_reads()]:
             if index is not None and index < self.asked[context]:
                 raise Violation(f"read {context} of {id} at {index}, when {self.asked[context]} was committed")
         self.answered += sum(index is not None for index in self.reads[id].values())
@@ -332,6 +334,7 @@ class Walk(Cluster):
             raise Violation(f"member {raft.id} had committed {before} and goes back to {index}")
         self._applied[raft.id] = index
         self.check_terms(raft, before, min(index, len(self.committed) - 1))
+        self.offers_taken += len(self.committed) <= index and raft.leader not in (0, raft.id)
         while len(self.committed) <= index:
             agreed = self.agreed(log, before, index)
             if agreed == before:
@@ -362,6 +365,8 @@ class Walk(Cluster):
         before = len(disk.pending)
         self.check_leader(self.members[id])
         self.check_commits(self.members[id])
+        if self.has_offers:
+            self.members[id].set_distances({other: 1.0 for other in self.ids if other != id})
         super().turn(id)
         if len(disk.pending) == before:
             return
@@ -384,7 +389,7 @@ class Walk(Cluster):
             raise Violation(f"member {m.sender} requests votes without having one")
         elif m.type is MessageType.VOTE and state.term < m.term:
             raise Violation(f"member {m.sender} requests votes in a term that is not on its disk")
-        elif m.type is MessageType.APPEND_REPLY and not m.reject and state.term == m.term:
+        elif m.type in (MessageType.APPEND_REPLY, MessageType.REPORT) and not m.reject and state.term == m.term:
             last = disk.prev[0] + len(disk.entries)
             if last < m.index:
                 raise Violation(f"member {m.sender} acknowledges {m.index} and has {last} on its disk")

@@ -97,7 +97,7 @@ class Safety(Observer):
         kind = message.type
         if kind is MessageType.APPEND or kind is MessageType.HEARTBEAT:
             self._leads(node, message.term)
-        elif kind is MessageType.APPEND_REPLY and not message.reject:
+        elif kind in (MessageType.APPEND_REPLY, MessageType.REPORT, MessageType.OFFER) and not message.reject:
             self._acknowledges(node, message)
         elif kind is MessageType.VOTE or (kind is MessageType.VOTE_REPLY and not message.reject):
             self._votes_for(node, message.to if kind is MessageType.VOTE_REPLY else node.id, message)

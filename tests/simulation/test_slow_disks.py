@@ -6,6 +6,7 @@ import pytest
 
 from kvorum import etcd_pb2 as pb
 from tests.simulation.lease_call import Call
+from tests.simulation.network import Conditions
 from tests.simulation.node import Node
 from tests.simulation.quiet import quiet_cluster, roles
 from tests.simulation.run import ELECTION, Probe, Run
@@ -67,3 +68,34 @@ def test_a_renewal_that_was_sent_to_a_crashed_leader_goes_to_the_next_one() -> N
         calls = [Call(run, node.id, pb.LeaseKeepAliveRequest(ID=7)) for node in others]
         run.let(ELECTION // 4)
         assert [_ttl(call) for call in calls] == [1000, 1000]
+
+
+def _lose_a_follower_and_stall_the_other(run: Run, write: object) -> tuple[Node, Node]:
+    """One follower acknowledges `write`, of whose commit nobody else learns. Returns the leader and the other."""
+    leader, (gone, slow) = roles(run)
+    run.network.conditions = Conditions(delay_min=10 * MILLISECOND, delay_max=10 * MILLISECOND)
+    run.let(ELECTION + PROMPT)
+    slow.disk.sync_min = slow.disk.sync_max = 2 * SYNC
+    call = Call(run, gone.id, write)
+    run.let(18 * MILLISECOND)
+    run.network.blocked |= {(gone.id, leader.id), (gone.id, slow.id)}
+    run.let(PROMPT // 4)
+    assert call.op.answer is not None
+    assert leader.raftd.core.commit < gone.raftd.core.commit
+    slow.disk.sync_min = slow.disk.sync_max = MILLISECOND
+    return leader, slow
+
+
+def test_renewals_are_prompt_while_reads_wait_for_an_open_offer() -> None:
+    """L9. Only the lease that the offered entry ends must wait."""
+    with quiet_cluster(0, 3) as run:
+        _grant(run, run.leader, 7)
+        _grant(run, run.leader, 8)
+        leader, slow = _lose_a_follower_and_stall_the_other(run, pb.LeaseRevokeRequest(ID=8))
+        revoked = Call(run, leader.id, pb.LeaseKeepAliveRequest(ID=8))
+        for _ in range(7):
+            calls = [Call(run, node.id, pb.LeaseKeepAliveRequest(ID=7)) for node in (leader, slow)]
+            run.let(PROMPT)
+            assert [_ttl(call) for call in [*calls, revoked]] == [1000, 1000, None]
+        run.let(SYNC)
+        assert _ttl(revoked) == 0

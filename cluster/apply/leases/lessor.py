@@ -249,7 +249,7 @@ class Lessor:
         self._serve(caller, self._keyspace.applied[0], ())
 
     def _confirm_ahead(self) -> None:
-        """Serve the calls whose read index waits only for this member's disk."""
+        """Serve the calls whose read index waits only for a disk."""
         applied = self._keyspace.applied[0]
         known = self.lookahead.advance(applied)
         if known > applied and self._confirming:

@@ -1,12 +1,14 @@
-"""Knows which leases the committed entries change that the lessor cannot apply yet, because its own disk is slow.
+"""Knows which leases the entries change that the lessor cannot apply yet, because a disk is slow.
 
     log   1 ........ applied ........ read index ........ last
                              |-------- announced ---------|
 
 A lease call must see the state as of its read index: a lease whose revocation another member has acknowledged must not
 be renewed. But a lease that no entry up to that index names is the same in the store already, so its calls need not
-wait for the disk. Naming too many leases only delays their calls. Committed entries never change, so what is known here
-stays true under any leader. Pure.
+wait for the disk. Naming too many leases only delays their calls.
+
+If the slow disk is a follower's, only a bound of the read index is known (cluster/raft/offers.py). The entries up to it
+may never be committed, so what is known here holds for one term. Pure.
 """
 
 from __future__ import annotations
@@ -35,6 +37,10 @@ class Lookahead:
         self._after = self._last = 0  # the entries after the first of these, up to the second, are known
         self.unsettled: OrderedDict[int, int] = OrderedDict()
         """The leases that these entries may change, each with the last such entry, in the order of the entries."""
+
+    def clear(self) -> None:
+        self._after = self._last = 0
+        self.unsettled.clear()
 
     def add(self, entries: Sequence[Entry]) -> None:
         if entries[0].index != self._last + 1:

@@ -60,6 +60,8 @@ class _Request(NamedTuple):
     reads: list[Read]
     sent: int
     sent_at: float = 0.0
+    bound: int = 0
+    """If not 0, the leader is confirmed, and the index is at most this."""
 
 
 class PendingReads:
@@ -122,6 +124,15 @@ class PendingReads:
             at -= 1
         self._confirmed.insert(at, (upto, request))
 
+    def delayed(self, context: int, bound: int) -> None:
+        """The index of this request, and of the overtaken ones before it, will be at most `bound`. Allows another
+        request, so that later renewals get a bound too."""
+        if self._in_flight is not None and self._in_flight.context == context:
+            self.retry_request(self._in_flight.sent)
+        for at, request in enumerate(self._overtaken):
+            if request.context <= context and not request.bound:
+                self._overtaken[at] = request._replace(bound=bound)
+
     def failed(self, context: int) -> None:
         """The reads of this request wait for the next one."""
         request = self._in_flight
@@ -160,7 +171,9 @@ class PendingReads:
 
     def confirmed_upto(self, index: int) -> list[Read]:
         """The waiting reads whose read index is at most `index`. They keep waiting."""
-        return [read for upto, request in self._confirmed if upto <= index for read in request.reads]
+        requests = [request for upto, request in self._confirmed if upto <= index]
+        requests += [request for request in self._overtaken if 0 < request.bound <= index]
+        return [read for request in requests for read in request.reads]
 
     def end_recovery(self) -> None:
         self.recovering = False
