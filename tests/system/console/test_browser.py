@@ -12,72 +12,10 @@ import kvorum
 from kvorum import txn
 from kvorum.console import listing
 from ops import browser
-from tests import skips
-from tests.support import etcds
-from tests.system.harness.cluster import Cluster
+from tests.system.console.pages import click, shows
 from tests.system.harness.commands import kvorumctl
 
-WAIT_MS = 90_000
 HOSTILE = "\"'><img src=x onerror=alert(1)></textarea></pre><script>alert(2)</script>{{7*7}}&amp;%2F?#\u202e"
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("console"), nodes=3, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
-        yield cluster
-
-
-@pytest.fixture(scope="module")
-def client(cluster):
-    with kvorum.client(cluster.endpoints, timeout=60) as client:
-        yield client
-
-
-@pytest.fixture(scope="module")
-def endpoints(cluster):
-    return ",".join(cluster.endpoints)
-
-
-@pytest.fixture(scope="module")
-def url(endpoints):
-    with browser.console(endpoints, "--command-timeout=20s") as url:
-        yield url
-
-
-@pytest.fixture(scope="module")
-def etcd(tmp_path_factory):
-    with etcds.etcd(tmp_path_factory.mktemp("etcd")) as running:
-        yield f"http://{running.endpoints[0]}"
-
-
-@pytest.fixture(scope="module")
-def chromium():
-    if browser.program() is None:
-        skips.lacking("a browser: apt-get install chromium-headless-shell")
-    with browser.chromium() as chromium:
-        yield chromium
-
-
-@pytest.fixture
-def page(chromium):
-    """Fails the test if a script fails or opens a dialog, the policy is violated, or a page has an internal error."""
-    page, faults = chromium.new_page(), []
-    page.set_default_timeout(WAIT_MS)
-    page.on("dialog", lambda dialog: (faults.append(dialog.message), dialog.dismiss()))
-    page.on("pageerror", faults.append)
-    page.on("console", lambda message: "Content Security Policy" in message.text and faults.append(message.text))
-    page.on("response", lambda response: response.status == 500 and faults.append(response.url))
-    yield page
-    page.close()
-    assert faults == []
-
-
-def shows(page, text):
-    page.locator("body").get_by_text(text).first.wait_for()
-
-
-def click(page, name):
-    page.locator("main a, main button").get_by_text(name, exact=True).first.click()
 
 
 def test_browsing_with_the_keyboard_and_a_live_change(page, url, client):
