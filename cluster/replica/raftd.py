@@ -411,7 +411,7 @@ class Raftd:
             case FromRemoved(sender):
                 self._notify_removed(sender)
             case JoinRequest(identity):
-                if self.has_begun:
+                if self.has_begun and self._peers.newest.voters:  # a new member may not know them yet
                     self.link.send_join_response(identity, self._membership_to_send() + self._second_cluster.times())
             case ApplicationRequest(identity, data):
                 application = unpack_application(data)
