@@ -49,6 +49,7 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
         raise Failure(Exit.BAD_FEATURE, f"the console needs the extra `ui` ({error}). Run:\n  {install}") from None
     from kvorum.console.context import Console
     from kvorum.console.sampler import Sampler
+    from kvorum.console.ticket import SOCKETS, Ticket
 
     with ExitStack() as stack:
         listener = stack.enter_context(_listen(port))
@@ -61,18 +62,20 @@ def ui(settings: Settings, port: int, no_browser: bool, read_only: bool) -> None
         endpoints = ", ".join(map(settings.protocols.shown, settings.endpoints))
         user = settings.user if settings.password else settings.user.partition(":")[0]
         secret = secrets.token_urlsafe(24)
-        application = app.create(Console(client, sampler, endpoints, user, read_only), secret)
+        origin = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        url = f"{origin}/{secret}/"
+        application = Ticket(app.create(Console(client, sampler, endpoints, user, read_only), secret), url)
         logging.getLogger("waitress.queue").setLevel(logging.ERROR)  # in an outage, it would warn of each request
         server = create_server(
             application, sockets=[listener], threads=THREADS, max_request_body_size=app.REQUEST_BYTES_MAX
         )
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}/{secret}/"
         print(url, flush=True)
         print(
             "The console runs at this address. Keep it secret. Ctrl-C stops the console.", file=sys.stderr, flush=True
         )
         if not no_browser and _has_browser():
-            _open_browser(url, Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-ui-"))))
+            address = origin + application.path if os.access(SOCKETS, os.R_OK) else _redirecting_file(url, stack)
+            threading.Thread(target=webbrowser.open, args=(address,), daemon=True).start()
         signal.signal(signal.SIGTERM, signal.default_int_handler)
         server.run()
 
@@ -90,8 +93,8 @@ def _has_browser() -> bool:
     return sys.platform == "darwin" or any(map(os.environ.get, ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")))
 
 
-def _open_browser(url: str, private: Path) -> None:
-    """Through a file, because other users can read the browser's command line."""
-    page = private / "open.html"
+def _redirecting_file(url: str, stack: ExitStack) -> str:
+    """Keeps `url` out of the browser's command line on systems that cannot check a Ticket."""
+    page = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-ui-"))) / "open.html"
     page.write_text(f'<!DOCTYPE html><meta http-equiv="refresh" content="0; url={html.escape(url)}">')
-    threading.Thread(target=webbrowser.open, args=(page.as_uri(),), daemon=True).start()
+    return page.as_uri()
