@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from flask import Flask, Response, render_template
 from markupsafe import Markup
 from werkzeug.exceptions import HTTPException
@@ -51,7 +53,7 @@ def create(console: Console, secret: str) -> Guard:
         commas="{:,}".format,
         count_of=_count_of,
         duration=durations.show,
-        time=lambda seconds: times.show(seconds)[:19].replace("T", " "),
+        time=lambda seconds: times.show(seconds).replace("T", " "),
         lease=lambda id: f"{id % 2**64:016x}",
         prose=lambda text: Markup(look.prose(text)),
     )
@@ -59,9 +61,11 @@ def create(console: Console, secret: str) -> Guard:
 
 
 def _name(key: bytes) -> str:
-    if len(key) <= NAME_BYTES_SHOWN:
-        return printable(key)
-    return printable(key, NAME_BYTES_SHOWN).removesuffix("\\...") + "…"
+    """A space is escaped where it could be overlooked: at either end of a level, or beside another."""
+    text = printable(key, NAME_BYTES_SHOWN)
+    if len(key) > NAME_BYTES_SHOWN:
+        text = text.removesuffix("\\...") + "…"
+    return re.sub(r"(?<![^ /]) | (?![^ /])", r"\\x20", text)
 
 
 def _typed(key: bytes) -> str:
