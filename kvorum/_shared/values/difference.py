@@ -136,18 +136,10 @@ def _excerpts(
 
 
 def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], str]) -> list[Row]:
-    start = _character_start(value, max(part.start - CONTEXT_BYTES, 0))
-    stop = _character_start(value, min(part.stop + CONTEXT_BYTES, start + CHANGE_BYTES))
+    start = view.character_start(value, max(part.start - CONTEXT_BYTES, 0))
+    stop = view.character_start(value, min(part.stop + CONTEXT_BYTES, start + CHANGE_BYTES))
     row = Row(kind, (_CUT if start else "") + spell(value[start:stop]) + (_CUT if stop < len(value) else ""))
     return [row, Row("note", f"{kind} bytes left out: {part.stop - stop:,}")] if stop < part.stop else [row]
-
-
-def _character_start(value: bytes, index: int) -> int:
-    """Moves `index` back over the continuation bytes of UTF-8."""
-    lowest = max(index - 3, 0)
-    while lowest < index < len(value) and value[index] & 0xC0 == 0x80:
-        index -= 1
-    return index
 
 
 def _code_points(rows: list[Row]) -> list[Row]:

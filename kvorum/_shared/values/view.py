@@ -7,6 +7,7 @@ import re
 from typing import NamedTuple
 
 from kvorum._shared.printable import printable
+from kvorum._shared.values import kubernetes
 
 SHOWN_BYTES = 64 << 10
 SHOWN_BINARY_BYTES = 8 << 10
@@ -41,6 +42,8 @@ def as_text(value: bytes) -> str | None:
 
 def structure(value: bytes) -> Structure | None:
     """None if the value is large, or in no known format."""
+    if tree := kubernetes.tree(value):
+        return Structure("Kubernetes protobuf", tree)
     text = as_text(value)
     formatted = _formatted_json(text) if text and len(text) <= SHOWN_BYTES else None
     return Structure("JSON", formatted) if formatted else None
@@ -57,11 +60,21 @@ def shown(value: bytes) -> Shown:
 
 def preview(value: bytes, limit: int = 120) -> str:
     """One line. `value` may be cut after `limit` + 4 bytes."""
+    if title := kubernetes.title(value):
+        return f"{title[:limit]}…" if len(title) > limit else title
     text = value[: limit + 4].decode(errors="replace")
     if _CONTROL.search(text) or "\ufffd" in text[:-1] or (len(value) <= limit and "\ufffd" in text):
         return value[:16].hex(" ") + (" …" if len(value) > 16 else "")
     line = _visible(re.sub(r"\s*\n\s*", " ↵ ", value[:limit].decode(errors="ignore")))
     return f"{line}…" if len(value) > limit else line
+
+
+def character_start(value: bytes, index: int) -> int:
+    """Moves `index` back over the continuation bytes of UTF-8."""
+    lowest = max(index - 3, 0)
+    while lowest < index < len(value) and value[index] & 0xC0 == 0x80:
+        index -= 1
+    return index
 
 
 def _visible(line: str) -> str:
