@@ -41,6 +41,7 @@ _SECTIONS = {
         "watch": "watch.watch",
         "ls": "browse.ls",
         "du": "browse.du",
+        "grep": "grep.grep",
         "export": "files.export",
         "import": "files.import_keys",
     },
@@ -113,7 +114,7 @@ def cli() -> None:
 
     \b
     Exit codes: 0 success, 1 error, 2 cannot connect, 3 invalid input, 4 unsupported, 5 interrupted, 6 I/O error,
-    128 bad arguments.
+    128 bad arguments. `grep` has grep's exit codes.
     """
 
 
@@ -164,7 +165,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         return 130  # 128 + SIGINT, as in a shell
     except BrokenPipeError:  # the reader closed the pipe, as in `kvorumctl watch | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        return Exit.IO
+        return 141 if _is_grep(args) else Exit.IO  # 128 + SIGPIPE
 
 
 def _run(args: list[str]) -> int:
@@ -173,7 +174,7 @@ def _run(args: list[str]) -> int:
             cli.invoke(context)
         sys.stdout.flush()
     except Failure as failure:
-        return _print_error(failure.code, failure.text)
+        return _print_error(args, failure.code, failure.text)
     except click.exceptions.Exit as end:
         return end.exit_code
     except click.exceptions.NoArgsIsHelpError as error:
@@ -182,9 +183,9 @@ def _run(args: list[str]) -> int:
     except click.ClickException as error:
         message = _unknown_flag(error, args) if isinstance(error, click.NoSuchOption) else error.format_message()
         where = error.ctx.command_path if isinstance(error, click.UsageError) and error.ctx else "kvorumctl"
-        return _print_error(Exit.ERROR, f"{message}\nRun '{where} --help' for usage.")
+        return _print_error(args, Exit.ERROR, f"{message}\nRun '{where} --help' for usage.")
     except errors.KvorumError as error:
-        return _print_error(Exit.ERROR, _describe(error, args))
+        return _print_error(args, Exit.ERROR, _describe(error, args))
     return Exit.OK
 
 
@@ -200,17 +201,30 @@ def _unknown_flag(error: click.NoSuchOption, args: Sequence[str]) -> str:
 
 
 def _describe(error: errors.KvorumError, args: Sequence[str]) -> str:
-    if isinstance(error, errors.Ambiguous) and any(word in _CHANGES for word in args):
+    if isinstance(error, errors.Ambiguous) and any(word in _CHANGES for word in args) and not _is_grep(args):
         return f"{error.text} (the request may have been done: read before you try again)"
     if error.text.startswith(errors.Unimplemented.text):
         return f"the node's version does not support this request ({error.text})"
     return error.text
 
 
-def _print_error(code: int, text: str) -> int:
+def _is_grep(args: Sequence[str]) -> bool:
+    """Also if click has refused a flag before it came to the command."""
+    options = [param for param in cli.params if isinstance(param, click.Option)]
+    with_value = {name for option in options if not option.is_flag for name in option.opts}
+    words = iter(args)
+    for word in words:
+        if word in with_value:
+            next(words, None)
+        elif word in cli.commands:
+            return word == "grep"
+    return False
+
+
+def _print_error(args: Sequence[str], code: int, text: str) -> int:
     sys.stdout.flush()
     print(f"Error: {text}", file=sys.stderr)
-    return code
+    return 2 if _is_grep(args) else code  # for grep, 1 means that nothing matches
 
 
 if __name__ == "__main__":

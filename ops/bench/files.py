@@ -1,4 +1,4 @@
-"""The section `files`: `kvorumctl import`, compared with a Python program that sends the same transactions."""
+"""The section `files`: `kvorumctl import` beside a program with the same transactions, and grep beside export."""
 
 from __future__ import annotations
 
@@ -16,6 +16,14 @@ METHOD = (
     f"One member gets {KEYS:,} new keys with values of 50 bytes, in transactions of {OPERATIONS} comparisons and puts, "
     f"one after the other. The command's time includes its start, the file and the plan. {ROUNDS} rounds."
 )
+SEARCH_ROUNDS = 3
+SEARCHES = {
+    "few keys match": ["00777"],
+    "few keys match, `-i`": ["-i", "SETTING-777"],
+    "few keys match, `-E`": ["-E", "777[0-9]?$"],
+    "every key matches": ["v0"],
+}
+SEARCH_METHOD = f"The commands read {KEYS:,} of these keys and write to a file, in {SEARCH_ROUNDS} alternating rounds."
 
 
 def run(options: Options) -> list[Table]:
@@ -34,8 +42,24 @@ def run(options: Options) -> list[Table]:
                 if client.get_prefix_response(prefix, count_only=True).count != count:
                     raise RuntimeError(f"the import of {file.name} has lost keys")
             cluster.wait_quiet()
+        searches = _searches(cluster.native[0], "client-0/", options.directory)
     rows = [Row(f"{format.upper()} file", "s", by_client, by_command[format], goal=Goal(2)) for format in FORMATS]
-    return [Table("import", METHOD, rows, ("Python client", "`kvorumctl import`", ""))]
+    return [Table("import", METHOD, rows, ("Python client", "`kvorumctl import`", "")), searches]
+
+
+def _searches(endpoint: str, prefix: str, directory: Path) -> Table:
+    def seconds(*words: str) -> float:
+        command = [sys.executable, "-m", "kvorum.ctl.main", f"--endpoints={endpoint}", *words, f"--prefix={prefix}"]
+        return run_command(command, directory / f"{words[0]}.log")[0]
+
+    by_export = []
+    by_grep: dict[str, list[float]] = {title: [] for title in SEARCHES}
+    for _ in range(SEARCH_ROUNDS):
+        by_export.append(seconds("export"))
+        for title, words in SEARCHES.items():
+            by_grep[title].append(seconds("grep", *words))
+    rows = [Row(title, "s", by_export, by_grep[title], goal=Goal(1.5)) for title in SEARCHES]
+    return Table("search", SEARCH_METHOD, rows, ("`kvorumctl export`", "`kvorumctl grep`", ""))
 
 
 def _send(client: Client, prefix: bytes, pairs: list[tuple[bytes, bytes]]) -> float:

@@ -1,0 +1,117 @@
+"""Finds text in the lines of a name or a value, as grep does. Pure."""
+
+from __future__ import annotations
+
+import re
+import string
+from typing import NamedTuple
+
+from kvorum._shared.printable import printable
+from kvorum._shared.values.view import character_start
+
+LINE_BYTES = 200
+"""A longer line is shown only around its first match."""
+CONTEXT_BYTES = 60
+
+_CUT = "\\..."
+_CONTROL = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
+_POSIX = {
+    "[:alnum:]": "a-zA-Z0-9",
+    "[:alpha:]": "a-zA-Z",
+    "[:blank:]": r" \t",
+    "[:cntrl:]": r"\x00-\x1f\x7f",
+    "[:digit:]": "0-9",
+    "[:graph:]": "!-~",
+    "[:lower:]": "a-z",
+    "[:print:]": " -~",
+    "[:punct:]": re.escape(string.punctuation),
+    "[:space:]": r"\s",
+    "[:upper:]": "A-Z",
+    "[:xdigit:]": "0-9a-fA-F",
+}
+_WORD_EDGES = {r"\<": r"\b(?=\w)", r"\>": r"\b(?<=\w)"}
+_CLASS = re.compile(r"\[:\w+:\]")
+_ESCAPE_OR_SET = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+\]")
+
+
+class Excerpt(NamedTuple):
+    """Printable text."""
+
+    before: str
+    match: str
+    after: str
+
+
+class Pattern:
+    """Raises ValueError if `text` has a line break, or is an invalid regular expression."""
+
+    def __init__(self, text: bytes, *, ignore_case: bool = False, is_regex: bool = False) -> None:
+        if b"\n" in text:
+            raise ValueError("the text cannot have a line break, because each line is searched separately")
+        source = _decode(text)
+        self._exact = None if ignore_case or is_regex else text
+        self._folded = None if is_regex else source.casefold()
+        try:
+            source = _ESCAPE_OR_SET.sub(_from_posix, source) if is_regex else re.escape(source)
+            self._search = re.compile(source, re.IGNORECASE if ignore_case else 0).search
+        except (re.error, OverflowError, RecursionError) as error:
+            raise ValueError(f"invalid regular expression: {error}") from None
+
+    def lines(self, raw: bytes) -> list[bytes]:
+        """Those that match. An empty value is one empty line."""
+        if (exact := self._exact) is not None:
+            if raw.find(exact) < 0:
+                return []
+            if raw.find(b"\n") < 0:
+                return [raw]
+            return [line for line in raw.removesuffix(b"\n").split(b"\n") if exact in line]
+        text = raw.decode("utf-8", "surrogateescape")
+        if self._folded is not None and self._folded not in text.casefold():  # much faster than re.IGNORECASE
+            return []
+        if "\n" not in text:
+            return [raw] if self._search(text) else []
+        return list(map(_encode, filter(self._search, text.removesuffix("\n").split("\n"))))
+
+    def shown(self, line: bytes) -> str:
+        """The excerpt as one string."""
+        if len(line) <= LINE_BYTES and not _CONTROL.search(line):
+            return printable(line)
+        return "".join(self.excerpt(line))
+
+    def excerpt(self, line: bytes) -> Excerpt:
+        """The first match in one of lines(), with the text around it, which ends at binary data."""
+        start, end = self._span(line)
+        end = character_start(line, start + LINE_BYTES) if end - start > LINE_BYTES else end
+        context = CONTEXT_BYTES if len(line) > LINE_BYTES else LINE_BYTES
+        before = _CONTROL.split(line[character_start(line, max(start - context, 0)) : start])[-1]
+        after = _CONTROL.split(line[end : character_start(line, end + context)], 1)[0]
+        return Excerpt(
+            (_CUT if len(before) < start else "") + printable(before),
+            printable(line[start:end]),
+            printable(after) + (_CUT if end + len(after) < len(line) else ""),
+        )
+
+    def _span(self, line: bytes) -> tuple[int, int]:
+        if self._exact is not None:
+            start = line.index(self._exact)
+            return start, start + len(self._exact)
+        found = self._search(_decode(line))
+        assert found is not None
+        start = len(_encode(found.string[: found.start()]))
+        return start, start + len(_encode(found[0]))
+
+
+def _from_posix(found: re.Match[str]) -> str:
+    """Translates what `grep -E` knows, and Python would silently read as something else."""
+    for name in _CLASS.findall(found[0]):
+        if name not in _POSIX or name == found[0]:
+            raise re.error(f"{found[0]} is not a character class such as [[:digit:]]")
+    return _WORD_EDGES.get(found[0]) or _CLASS.sub(lambda name: _POSIX[name[0]], found[0])
+
+
+def _decode(raw: bytes) -> str:
+    return raw.decode("utf-8", "surrogateescape")
+
+
+def _encode(text: str) -> bytes:
+    return text.encode("utf-8", "surrogateescape")

@@ -1,0 +1,49 @@
+"""Searches the names and values below a prefix at one revision. The client reads them all, as for an export."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvorum import txn
+from kvorum._shared.values.pattern import Pattern
+from kvorum.core.interfaces import SyncClient
+from kvorum.recipes.steps import run
+from kvorum.undo.reading import Stream, newest
+
+Match = tuple[bytes, list[bytes]]
+"""A key, and the lines of its value that match. There are none if only its name matches."""
+
+
+class Search:
+    """Revision 0 is the newest. The keys before `first` are skipped."""
+
+    def __init__(self, client: SyncClient, pattern: Pattern, prefix: bytes, revision: int, first: bytes = b"") -> None:
+        self._client = client
+        self._pattern = pattern
+        start, end = txn.prefix_range(prefix)
+        header = run(client, newest(start, revision))
+        self.revision = revision or header.revision
+        self.searched = 0
+        """The number of keys so far."""
+        self.following = max(start, first)
+        """The `first` of a search that continues this one."""
+        self._stream = Stream(self.following, end, self.revision)
+
+    def pages(self, limit: int | None = None) -> Iterator[list[Match]]:
+        """The matches in each page of keys, even if there are none. Ends early after `limit` matches."""
+        matching = self._pattern.lines
+        count = 0
+        while count != limit and (kvs := run(self._client, self._stream.page())) is not None:
+            matches = []
+            key = None
+            for kv in kvs:
+                self.searched += 1
+                key = kv.key
+                if (lines := matching(kv.value)) or matching(key):
+                    matches.append((key, lines))
+                    count += 1
+                    if count == limit:
+                        break
+            if key is not None:
+                self.following = key + b"\0"
+                yield matches
