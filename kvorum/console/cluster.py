@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import NamedTuple
@@ -60,4 +61,6 @@ def overview() -> str:
         chart("Data and history", samples, "data_bytes", size),
     ]
     seconds = samples[-1].time - samples[0].time if samples else 0
-    return render_template("cluster.html", latest=sampler.latest, charts=charts, seconds=seconds, legend=tables.LEGEND)
+    return render_template(
+        "cluster.html", latest=sampler.latest, charts=charts, seconds=seconds, now=time.time(), legend=tables.LEGEND
+    )

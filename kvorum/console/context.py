@@ -46,9 +46,24 @@ def console() -> Console:
     return shared
 
 
+def epoch() -> Hashable:
+    """Part of the key of every cache, because a restored cluster uses the same revisions for other values.
+
+    No response identifies a restore, but each one restarts the members. That ends the connection, which the call
+    notices. Behind a proxy that keeps it, the instance ID changes, of which etcd has none.
+    """
+    if "epoch" not in g:
+        client = console().client
+        hello = client.hello()
+        g.epoch = (client._channel.current, hello.instance_id, hello.header.raft_term)
+    found: Hashable = g.epoch
+    return found
+
+
 def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
     """See Throttle.get(). The page's template finds the result's age in `g.age`."""
     throttle = console().throttle
+    name = (epoch(), name)
     result = throttle.get(name, read, seconds)
     g.age = throttle.age(name)
     return result

@@ -3,26 +3,43 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable, Hashable
 from functools import lru_cache, partial
 
-from flask import Blueprint, Response, abort, redirect, render_template
+from flask import Blueprint, Response, abort, redirect, render_template, request
 from flask.typing import ResponseReturnValue
 
 from kvorum import etcd_pb2 as pb
+from kvorum import txn
 from kvorum._shared.values import view
 from kvorum.console import listing
-from kvorum.console.context import console, folder_of, link, number, raw, required_key, throttled
+from kvorum.console.context import console, epoch, folder_of, link, number, raw, required_key, throttled
 from kvorum.console.listing import Lister
 from kvorum.keyfiles.exporting import Export
 from kvorum.keyfiles.writing import FORMATS
+from kvorum.recipes.steps import run
 from kvorum.sync.client import Client
+from kvorum.undo.reading import Stream, newest
 
 pages = Blueprint("keys", __name__)
 
+OMITTED_KEYS_SHOWN = 1000
+OMITTED_SECONDS = 0.8
 USAGE_SECONDS = 0.15
 """How long the page waits for the sizes of folders. Otherwise a refresh adds them."""
 
-_lister = lru_cache(maxsize=1)(Lister)
+
+@lru_cache(maxsize=1)
+def _lister(client: Client, is_etcd: bool, epoch: Hashable) -> Lister:
+    return Lister(client, is_etcd)
+
+
+@pages.before_request
+def _forget_values() -> None:
+    """The caches serve only the refreshes of an open page. Loading a page reads its values again."""
+    if request.headers.get("Sec-Fetch-Mode") == "navigate":
+        _lister.cache_clear()
+        _with_value.cache_clear()
 
 
 @pages.get("/")
@@ -33,7 +50,7 @@ def home() -> ResponseReturnValue:
 @pages.get("/keys")
 def level() -> str:
     shared, prefix, revision = console(), raw("prefix"), number("rev")
-    page = _lister(shared.client, shared.is_etcd).page(prefix, raw("from"), revision)
+    page = _lister(shared.client, shared.is_etcd, epoch()).page(prefix, raw("from"), revision)
     usage = None
     if page.rows and not (shared.is_etcd or revision):
         folder = folder_of(prefix)
@@ -42,7 +59,7 @@ def level() -> str:
 
 
 @lru_cache(maxsize=4)
-def _with_value(client: Client, key: bytes, mod_revision: int, revision: int) -> pb.KeyValue | None:
+def _with_value(client: Client, key: bytes, mod_revision: int, revision: int, epoch: Hashable) -> pb.KeyValue | None:
     """Cached, so that an open page does not fetch a large value every second."""
     return next(iter(client.get_response(key, revision=revision).kvs), None)
 
@@ -52,7 +69,7 @@ def one() -> str:
     client, key, revision = console().client, required_key(), number("rev")
     kv = next(iter(client.get_response(key, revision=revision, keys_only=True).kvs), None)
     if kv is not None:
-        kv = _with_value(client, key, kv.mod_revision, revision)
+        kv = _with_value(client, key, kv.mod_revision, revision, epoch())
     lease = client.get_lease_info(kv.lease, keys=False) if kv is not None and kv.lease else None
     value = None if kv is None else view.shown(kv.value)
     return render_template("key.html", key=key, revision=revision, kv=kv, lease=lease, value=value)
@@ -67,11 +84,43 @@ def download() -> Response:
     return _attachment(Response(value), key, "")
 
 
+def _format() -> str:
+    format = raw("format").decode("latin-1")
+    return format if format in FORMATS else abort(400, "The format must be json or yaml.")
+
+
+def _leased(client: Client, prefix: bytes, revision: int, check: Callable[[], None]) -> tuple[list[bytes], int]:
+    """The first keys that have a lease, and the number of all. A read of only the keys need not report leases."""
+    stream = Stream(*txn.prefix_range(prefix), revision)
+    first: list[bytes] = []
+    count = 0
+    while (kvs := run(client, stream.page())) is not None:
+        check()
+        keys = [kv.key for kv in kvs if kv.lease]
+        first += keys[: OMITTED_KEYS_SHOWN - len(first)]
+        count += len(keys)
+    return first, count
+
+
+@pages.get("/exporting")
+def exporting() -> ResponseReturnValue:
+    """Starts the download, and lists what it omits. Both are read at the same revision."""
+    client = console().client
+    prefix = raw("prefix")
+    revision = number("rev")
+    if not revision:
+        header = run(client, newest(txn.prefix_range(prefix)[0]))
+        return redirect(link("keys.exporting", prefix=prefix, rev=header.revision, format=_format()))
+    file = link("keys.export", prefix=prefix, rev=revision, format=_format())
+    found = throttled(("leased", prefix, revision), partial(_leased, client, prefix, revision), OMITTED_SECONDS)
+    page = render_template("export.html", prefix=prefix, revision=revision, file=file, found=found)
+    return page, {"Refresh": f"0; url={file}"}
+
+
 @pages.get("/export")
 def export() -> Response:
-    prefix, format = raw("prefix"), raw("format").decode("latin-1")
-    if format not in FORMATS:
-        abort(400, "The format must be json or yaml.")
+    prefix = raw("prefix")
+    format = _format()
     keys = Export(console().client, prefix, number("rev"), with_leases=False)
     return _attachment(Response(keys.parts(format)), prefix, f".{format}")
 

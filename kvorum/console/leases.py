@@ -1,11 +1,16 @@
-"""The page of leases and locks."""
+"""The page of leases and locks.
+
+The cluster does not know locks. They are recognized by their keys, which are named after their leases and have no value
+(kvorum.recipes.queue). With values, the same keys can be an election or a service's registrations, so the page then
+gives their order, and does not say that anybody waits.
+"""
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from flask import Blueprint, render_template
 
@@ -13,88 +18,136 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.values import view
 from kvorum.console.context import console, folder_of, throttled
+from kvorum.core import api
 from kvorum.sync.client import Client
 from kvorum.undo.leases import is_named_after
 
 pages = Blueprint("leases", __name__)
 
-LEASES_MAX = 1000
-LOCKS_MAX = 50
+T = TypeVar("T")
+
+LEASES_SHOWN = 1000
+GROUPS_SHOWN = 50
 KEYS_SHOWN = 3
-CONTENDERS_SHOWN = 6
+ENTRIES_SHOWN = 6
+READ_TOGETHER = 250
 WAIT_SECONDS = 0.8
 
 
 class Lease(NamedTuple):
-    """`ends_at` is in seconds since the epoch. `key_count` is None if the user may not read the keys."""
+    """`left_seconds` is as it was read, because a renewal may follow. `key_count` is None without permission."""
 
+    left_seconds: int
     id: int
-    ends_at: float
     granted_seconds: int
     keys: list[bytes]
     key_count: int | None
 
 
-class Contender(NamedTuple):
+class Entry(NamedTuple):
+    """A key that is named after its lease. `revision` is that of its creation."""
+
+    revision: int
     key: bytes
     lease: int
-    revision: int
     value: str
 
 
-class Lock(NamedTuple):
-    """Or an election. The first of `contenders` holds it."""
+class Group(NamedTuple):
+    """The entries of a folder, oldest first. `oldest` is the key for which a lock's others wait. It can be any key
+    below the prefix, and is empty if it is unknown."""
 
     prefix: bytes
-    contenders: list[Contender]
+    entries: list[Entry]
     total: int
+    is_lock: bool
+    oldest: bytes = b""
 
 
 class Overview(NamedTuple):
     leases: list[Lease]
     total: int
-    locks: list[Lock]
+    unreadable: int
+    groups: list[Group]
+    total_groups: int
     total_locks: int
 
 
-def _info(client: Client, id: int) -> tuple[pb.LeaseTimeToLiveResponse, bool]:
-    """Also returns whether it has the keys."""
-    try:
-        return client.get_lease_info(id), True
-    except errors.PermissionDenied:
-        return client.get_lease_info(id, keys=False), False
+class Reader:
+    def __init__(self, client: Client, check: Callable[[], None]) -> None:
+        self._client = client
+        self._check = check
 
+    def _responses(self, requests: list[api.Request[T]]) -> Iterator[T | None]:
+        """None for each request that is not permitted."""
+        for start in range(0, len(requests), READ_TOGETHER):
+            self._check()
+            pipeline = self._client.pipeline()
+            for call in [pipeline.call(request) for request in requests[start : start + READ_TOGETHER]]:
+                try:
+                    yield call.result()
+                except errors.PermissionDenied:
+                    yield None
 
-def _lock(client: Client, prefix: bytes) -> Lock:
-    queue = client.get_prefix_response(prefix, sort_target="create", sort_order="ascend", limit=CONTENDERS_SHOWN)
-    contenders = [Contender(kv.key, kv.lease, kv.create_revision, view.preview(kv.value)) for kv in queue.kvs]
-    return Lock(prefix, contenders, queue.count)
+    def infos(self) -> Iterator[tuple[pb.LeaseTimeToLiveResponse, bool]]:
+        """Each lease, and whether the response has its keys."""
+        ids = self._client.leases()
+        without_keys = []
+        for id, info in zip(ids, self._responses([api.get_lease_info(id) for id in ids]), strict=True):
+            if info is None:
+                without_keys.append(api.get_lease_info(id, keys=False))
+            else:
+                yield info, True
+        for info in self._responses(without_keys):
+            if info is None:
+                raise errors.PermissionDenied
+            yield info, False
+
+    def groups(self, keys: list[bytes]) -> Iterator[Group]:
+        folders = defaultdict(list)
+        for response in filter(None, self._responses([api.get_response(key) for key in keys])):
+            for kv in response.kvs:
+                folders[folder_of(kv.key)].append(Entry(kv.create_revision, kv.key, kv.lease, view.preview(kv.value)))
+        for prefix, entries in folders.items():
+            is_barrier = prefix.endswith(b"/waiting/")  # see kvorum.recipes.barrier
+            is_lock = not is_barrier and not any(entry.value for entry in entries)
+            yield Group(prefix, sorted(entries)[:ENTRIES_SHOWN], len(entries), is_lock)
+
+    def with_oldest(self, groups: list[Group]) -> Iterator[Group]:
+        oldest = partial(api.get_prefix_response, sort_target="create", sort_order="ascend", limit=1, keys_only=True)
+        for group, response in zip(groups, self._responses([oldest(group.prefix) for group in groups]), strict=True):
+            if response is None or not response.kvs:
+                yield group
+                continue
+            kv = response.kvs[0]
+            remaining = [entry for entry in group.entries if entry.revision >= kv.create_revision]
+            released = len(group.entries) - len(remaining)
+            yield group._replace(oldest=kv.key, entries=remaining, total=group.total - released)
 
 
 def _overview(client: Client, check: Callable[[], None]) -> Overview:
-    ids = client.leases()
+    reader = Reader(client, check)
     leases = []
-    queues: set[bytes] = set()
-    for id in ids[:LEASES_MAX]:
-        check()
-        info, has_keys = _info(client, id)
+    named = []
+    for info, has_keys in reader.infos():
         if info.TTL < 0 and not info.grantedTTL:
             continue
         keys = sorted(info.keys)
         key_count = len(keys) if has_keys else None
-        leases.append(Lease(id, time.time() + info.TTL, info.grantedTTL, keys[:KEYS_SHOWN], key_count))
-        queues.update(folder_of(key) for key in keys[:LEASES_MAX] if b"/" in key and is_named_after(key, id))
-    locks = []
-    for prefix in sorted(queues)[:LOCKS_MAX]:
-        try:
-            locks.append(_lock(client, prefix))
-        except errors.PermissionDenied:
-            locks.append(Lock(prefix, [], 0))
-    return Overview(sorted(leases, key=lambda lease: lease.ends_at), len(ids), locks, len(queues))
+        leases.append(Lease(max(info.TTL, 0), info.ID, info.grantedTTL, keys[:KEYS_SHOWN], key_count))
+        named += [key for key in keys if b"/" in key and is_named_after(key, info.ID)]
+    groups = sorted(reader.groups(named), key=lambda group: (not group.is_lock, group.prefix))
+    return Overview(
+        leases=sorted(leases)[:LEASES_SHOWN],
+        total=len(leases),
+        unreadable=sum(lease.key_count is None for lease in leases),
+        groups=list(reader.with_oldest(groups[:GROUPS_SHOWN])),
+        total_groups=len(groups),
+        total_locks=sum(group.is_lock for group in groups),
+    )
 
 
 @pages.get("/leases")
 def overview() -> str:
-    shared = console()
-    found = throttled("leases", partial(_overview, shared.client), WAIT_SECONDS)
-    return render_template("leases.html", found=found, now=time.time(), examined=LEASES_MAX)
+    found = throttled("leases", partial(_overview, console().client), WAIT_SECONDS)
+    return render_template("leases.html", found=found)

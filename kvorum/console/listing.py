@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import math
 import threading
 from collections.abc import Callable, Iterator
-from time import monotonic
+from itertools import islice
 from typing import NamedTuple
 
 from kvorum import errors, txn
@@ -19,8 +18,8 @@ from kvorum.undo.reading import Stream
 from kvorum.wire import Method
 
 PAGE_NAMES = 100
-WALK_SECONDS = 0.4
-"""Without `ls`, a page ends early after so long."""
+SKIPPED_KEYS_MAX = 500
+"""Without `ls`, reading past so many keys of a folder is cheaper than the round trip that skips it."""
 FETCHED_BYTES_MAX = 4 << 20
 """Of the values that one request fetches for their previews. The page's next refresh continues."""
 FETCHED_TOGETHER = 8
@@ -68,11 +67,12 @@ class Lister:
     def page(self, prefix: bytes, first: bytes, revision: int) -> Page:
         """A count at a past revision can visit every key, so there are none."""
         if self._is_etcd or revision:
-            names, following = _first_page(self._walk(prefix, first, revision), monotonic() + WALK_SECONDS)
+            listed = list(islice(self._walk(prefix, first, revision), PAGE_NAMES + 1))
             partial = False
         else:
             listed, partial = self._names(prefix, first)
-            names, following = _first_page(iter(listed), math.inf)
+        names = listed[:PAGE_NAMES]
+        following = listed[PAGE_NAMES] if len(listed) > PAGE_NAMES else b""
         folders = [name for name in names if b"/" in name[len(prefix) :]]
         keys = [name for name in names if b"/" not in name[len(prefix) :]]
         total, *counts = [None] * (1 + len(folders)) if revision else self._counts([prefix, *folders])
@@ -92,22 +92,26 @@ class Lister:
             request.cursor = page.cursor
 
     def _walk(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
-        """For etcd and for the past, where there is no `ls`. It reads only the first part of a stream, and then starts
-        another after the last folder. A read with a limit would count the whole range each time."""
+        """For etcd and for the past, where there is no `ls`. In a large folder it abandons the stream, and starts
+        another after that folder. A read with a limit would count the whole range each time."""
         start, end = txn.prefix_range(prefix)
         start = max(start, first)
         while end == b"\0" or start < end:
             stream = Stream(start, end, revision, keys_only=True)
-            while (kvs := run(self._client, stream.page())) is not None and not kvs:
-                pass
-            if kvs is None:
-                return
-            for kv in kvs:
-                if kv.key >= start:
+            skipped = 0
+            while skipped <= SKIPPED_KEYS_MAX:
+                kvs = run(self._client, stream.page())
+                if kvs is None:
+                    return
+                for kv in kvs:
+                    if kv.key < start:
+                        skipped += 1
+                        continue
                     level, separator, _ = kv.key[len(prefix) :].partition(b"/")
                     name = prefix + level + separator
                     yield name
                     start = txn.prefix_end(name) if separator else name + b"\0"
+                    skipped = 0
 
     def _counts(self, prefixes: list[bytes]) -> list[int | None]:
         pipeline = self._client.pipeline()
@@ -146,16 +150,6 @@ class Lister:
             self._previews[kv.key, kv.mod_revision] = Preview(view.preview(kv.value), len(kv.value), kv.lease)
             if len(self._previews) > PREVIEWS_MAX:
                 del self._previews[next(iter(self._previews))]
-
-
-def _first_page(names: Iterator[bytes], deadline: float) -> tuple[list[bytes], bytes]:
-    """Also returns the name that follows, or b""."""
-    page: list[bytes] = []
-    for name in names:
-        if len(page) == PAGE_NAMES or (page and monotonic() > deadline):
-            return page, name
-        page.append(name)
-    return page, b""
 
 
 def usage(client: Client, folder: bytes, check: Callable[[], None]) -> dict[bytes, Usage]:

@@ -41,6 +41,8 @@ def test_browsing_with_the_keyboard_and_a_live_change(page, url, client):
         click(page, "Export JSON")
     exported = json.loads(Path(download.value.path()).read_text())
     assert exported == {"app/config": '{"port":1.10}', "app/new": "it has just arrived"}
+    shows(page, "The file omits 1 key")
+    assert page.locator("[data-row]").all_inner_texts() == ["browse/app/logo"]
 
 
 def test_a_conflicting_edit_shows_both_values_and_keeps_the_text(page, url, client):
@@ -163,13 +165,29 @@ def test_a_large_value_is_cut_on_the_page_and_whole_in_the_editor(page, url, cli
     assert (saved.status, client.get("large")[0]) == (200, value + b"end")
 
 
-def test_a_lock_has_its_holder_and_its_waiter(page, url, client):
-    for name in "first", "second":
-        lease = client.lease_grant(600).ID
-        client.put(f"locks/report/{lease:x}", name, lease)
+def test_only_a_lock_has_a_holder_and_waiters(page, url, client):
+    client.put("queues/blocked/config", "")
+    first, second = (client.lease_grant(600).ID for _ in range(2))
+    for lease in first, second:
+        for name, value in ("report", ""), ("blocked", ""), ("mail", "10.0.0.7:25"), ("barrier/waiting", ""):
+            client.put(f"queues/{name}/{lease:x}", value, lease)
+    client.put("queues/report/10.0.0.7:25", "", second)
     page.goto(f"{url}leases")
-    page.locator("li", has_text=re.compile(r"holds\s*first")).wait_for()
-    page.locator("li", has_text=re.compile(r"waits\s*second")).wait_for()
+    page.locator("li", has_text=re.compile(rf"holds\s*lease {first:016x}")).wait_for()
+    for name, badges in {
+        "report": ["holds", "waits"],
+        "blocked": ["waits", "waits"],
+        "mail": ["oldest", "joined"],
+        "barrier": ["oldest", "joined"],
+    }.items():
+        assert page.locator(".card", has_text=f"queues/{name}").locator(".badge").all_inner_texts() == badges
+
+
+def test_spaces_that_could_be_overlooked_are_escaped(page, url, client):
+    for name in "a", "a ", "a  b", "a b", "f /k":
+        client.put(f"spaces/{name}", "")
+    page.goto(f"{url}keys?prefix=spaces/")
+    assert page.locator("[data-row]").all_inner_texts() == [r"f\x20/", "a", r"a\x20", r"a\x20\x20b", "a b"]
 
 
 def test_a_limited_user_sees_their_keys_and_a_note(page, endpoints, client):
@@ -193,6 +211,7 @@ def test_a_limited_user_sees_their_keys_and_a_note(page, endpoints, client):
             click(page, "Save")
             shows(page, "permission denied")
             assert page.input_value("textarea") == "typed"
+            click(page, "Cancel")
             for path, text in ("history?prefix=mine/", "visible"), ("cluster", "Only root sees"), ("leases", "ease"):
                 page.goto(url + path)
                 shows(page, text)
@@ -219,7 +238,7 @@ def test_on_etcd_keys_are_edited_and_the_rest_needs_kvorum(page, etcd):
 @pytest.mark.parametrize("source", ["present", "past", "etcd"])
 def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeypatch):
     monkeypatch.setattr(listing, "PAGE_NAMES", 3)
-    monkeypatch.setattr(listing, "WALK_SECONDS", 0 if source == "etcd" else 60)
+    monkeypatch.setattr(listing, "SKIPPED_KEYS_MAX", 1)
     monkeypatch.setattr(listing, "PREVIEWS_MAX", 4)
     rng, root = random.Random(0), f"model-{source}/".encode()
     keys = {root + bytes(rng.choices(b"ab//0\0\xff", k=rng.randrange(4))) for _ in range(100)}
@@ -237,6 +256,7 @@ def test_the_pages_of_a_level_are_those_of_a_model(client, etcd, source, monkeyp
             rows, first = [], b""
             while not rows or first:
                 page = lister.page(prefix, first, revision if source == "past" else 0)
+                assert len(page.rows) == 3 or not page.following
                 rows, first = rows + page.rows, page.following
             assert sorted(row.name for row in rows) == sorted(model)
             assert source == "past" or {row.name: getattr(row, "keys", 1) for row in rows} == model
