@@ -13,7 +13,7 @@ from kvorum._shared import durations
 from kvorum._shared.cli import times
 from kvorum._shared.printable import printable
 from kvorum._shared.values import view
-from kvorum.console import changes, cluster, context, history, keys, leases
+from kvorum.console import changes, cluster, context, history, keys, leases, search
 from kvorum.console.context import Console, NeedsKvorum
 from kvorum.console.guard import Guard
 from kvorum.keyfiles.editing import Changed
@@ -30,7 +30,7 @@ def create(console: Console, secret: str) -> Guard:
     app = Flask(__name__)
     app.extensions["console"] = console
     app.config.update(MAX_CONTENT_LENGTH=REQUEST_BYTES_MAX, MAX_FORM_MEMORY_SIZE=REQUEST_BYTES_MAX)
-    for module in keys, changes, history, cluster, leases:
+    for module in keys, search, changes, history, cluster, leases:
         app.register_blueprint(module.pages)
     app.add_url_rule("/look.css", "look", lambda: Response(look.STYLE, mimetype="text/css"))
     app.register_error_handler(errors.KvorumError, _cluster_error)
