@@ -16,7 +16,7 @@ root.
     nativeload   the load generator for the native protocol; `watchers` has its watchers
     programs     builds etcd/, the newest release, and etcdload/
     rounds       lets the systems take turns at a workload
-    delay/       simulates a slow disk or a distant member
+    delay/       simulates a slow disk or a distant member; `relays` puts it between members
     bursts       compares the put rates of two Python clients
 
 `scale` is part of the section `throughput`. `bindings`, with node/ and java/, is part of `clients`. `holdups`, `backup`

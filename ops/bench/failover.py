@@ -25,8 +25,9 @@ from kvorum import etcd_pb2 as pb
 from ops.bench import loads, noisy, section
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.programs import program
+from ops.bench.relays import relayed
 from ops.bench.rounds import NODES, QUOTA_GIB
-from ops.bench.systems import BOTH, Cluster, Member, created, kill, running, spawn, stop
+from ops.bench.systems import BOTH, Cluster, Member, created, kill, running, stop
 from ops.bench.workloads import Plan
 
 NAMES = ("kill", "kill-raft", "lease", "snapshot")
@@ -185,11 +186,13 @@ def _snapshot_rows(megabytes: int, under: Path) -> list[Row]:
         loads.fill(Plan(keys=megabytes * 10**6 // SNAPSHOT_VALUE_BYTES, value_bytes=SNAPSHOT_VALUE_BYTES), alone)
         source.restart()  # after a flush, the log no longer has the first entries
         alone.wait_quiet()
-        direct, relayed, distant = (_join(source, joiner, round_trip_ms) for round_trip_ms in (None, 0, ROUND_TRIP_MS))
+        direct, undelayed, distant = (
+            _join(source, joiner, round_trip_ms) for round_trip_ms in (None, 0, ROUND_TRIP_MS)
+        )
     title = "a snapshot for a new member"
     return [
         Row(title, "MB/s", kvorum=[direct], more_is_better=True),
-        Row(f"{title}, through the relay without a delay", "MB/s", kvorum=[relayed], more_is_better=True),
+        Row(f"{title}, through the relay without a delay", "MB/s", kvorum=[undelayed], more_is_better=True),
         Row(
             f"{title}, {ROUND_TRIP_MS} ms of round trip",
             "MB/s",
@@ -204,10 +207,7 @@ def _join(source: Member, joiner: Member, round_trip_ms: int | None) -> float:
     """Add a learner and remove it again. Returns the MB/s of its snapshot."""
     with ExitStack() as stack:
         if round_trip_ms is not None:
-            route = f"{source.address['relay']}={source.address['peer']}"
-            relay = spawn([str(program("delay")), "relay", f"{round_trip_ms / 2}ms", route], source.log)
-            stack.callback(stack.enter_context(relay).kill)
-            source.peer_url = f"http://{source.address['relay']}"
+            stack.enter_context(relayed([source], round_trip_ms / 2))
             update = pb.MemberUpdateRequest(ID=source.status().header.member_id, peerURLs=[source.peer_url])
             source.call("Cluster/MemberUpdate", update)
         request = pb.MemberAddRequest(peerURLs=[joiner.peer_url], isLearner=True)

@@ -90,6 +90,7 @@ def _run(plan: Plan, workload: Workload, cluster: Cluster, native: bool, mark: C
         "watchers": workload.watchers,
         "rate": workload.rate,
         "compaction_seconds": workload.compaction_seconds,
+        "pause_seconds": workload.pause_seconds,
         "shuffled": workload.shuffled,
         "revision": workload.revision,
     }

@@ -18,7 +18,8 @@ from kvorum import etcd_pb2 as pb
 from ops.bench import loads
 from ops.bench.figures import Goal, Options, Row, Table
 from ops.bench.programs import program
-from ops.bench.systems import BOTH, Cluster, created, machine_cpu_seconds, spawn
+from ops.bench.relays import relayed
+from ops.bench.systems import BOTH, Cluster, created, machine_cpu_seconds
 from ops.bench.workloads import Plan, Workload
 
 MEMBERS, KEYS, VALUE_BYTES = 3, 10_000, 256
@@ -72,11 +73,7 @@ def _start(stack: ExitStack, condition: Condition, system: str, under: Path) -> 
     after_members = stack.enter_context(ExitStack())
     cluster = stack.enter_context(created(system, MEMBERS, under))
     if condition.round_trip_ms:
-        for member in cluster.members:
-            member.peer_url = f"http://{member.address['relay']}"
-        routes = [f"{member.address['relay']}={member.address['peer']}" for member in cluster.members]
-        relay = spawn([delay, "relay", f"{condition.round_trip_ms / 2}ms", *routes], cluster.members[0].log)
-        after_members.callback(after_members.enter_context(relay).kill)
+        after_members.enter_context(relayed(cluster.members, condition.round_trip_ms / 2))
     cluster.start([delay, "syncs", f"{condition.sync_ms}ms"] if condition.sync_ms else [])
     _check_delay(condition, system, cluster)
     return cluster
@@ -108,16 +105,14 @@ def _term(cluster: Cluster) -> int:
 
 def _rows(condition: Condition, etcd: Found, kvorum: Found) -> list[Row]:
     title = condition.title
+    elections = Row(f"{title}: leader changes", "", [etcd.elections], [kvorum.elections], goal=Goal(0, absolute=True))
+    p99 = Row(f"{title}: p99", "ms", [etcd.p99_ms], [kvorum.p99_ms], goal=Goal(1))
+    if condition.round_trip_ms:  # the section `sites` has the medians, which also decide the rate
+        return [elections, p99]
+    rate = f"{title}: puts a second, {condition.in_flight} in flight"
     return [
-        Row(f"{title}: leader changes", "", [etcd.elections], [kvorum.elections], goal=Goal(0, absolute=True)),
-        Row(
-            f"{title}: puts a second, {condition.in_flight} in flight",
-            "/s",
-            [etcd.rate],
-            [kvorum.rate],
-            more_is_better=True,
-            goal=Goal(1),
-        ),
+        elections,
+        Row(rate, "/s", [etcd.rate], [kvorum.rate], more_is_better=True, goal=Goal(1)),
         Row(f"{title}: median latency", "ms", [etcd.p50_ms], [kvorum.p50_ms]),
-        Row(f"{title}: p99", "ms", [etcd.p99_ms], [kvorum.p99_ms], goal=Goal(1)),
+        p99,
     ]

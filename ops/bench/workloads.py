@@ -35,6 +35,8 @@ class Workload:
     """0: as loads.py decides."""
     broadcasts: bool = True
     """Whether native watchers accept broadcasts."""
+    pause_seconds: float = 0.0
+    """The mean of a random pause before each call. Only in etcdload."""
 
 
 IN_FLIGHT = 256

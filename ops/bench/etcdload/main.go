@@ -16,6 +16,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	cryptorand "crypto/rand"
 	"encoding/json"
@@ -52,6 +53,7 @@ type specification struct {
 	Rate        float64  `json:"rate"`     // calls a second; 0: as many as possible
 
 	Compaction float64 `json:"compaction_seconds"` // time between two compactions of all history; 0: none
+	Pause      float64 `json:"pause_seconds"`      // mean of the random pause before each call
 	Shuffled   bool    `json:"shuffled"`           // "fill" writes the keys in random order
 
 	Noisy    bool   `json:"noisy"`    // the workload is one of noise.go
@@ -117,6 +119,8 @@ type worker struct {
 	session   *concurrency.Session
 	owned     owned
 	body      bytes.Buffer // of its last JSON response
+	changes   clientv3.WatchChan
+	timed     time.Duration // if not 0, the part of its last call that counts as the latency
 }
 
 // untimed is the context of a call outside the measured loop. Without a deadline, it would wait forever for a dead cluster.
@@ -231,7 +235,7 @@ func (l *load) run() {
 	workers := make([]*worker, l.spec.Clients)
 	for n := range workers {
 		workers[n] = l.worker(n)
-		if l.spec.Workload == "mutex" || l.spec.Workload == "patroni" {
+		if l.spec.Workload == "mutex" || l.spec.Workload == "handover" || l.spec.Workload == "patroni" {
 			defer workers[n].openSession().Close()
 		}
 	}
@@ -324,6 +328,7 @@ func (w *worker) loop() {
 			due := float64(w.number+w.calls*w.spec.Clients) / w.spec.Rate
 			time.Sleep(time.Until(w.begin.Add(seconds(due - w.spec.Warmup))))
 		}
+		w.pause()
 		started := time.Now()
 		if !started.Before(w.end) {
 			return
@@ -344,7 +349,7 @@ func (w *worker) loop() {
 		}
 		w.answered++
 		if !now.Before(w.begin) && now.Before(w.end) {
-			w.latencies = append(w.latencies, now.Sub(started))
+			w.latencies = append(w.latencies, cmp.Or(w.timed, now.Sub(started)))
 			if w.spec.Rate > 0 {
 				w.replies = append(w.replies, moment{w.last, now})
 			}
@@ -370,6 +375,10 @@ func (w *worker) call(c *clientv3.Client) error {
 		return w.page(ctx, c, i)
 	case "mutex":
 		return w.mutex(ctx, k)
+	case "handover":
+		return w.handOver(ctx)
+	case "event":
+		return w.putUntilEvent(ctx)
 	case "stm":
 		return w.transfer(ctx, c, i)
 	case "kubernetes":
