@@ -73,6 +73,7 @@ def test_output_that_cannot_be_written(endpoint, client):
         assert (done.returncode, done.stderr) == expected
 
 
+@pytest.mark.soak
 def test_a_search_keeps_its_revision_until_that_is_compacted(endpoint, client, monkeypatch):
     for number in range(160):
         client.transaction([], [txn.put(f"big/{number:03}/{index:02}", "x" * 1000) for index in range(100)])
