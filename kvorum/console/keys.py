@@ -34,12 +34,17 @@ def _lister(client: Client, is_etcd: bool, epoch: Hashable) -> Lister:
     return Lister(client, is_etcd)
 
 
-@pages.before_request
-def _forget_values() -> None:
-    """The caches serve only the refreshes of an open page. Loading a page reads its values again."""
-    if request.headers.get("Sec-Fetch-Mode") == "navigate":
+@pages.before_app_request
+def _read_again() -> None:
+    """Caches and pauses serve the refreshes of an open page. A page that the user loads is read again, except for the
+    sizes of folders, because browsing would then keep the cluster busy."""
+    if request.headers.get("Sec-Fetch-Mode") != "navigate":
+        return
+    if request.blueprint == pages.name:
         _lister.cache_clear()
         _with_value.cache_clear()
+    else:
+        console().throttle.hurry()
 
 
 @pages.get("/")

@@ -68,6 +68,12 @@ class Throttle:
         entry = self._reads.get(name)
         return monotonic() - entry.read_at if entry is not None and entry.read_at else 0
 
+    def hurry(self) -> None:
+        """Ends the pauses. The results stay until there are new ones."""
+        with self._lock:
+            for entry in self._reads.values():
+                entry.due_at = 0
+
     def clear(self) -> None:
         """After the user's own write, which every page must show."""
         with self._lock:

@@ -4,10 +4,13 @@ import os
 import shutil
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 import kvorum
+from kvorum import txn
+from kvorum.console import listing
 from kvorum.core import api
 from ops import browser
 from tests.system.console.pages import click, shows
@@ -100,3 +103,17 @@ def test_the_browser_gets_neither_a_file_nor_the_secret(page, endpoints):
             assert page.goto(argument).status == 403
         finally:
             process.terminate()
+
+
+def test_a_level_of_etcd_needs_a_round_trip_only_for_each_large_folder(etcd, monkeypatch):
+    streams = Mock(wraps=listing.Stream)
+    monkeypatch.setattr(listing, "Stream", streams)
+    with kvorum.client(etcd, timeout=60) as client:
+        for folder, count in ("a", 3000), *((f"b{number:03}", 10) for number in range(110)):
+            puts = [txn.put(f"trips/{folder}/{number}", "") for number in range(count)]
+            for start in range(0, count, 100):
+                client.transaction(success=puts[start : start + 100])
+        page = listing.Lister(client, True).page(b"trips/", b"", 0)
+    assert [row.keys for row in page.rows] == [3000] + [10] * 99
+    assert page.following == b"trips/b099/"
+    assert streams.call_count <= 2
