@@ -227,12 +227,13 @@ def _responses(addresses: Sequence[str], config: NodeConfig) -> Iterator[JoinRes
     every = sum(1 << socket for socket in open)
     while True:
         for socket, address in open.items():
-            poller.send(socket, JOIN_REQUEST)  # fails while it is not connected
             if reason := poller.refusal(socket):
                 refusals.log_reason(f"no connection to the member at {address}: {reason}")
         next_round = time.monotonic() + RETRY_SECONDS
+        unasked = list(open)
         while (left := next_round - time.monotonic()) > 0:
-            ready = poller.wait(every, int(left * 1000) + 1)
+            unasked = [socket for socket in unasked if poller.send(socket, JOIN_REQUEST)]  # it is not connected yet
+            ready = poller.wait(every, POLL_MS if unasked else int(left * 1000) + 1)
             for socket in open:
                 more = bool(ready >> socket & 1)
                 while more:

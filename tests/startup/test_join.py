@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import zmq
@@ -13,7 +14,7 @@ from cluster.config.node import NodeConfig, resolve
 from cluster.ipc import sockets
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.startup import join as joining
-from cluster.startup.join import CannotJoin, NoResponse, join
+from cluster.startup.join import POLL_MS, CannotJoin, NoResponse, _responses, join
 from kvorum import etcd_pb2 as pb
 from native.poller import Poller
 from tests.conftest import PortBlock
@@ -126,3 +127,19 @@ def test_a_member_of_an_encrypted_cluster_is_asked_by_tls(tmp_path: Path, ports:
     finally:
         over.set()
         thread.join()
+
+
+def test_a_member_is_asked_as_soon_as_it_is_connected(monkeypatch: pytest.MonkeyPatch) -> None:
+    waits_ms = []
+
+    def wait(sockets: int, ms: int) -> int:
+        waits_ms.append(ms)
+        return int(len(waits_ms) == 3)
+
+    poller = Mock(add=lambda dealer: 0, refusal=lambda socket: "", wait=wait, take=lambda socket: ([b"reply"], False))
+    poller.send.side_effect = [True, False]  # the first attempt fails
+    fakes = {"Poller": lambda: poller, "_dealer": Mock(), "parse_response": bytes, "RETRY_SECONDS": 600}
+    for name, fake in fakes.items():
+        monkeypatch.setattr(f"cluster.startup.join.{name}", fake)
+    assert next(_responses(["address"], Mock())) == b"reply"
+    assert (poller.send.call_count, waits_ms[0]) == (2, POLL_MS)
