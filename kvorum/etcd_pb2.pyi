@@ -728,18 +728,20 @@ class SnapshotRequest(_message.Message):
     def __init__(self, snapshot: _Optional[int] = ..., hold: bool = ..., cancel: bool = ..., member: _Optional[int] = ..., applied: _Optional[int] = ..., have: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class SnapshotResponse(_message.Message):
-    __slots__ = ("header", "remaining_bytes", "blob", "version", "snapshot")
+    __slots__ = ("header", "remaining_bytes", "blob", "version", "snapshot", "window")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     REMAINING_BYTES_FIELD_NUMBER: _ClassVar[int]
     BLOB_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    WINDOW_FIELD_NUMBER: _ClassVar[int]
     header: ResponseHeader
     remaining_bytes: int
     blob: bytes
     version: str
     snapshot: int
-    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., remaining_bytes: _Optional[int] = ..., blob: _Optional[bytes] = ..., version: _Optional[str] = ..., snapshot: _Optional[int] = ...) -> None: ...
+    window: int
+    def __init__(self, header: _Optional[_Union[ResponseHeader, _Mapping]] = ..., remaining_bytes: _Optional[int] = ..., blob: _Optional[bytes] = ..., version: _Optional[str] = ..., snapshot: _Optional[int] = ..., window: _Optional[int] = ...) -> None: ...
 
 class MoveLeaderRequest(_message.Message):
     __slots__ = ("targetID",)

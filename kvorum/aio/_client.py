@@ -11,10 +11,10 @@ import asyncio
 import functools
 import io
 import os
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
 from contextlib import aclosing
 from random import Random
-from time import monotonic
 from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, results
@@ -35,10 +35,11 @@ from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
 from kvorum.core.connection import Connection
 from kvorum.core.ending import ClientClosed
-from kvorum.core.login import Login
+from kvorum.core.login import NEVER, Login
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
+from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
 from kvorum.keys import Keyring
@@ -355,12 +356,11 @@ class Client(BrowseMethods):
         """
         reader = SnapshotReader(self.timeout, positive(prepare_timeout))
         try:
-            while not reader.done:
-                sent_at = monotonic()
-                response = await self.call(reader.next_request())
-                file.write(reader.read(response, monotonic() - sent_at))
-                if progress is not None:
-                    progress(reader.bytes, reader.total_bytes)
+            async with aclosing(self._download(reader)) as chunks:
+                async for chunk in chunks:
+                    file.write(chunk)
+                    if progress is not None:
+                        progress(reader.bytes, reader.total_bytes)
         except BaseException:
             cancel = reader.cancel_request()
             if cancel is not None and not self._closed:
@@ -369,6 +369,47 @@ class Client(BrowseMethods):
                 self._driver.schedule()
             raise
         return reader.bytes
+
+    async def _download(self, reader: SnapshotReader) -> AsyncGenerator[bytes, None]:
+        """Yield the chunks of a snapshot, which can be empty (kvorum.core.read_ahead)."""
+        ahead = ReadAhead(reader)
+        calls: deque[tuple[Call, asyncio.Future[None]]] = deque()
+        loop = asyncio.get_running_loop()
+        try:
+            while not reader.done:
+                if self._closed:
+                    raise ClientClosed()
+                since = loop.time()
+                for request in ahead.requests(since):
+                    finished = loop.create_future()
+                    call = Call(request.method, request.payload, NEVER, functools.partial(_wake, finished))
+                    calls.append((call, finished))
+                    self._calls[call] = None
+                    self._channel.submit(call, since)
+                if calls:
+                    response = api.read(reader.next_request(), await self._await_reply(*calls.popleft()))
+                else:
+                    response = await self.call(reader.next_request())
+                for chunk in ahead.received(response, since, loop.time()):
+                    yield chunk
+        finally:
+            for call, _ in calls:
+                call.deadline = loop.time() + self.timeout
+                self._calls.pop(call, None)
+
+    async def _await_reply(self, call: Call, finished: asyncio.Future[None]) -> bytes:
+        """Wait for a submitted call, whose timeout begins now."""
+        try:
+            call.deadline = self._driver.loop().time() + self.timeout
+            self._channel.note_deadline(call)
+            self._driver.schedule()
+            await asyncio.sleep(0)  # requests leave and other tasks run, also if the reply is here already
+            await finished
+        finally:
+            self._calls.pop(call, None)
+        if call.error is not None:
+            raise call.error
+        return call.reply
 
     # ---- watches
 

@@ -16,6 +16,7 @@ from kvorum.core.client_urls import TLS_SCHEMES
 from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.overview.addresses import PIN, addresses
 from kvorum.sync.client import Client
+from kvorum.sync.snapshot import download
 
 POLL_TIMEOUT = 1.5
 """After this time without a response, another member is tried. It doubles with each failure, for slow links."""
@@ -90,6 +91,7 @@ class ClusterMember:
     def __init__(self, client: Client, stopping: threading.Event) -> None:
         self._client, self._stopping = client, stopping
         self._scan, self._reader = SnapshotScan(), SnapshotReader(TIMEOUT)
+        self._read_at = 0.0
         self._calling = threading.Lock()
         self._closed = threading.Event()
 
@@ -99,15 +101,14 @@ class ClusterMember:
 
     def snapshot(self) -> Iterator[bytes]:
         """The caller may take any time for a chunk. The member abandons the snapshot when the connection is closed."""
-        reader = self._reader
+        chunks = download(self._reader, self._client.call, self._client._engine, TIMEOUT)
         threading.Thread(target=self._hold, name="kvorum-hold", daemon=True).start()
-        while not reader.done:
+        while not self._reader.done:
             if self._stopping.is_set():
                 raise errors.Unavailable("kvorum: the backup is stopping")
             with self._calling:
-                sent_at = monotonic()
-                response = self._client.call(reader.next_request()._replace(timeout=TIMEOUT))
-                chunk = reader.read(response, monotonic() - sent_at)
+                chunk = next(chunks)
+                self._read_at = monotonic()
             if chunk:
                 self._scan.feed(chunk)
                 yield chunk
@@ -115,7 +116,8 @@ class ClusterMember:
     def _hold(self) -> None:
         while not self._closed.wait(HOLD_SECONDS):
             with self._calling, suppress(errors.KvorumError):  # the next read reports a snapshot that is lost
-                if not self._closed.is_set() and (request := self._reader.hold_request()):
+                is_paused = monotonic() - self._read_at >= HOLD_SECONDS
+                if is_paused and not self._closed.is_set() and (request := self._reader.hold_request()):
                     self._client.call(request._replace(timeout=TIMEOUT))
 
     def close(self) -> None:

@@ -208,6 +208,11 @@ class Channel:
         elif self.login is not None:
             self.wake_at = min(self.wake_at, max(now, self.login.due_at))
 
+    def note_deadline(self, call: Call) -> None:
+        """The deadline of a submitted call may have become earlier."""
+        self._sweep_at = min(self._sweep_at, call.deadline)
+        self.wake_at = min(self.wake_at, call.deadline)
+
     def _continues_snapshot(self, call: Call) -> bool:
         """If so, the call has gone to the snapshot's connection."""
         remainders = self._remainders.values()

@@ -7,6 +7,7 @@ import itertools
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import closing
 from random import Random
 from time import monotonic
 from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
@@ -35,6 +36,7 @@ from kvorum.sync.lease import Lease, LeaseKeeper
 from kvorum.sync.namespace import View
 from kvorum.sync.pipeline import Pipeline
 from kvorum.sync.renewer import CALL_SECONDS
+from kvorum.sync.snapshot import download
 from kvorum.sync.watch import WatchMethods
 from kvorum.sync.watch_thread import WatchThread
 from kvorum.txn import Key, Transactions, Txn
@@ -377,12 +379,11 @@ class Client(WatchMethods, BrowseMethods):
         """
         reader = SnapshotReader(self.timeout, positive(prepare_timeout))
         try:
-            while not reader.done:
-                sent_at = monotonic()
-                response = self.call(reader.next_request())
-                file.write(reader.read(response, monotonic() - sent_at))
-                if progress is not None:
-                    progress(reader.bytes, reader.total_bytes)
+            with closing(download(reader, self.call, self._engine, self.timeout)) as chunks:
+                for chunk in chunks:
+                    file.write(chunk)
+                    if progress is not None:
+                        progress(reader.bytes, reader.total_bytes)
         except BaseException:
             cancel = reader.cancel_request()
             if cancel is not None and not self._closed:

@@ -124,7 +124,7 @@ class Engine:
             self._wake()
 
     def wait(self, call: Call) -> None:
-        """Wait until a call of submit() is finished."""
+        """Wait until a call of submit() is finished. The caller may have shortened its deadline."""
         if self.available() is not self:
             raise RuntimeError("a signal handler must not wait for a submitted call: it would wait forever")
         self._wait(call, None)
@@ -178,6 +178,8 @@ class Engine:
             overdue = call.deadline + OVERDUE_SECONDS
             if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, overdue):
                 self._turn()
+                if inbox is None and not call.finished:
+                    self.channel.note_deadline(call)
                 while not call.finished:
                     self._turn(self._sleep(float("inf")))
             elif not call.finished:

@@ -1,9 +1,5 @@
-"""Requests the pieces of a snapshot, with as many requests in flight as the link needs to stay busy.
-
-The window is what the transfer moves in one round trip of the idle link plus a short time in queues. While nothing
-queues, it grows with each round trip. When the link, the source or this member's disk is the limit, responses take
-longer, and it stops growing or shrinks. So Raft's messages on the same link wait only briefly, and on a slow link there
-is one request at a time.
+"""Requests the pieces of a snapshot, with as many requests in flight as the link needs to stay busy
+(kvorum/_shared/window.py).
 
 The source assigns pieces to requests in the order of their arrival, which a connection preserves. Nothing is resent: a
 lost message ends the transfer, and the next one keeps the complete files. Pure.
@@ -19,10 +15,9 @@ from typing import NamedTuple, Protocol
 from cluster.apply.snapshots.sender import BUSY, PIECE_BYTES, WINDOW_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
+from kvorum._shared.window import Window
 from storage.sizes.memory import SIZES
 
-QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
-"""Pieces may wait in queues for one more round trip, within these limits."""
 FIRST_CALL_BYTES_MAX = 4096
 """A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
 _NO_SNAPSHOT = (1 << 64) - 1
@@ -53,7 +48,7 @@ class Pieces:
         self, link: Link, clock: Callable[[], float], silence_seconds: float, request: pb.SnapshotRequest
     ) -> None:
         self._link, self._clock, self._silence_seconds = link, clock, silence_seconds
-        self._call, self._window = 0, 1
+        self._call = 0
         self._left = 1  # pieces that are known to follow
         self._in_flight: deque[_Request] = deque()
         self._responses: dict[int, wire.Record] = {}  # to the requests in flight
@@ -62,36 +57,29 @@ class Pieces:
         self._id = _parsed(self._exchange(request)).snapshot
         began = clock()
         _parsed(self._exchange(pb.SnapshotRequest(snapshot=self._id, hold=True)))
-        self._round_trip = clock() - began
+        self._window = Window(min(WINDOW_MAX, SIZES.transfer_window // PIECE_BYTES), clock() - began)
 
     def next(self) -> bytes:
         """The next piece, or b"" if the source has none yet. Raises SourceFailed."""
-        while len(self._in_flight) < min(self._window, self._left):
-            self._send(pb.SnapshotRequest(snapshot=self._id))
+        while len(self._in_flight) < min(self._window.size, self._left):
+            self._send(pb.SnapshotRequest(snapshot=self._id), self._window.size)
         request, record = self._receive()
         if record.status == BUSY.code:  # a source of an earlier release lets only one request wait for its piece
             return b""
         response = _parsed(record)
         if blob := response.blob:
             self._left = math.ceil(response.remaining_bytes / len(blob)) + 1  # the checksum is a piece of its own
-            self._adapt(request.window, self._clock() - request.sent_at)
+            self._window.adapt(request.window, self._clock() - request.sent_at)
         return blob
 
-    def _adapt(self, window: int, seconds: float) -> None:
-        """A piece has taken `seconds` with this `window`. The window grows by at most one, to avoid bursts."""
-        self._round_trip = min(self._round_trip, seconds)
-        allowed = self._round_trip + min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
-        fitting = math.ceil(window * allowed / seconds) if seconds else WINDOW_MAX
-        self._window = min(fitting, self._window + 1, WINDOW_MAX, SIZES.transfer_window // PIECE_BYTES)
-
     def _exchange(self, request: pb.SnapshotRequest) -> wire.Record:
-        self._send(request)
+        self._send(request, 1)
         return self._receive()[1]
 
-    def _send(self, request: pb.SnapshotRequest) -> None:
+    def _send(self, request: pb.SnapshotRequest, window: int) -> None:
         self._call += 1
         self._link.send(self._call, request, self._clock() + self._silence_seconds)
-        self._in_flight.append(_Request(self._call, self._clock(), self._window))
+        self._in_flight.append(_Request(self._call, self._clock(), window))
 
     def _receive(self) -> tuple[_Request, wire.Record]:
         """The oldest request and its response. Responses can overtake each other, as BUSY does."""

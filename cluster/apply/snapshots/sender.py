@@ -42,8 +42,8 @@ PIECE_BYTES = 256 << 10
 MEMBER_SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
 WINDOW_MAX = 128
-"""The requests for pieces that a member may have in flight; a client has one. Their 32 MiB can wait in this node's
-memory, and allow 670 MB/s at a round trip of 50 ms."""
+"""The requests for pieces that a member may have in flight. Their 32 MiB can wait in this node's memory, and allow
+670 MB/s at a round trip of 50 ms."""
 HAVE_MAX = 20_000
 """The number of files that a member can list as already present: 1 TB of tables, or 300 GB of blob files. Further ones
 are sent although the member has them."""
@@ -62,7 +62,7 @@ NO_SPACE = errors.Unavailable("kvorum: no space left on the disk to take a snaps
 BEHIND = errors.Unavailable("kvorum: this member has not applied that entry yet", Code.UNAVAILABLE)
 EMPTY = errors.Unavailable("kvorum: this member has no data yet: it has never reached a quorum", Code.UNAVAILABLE)
 UNKNOWN = errors.Unavailable("kvorum: unknown snapshot on this member, begin a new one", Code.ABORTED)
-BUSY = errors.Refused("kvorum: one piece of a snapshot at a time", Code.FAILED_PRECONDITION)
+BUSY = errors.Refused("kvorum: too many requests for pieces of a snapshot at a time", Code.FAILED_PRECONDITION)
 
 
 class Export(Protocol):
@@ -92,6 +92,17 @@ class Transfers(Protocol):
 
     def sending(self, member: int) -> None: ...
     def sent(self, member: int, *, complete: bool) -> None: ...
+
+
+def window_for(member: int) -> int:
+    """The requests for pieces that this member, or a client (0), may have in flight.
+
+    The pieces of all clients take at most half of the room for unread responses, and those of one stay within the share
+    of a connection (cluster/serving/budget.py).
+    """
+    if member:
+        return WINDOW_MAX
+    return min(WINDOW_MAX, SIZES.unread // max(2 * SIZES.exports, 8) // PIECE_BYTES)
 
 
 class _Snapshot:
@@ -185,7 +196,8 @@ class Snapshots:
         self._snapshots[self._last_id] = _Snapshot(caller, order, self._tick)
         if order.member:
             self._transfers.sending(order.member)
-        self._reply(caller, pb.SnapshotResponse(snapshot=self._last_id, version=version.ETCD))
+        window = window_for(order.member)
+        self._reply(caller, pb.SnapshotResponse(snapshot=self._last_id, window=window, version=version.ETCD))
 
     def request(self, caller: Caller, request: pb.SnapshotRequest) -> None:
         """Get the next piece of a snapshot, or keep it alive, or cancel it."""
@@ -198,7 +210,7 @@ class Snapshots:
             self._reply(caller, pb.SnapshotResponse())
         elif request.hold:
             self._reply(caller, pb.SnapshotResponse())
-        elif len(snapshot.callers) >= (WINDOW_MAX if snapshot.order.member else 1):
+        elif len(snapshot.callers) >= window_for(snapshot.order.member):
             raise BUSY
         else:
             snapshot.callers.append(caller)

@@ -9,6 +9,7 @@ from cluster.apply.proposer.callers import Caller
 from cluster.apply.snapshots.sender import (
     ExportOptions,
     Snapshots,
+    window_for,
 )
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
@@ -64,7 +65,8 @@ class SenderHarness:
     def begin(self, identity: bytes = b"c", **request: Any) -> int:
         self.snapshots.begin(self.caller(-1, identity), pb.SnapshotRequest(**request))
         begun = self.told(-1)
-        assert begun == pb.SnapshotResponse(snapshot=begun.snapshot, version=version.ETCD)
+        window = window_for(request.get("member", 0))
+        assert begun == pb.SnapshotResponse(snapshot=begun.snapshot, window=window, version=version.ETCD)
         self.snapshots.turn()
         return begun.snapshot
 

@@ -10,11 +10,13 @@ import pytest
 
 from cluster.apply.proposer.callers import Caller
 from cluster.apply.snapshots import sender
-from cluster.apply.snapshots.pieces import QUEUE_SECONDS_MAX, Pieces, SourceFailed
+from cluster.apply.snapshots.pieces import Pieces, SourceFailed
 from cluster.apply.snapshots.sender import BUSY, NO_SPACE, PIECE_BYTES, WAIT_ELECTIONS, WINDOW_MAX
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
+from kvorum._shared.window import QUEUE_SECONDS_MAX
 from kvorum.wire import Kind, Method
+from storage.sizes.memory import derive
 from tests.apply.snapshots.sender_harness import ELECTION, SenderHarness
 
 SMALL_PIECE_BYTES, SILENCE_SECONDS = 64, 11.0
@@ -100,8 +102,9 @@ def test_a_transfer_fills_the_link_and_keeps_its_queue_short(round_trip: float, 
     assert (network.in_flight, network.refusals) == (0, 0), "nothing is requested beyond the end"
 
 
-def test_a_fast_link_needs_few_round_trips_and_bounded_memory() -> None:
-    network = Network(10 * WINDOW_MAX, 0.05, 10_000)
+@pytest.mark.parametrize("round_trip", [0.05, 0.4])
+def test_a_fast_link_needs_few_round_trips_and_bounded_memory(round_trip: float) -> None:
+    network = Network(10 * WINDOW_MAX, round_trip, 10_000)
     network.transfer()
     assert network.now / network.round_trip < 22
     assert (network.most_in_flight, network.refusals) == (WINDOW_MAX, 0)
@@ -163,3 +166,12 @@ def test_all_waiting_requests_of_a_member_are_answered() -> None:
     harness.snapshots.abort_all(NO_SPACE)
     assert {harness.refused(call) for call in calls} == {NO_SPACE.text}
     assert harness.transfers == [2, (2, False)]
+
+
+@pytest.mark.parametrize("mib", [256, 512, 1024, 4096, 65536])
+def test_the_windows_of_all_clients_fit_into_the_memory(mib: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    sizes = derive(mib << 20)
+    monkeypatch.setattr(sender, "SIZES", sizes)
+    monkeypatch.setattr(sender, "PIECE_BYTES", PIECE_BYTES)
+    assert sender.window_for(0) >= 4
+    assert sender.window_for(0) * PIECE_BYTES <= min(sizes.unread / 2 / sizes.exports, sizes.unread / 6)

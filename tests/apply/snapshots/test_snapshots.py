@@ -23,6 +23,7 @@ from cluster.apply.snapshots.sender import (
     UNKNOWN,
     WAIT_ELECTIONS,
     ExportOptions,
+    window_for,
 )
 from cluster.gateway.snapshot_streams import BLOB_BYTES, HOLD_TICKS, SnapshotStreams
 from kvorum import errors
@@ -78,9 +79,10 @@ def test_whoever_waits_is_answered_when_there_is_something_or_after_a_while() ->
     assert harness.told(1) == pb.SnapshotResponse(version=version.ETCD)  # nothing yet
     harness.durable = 1
     harness.snapshots.turn()
-    harness.ask(2, id)
+    for call in range(window_for(0)):
+        harness.ask(2 + call, id)
     with pytest.raises(errors.Refused, match=BUSY.text):
-        harness.ask(3, id)
+        harness.ask(2 + window_for(0), id)
     (export,) = harness.exports
     export.give(WHOLE[:-1])
     harness.snapshots.turn()

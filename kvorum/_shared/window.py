@@ -1,0 +1,31 @@
+"""Decides how many pieces of a transfer are in flight, so that the link stays busy and its queue stays short.
+
+The window is what the transfer moves in one round trip of the idle link plus a short time in queues. While little
+queues, it doubles with each round trip, like TCP's. When the link, the source or the receiver's disk is the limit,
+responses take longer, and it stops growing or shrinks. So other messages on the same link wait only briefly, and on a
+slow link there is one request at a time. Pure.
+"""
+
+from __future__ import annotations
+
+import math
+
+QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
+"""Pieces may wait in queues for one more round trip, within these limits."""
+
+
+class Window:
+    """`round_trip` is the seconds that a request without data has taken."""
+
+    def __init__(self, size_max: int, round_trip: float) -> None:
+        self.size = 1
+        self._size_max = size_max
+        self._round_trip = round_trip
+
+    def adapt(self, size: int, seconds: float) -> None:
+        """A piece that was requested at this `size` has taken `seconds`. Grow by at most one, to avoid bursts."""
+        self._round_trip = min(self._round_trip, seconds)
+        queue_seconds = min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
+        self.size = min(self.size + 1, self._size_max)
+        if seconds > self._round_trip + queue_seconds / 2:  # a doubled window would queue for too long
+            self.size = min(self.size, math.ceil(size * (self._round_trip + queue_seconds) / seconds))

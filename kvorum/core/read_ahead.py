@@ -1,0 +1,87 @@
+"""Requests the chunks of a snapshot before they are needed, so that a round trip moves more than one.
+
+    requests() ──▶ in flight, oldest first ──▶ received() ──▶ sorted by position ──▶ kvorum.core.snapshot
+
+A node announces how many requests it accepts at a time. If it does not, as over gRPC, nothing is requested ahead.
+
+The node assigns chunks to requests as they arrive, and a request whose token has expired is sent again after later
+ones. So `remaining_bytes` gives a chunk its position. The checksum has none, and is not requested ahead.
+
+The timeout of a request begins when the client waits for it. Until then it is behind other chunks, on a link or at a
+file that may be slow. Pure.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from kvorum import etcd_pb2 as pb
+from kvorum._shared.window import Window
+from kvorum.core.api import Request
+from kvorum.core.snapshot import SnapshotReader
+from kvorum.errors import Code, Unavailable
+
+WINDOW_MAX = 128
+"""Limits the client's memory to 32 MiB, whatever the node announces."""
+HOLD_SECONDS = 1.0
+"""After this time without a request, the node is told that the client still reads the chunks that it has sent."""
+
+
+class _Sent(NamedTuple):
+    at: float
+    window: int
+    """0 for a request that only holds the snapshot."""
+
+
+class ReadAhead:
+    """Feeds `reader`. While no request is in flight, the client calls `reader.next_request()` instead."""
+
+    def __init__(self, reader: SnapshotReader) -> None:
+        self._reader = reader
+        self._window: Window | None = None
+        self._in_flight: deque[_Sent] = deque()
+        self._early: dict[int, pb.SnapshotResponse] = {}  # by the bytes that remain before them
+        self._chunk_bytes = 0
+        self._requested_at = 0.0
+
+    @property
+    def _left(self) -> int:
+        return self._reader.total_bytes - self._reader.bytes
+
+    def requests(self, now: float) -> Iterator[Request[pb.SnapshotResponse]]:
+        """The requests to send now."""
+        if self._window is None or not self._chunk_bytes:
+            return
+        missing = math.ceil(self._left / self._chunk_bytes) - len(self._early)
+        requested = sum(1 for sent in self._in_flight if sent.window)
+        for _ in range(min(self._window.size, missing) - requested):
+            self._record(now, self._window.size)
+            yield self._reader.next_request()
+        if requested and now - self._requested_at >= HOLD_SECONDS and (hold := self._reader.hold_request()):
+            self._record(now, 0)
+            yield hold
+
+    def _record(self, now: float, window: int) -> None:
+        self._in_flight.append(_Sent(now, window))
+        self._requested_at = now
+
+    def received(self, response: pb.SnapshotResponse, since: float, now: float) -> Iterator[bytes]:
+        """Process the response to the oldest request, for which the client has waited `since` then. Yields the next
+        chunks, which can be empty. Raises what SnapshotReader.read() raises."""
+        sent = self._in_flight.popleft() if self._in_flight else None
+        if self._window is None and response.window > 1:
+            self._window = Window(min(response.window, WINDOW_MAX), now - since)
+        self._chunk_bytes = self._chunk_bytes or len(response.blob)
+        if sent is None or self._window is None or not response.blob:
+            yield self._reader.read(response, now - since)
+            return
+        self._window.adapt(sent.window, now - sent.at)
+        position = response.remaining_bytes + len(response.blob)
+        if position > self._left or position in self._early or len(self._early) >= WINDOW_MAX:
+            raise Unavailable("kvorum: the snapshot arrived damaged: its pieces do not fit together", Code.DATA_LOSS)
+        self._early[position] = response
+        while self._left in self._early:
+            yield self._reader.read(self._early.pop(self._left))

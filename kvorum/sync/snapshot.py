@@ -1,0 +1,51 @@
+"""Downloads a snapshot with the synchronous client (kvorum.core.read_ahead).
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Generator
+from time import monotonic
+
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.core.call import Call
+from kvorum.core.login import NEVER
+from kvorum.core.read_ahead import ReadAhead
+from kvorum.core.snapshot import SnapshotReader
+from kvorum.sync.engine import Engine
+
+__all__: list[str] = []
+
+
+def download(
+    reader: SnapshotReader,
+    exchange: Callable[[api.Request[pb.SnapshotResponse]], pb.SnapshotResponse],
+    engine: Engine,
+    timeout: float,
+) -> Generator[bytes, None, None]:
+    """Yield the chunks, which can be empty. `exchange` is the call() of the client that has `engine`."""
+    engine = engine.available()
+    ahead = ReadAhead(reader)
+    calls: deque[Call] = deque()
+    try:
+        while not reader.done:
+            since = monotonic()
+            for request in ahead.requests(since):
+                calls.append(Call(request.method, request.payload, NEVER))
+                engine.submit(calls[-1])
+            if calls:
+                call = calls.popleft()
+                call.deadline = since + timeout
+                engine.wait(call)
+                if call.error is not None:
+                    raise call.error
+                response = api.read(reader.next_request(), call.reply)
+            else:
+                response = exchange(reader.next_request()._replace(timeout=timeout))
+            yield from ahead.received(response, since, monotonic())
+    finally:
+        for call in calls:
+            call.deadline = monotonic() + timeout
