@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from typing import NoReturn
+
 from kvorum._shared.values.view import as_text
 
 FORMS = ("text", "crlf", "hex")
@@ -15,7 +18,35 @@ def editable(value: bytes) -> tuple[str, str]:
         return text, "text"
     if text is not None and text.count("\r") == text.count("\n") == text.count("\r\n"):
         return text, "crlf"
-    return "\n".join(value[offset : offset + 32].hex(" ", -2) for offset in range(0, len(value), 32)), "hex"
+    return _hexadecimal(value), "hex"
+
+
+def _hexadecimal(value: bytes) -> str:
+    return "\n".join(value[offset : offset + 32].hex(" ", -2) for offset in range(0, len(value), 32))
+
+
+def converted(text: str, form: str, wanted: str) -> tuple[str, str]:
+    """The text in the wanted form, or else in the one that keeps its bytes. Only a change between the two forms of
+    text changes the value. Raises ValueError."""
+    if wanted == "hex":
+        return _hexadecimal(edited(text, form)), wanted
+    return editable(edited(text, form)) if form == "hex" else (text, wanted)
+
+
+def broken_json(old: bytes, new: bytes) -> str:
+    """Why `new` is not JSON, if `old` is a JSON object or array. Otherwise empty."""
+    return _json_error(new) if old.lstrip().startswith((b"{", b"[")) and not _json_error(old) else ""
+
+
+def _json_error(value: bytes) -> str:
+    def refuse(word: str) -> NoReturn:
+        raise ValueError(f"JSON has no {word}")
+
+    try:
+        json.loads(value.decode(), parse_int=str, parse_constant=refuse)
+    except (ValueError, RecursionError) as error:
+        return str(error)
+    return ""
 
 
 def edited(text: str, form: str) -> bytes:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import secrets
 import time
 from collections.abc import Callable
 from functools import partial
@@ -13,14 +12,13 @@ from typing import NamedTuple
 from flask import Blueprint, abort, redirect, render_template
 from flask.typing import ResponseReturnValue
 
-from kvorum import errors
 from kvorum._shared.cli import times
 from kvorum._shared.values.difference import Row, difference
+from kvorum.console import review
 from kvorum.console.context import (
     console,
     link,
     number,
-    parameters_of,
     raw,
     require_kvorum,
     required_key,
@@ -30,8 +28,8 @@ from kvorum.console.context import (
 from kvorum.core.browse import Version
 from kvorum.recipes.steps import run
 from kvorum.sync.client import Client
-from kvorum.undo import Plan, moments
-from kvorum.undo.plan_file import WRITES
+from kvorum.undo import moments
+from kvorum.undo.revisions import Revisions
 from kvorum.undo.timeline import Revision, Timeline
 
 pages = Blueprint("history", __name__)
@@ -39,8 +37,6 @@ pages = Blueprint("history", __name__)
 PAGE_VERSIONS = 10
 PAGE_REVISIONS = 25
 CHANGES_OF_A_REVISION = 5
-PLANS_MAX = 4
-PLANNED_KEYS_SHOWN = 50
 WAIT_SECONDS = 0.8
 
 
@@ -120,48 +116,32 @@ def moment() -> ResponseReturnValue:
     if seconds > time.time():
         abort(400, f"{text!r} is in the future.")
     steps = moments.revision_at(seconds, "as a number", logging.getLogger("kvorum").warning, has_archive=False)
-    return redirect(link("keys.level", prefix=prefix, rev=run(console().client, steps)))
+    return redirect(link("keys.level", prefix=prefix, rev=run(console().client, steps), at=int(seconds)))
 
 
-@pages.get("/undo")
-def plan() -> str:
-    """The plan is kept, so that exactly what the user has seen is applied."""
+@pages.route("/undo", methods=["GET", "POST"])
+def plan() -> ResponseReturnValue:
+    """Takes back the revisions `change`, or else all after `rev`."""
     require_kvorum("Undo")
-    shared, keys = console(), selection()
-    if not number("rev"):
-        abort(400, "The address names no revision.")
-    made = shared.client.plan_undo(keys.key, exact=keys.exact, to_revision=number("rev"))
-    id = secrets.token_hex(8)
-    page = render_template("undo.html", keys=keys, plan=made, id=id, changes=made._first_changes(PLANNED_KEYS_SHOWN))
-    _keep(id, made)
-    return page
+    return review.respond(_review_of_undo)
 
 
-def _keep(id: str, plan: Plan) -> None:
+def _review_of_undo() -> review.Review:
     shared = console()
-    with shared.plans_lock:
-        shared.plans[id] = plan
-        if len(shared.plans) > PLANS_MAX:
-            shared.plans.pop(next(iter(shared.plans))).close()
-
-
-@pages.post("/undo")
-def undo() -> ResponseReturnValue:
-    shared, keys, id = console(), selection(), raw("plan").decode("latin-1")
-    with shared.plans_lock:
-        plan = shared.plans.pop(id, None)
-    if plan is None:
-        return redirect(link("history.plan", rev=number("rev"), again=1, **parameters_of(keys)), 303)
+    keys = selection()
     try:
-        plan.apply(skip_conflicts=bool(raw("skip")))
-    except errors.KvorumError as error:
-        page = render_template("undo.html", keys=keys, plan=plan, id=id, changes=[], error=error)
-        _keep(id, plan)
-        return page, 409
-    finally:
-        shared.throttle.clear()
-    with plan:
-        written = sum(plan.counts.get(action, 0) for action in WRITES)
-        undone = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
-        result = {"restored": written, "skipped": sum(plan.counts.values()) - written, "before": plan.base_revision}
-    return redirect(link("keys.one" if keys.exact else "keys.level", **parameters_of(keys), **result, **undone), 303)
+        reverted = Revisions.of(raw("change").decode()) if raw("change") else None
+    except ValueError as error:
+        abort(400, f"{error}.")
+    revision = reverted.first if reverted else number("rev")
+    if not 0 < revision < 2**63:
+        abort(400, "The address names no revision.")
+    seconds = run(shared.client, moments.time_of(revision))
+    made = shared.client.plan_undo(
+        keys.key,
+        exact=keys.exact,
+        revision=str(reverted) if reverted else None,
+        to_revision=None if reverted else revision,
+        check_writes=not shared.read_only,
+    )
+    return review.Review(made, keys, reverted, seconds)

@@ -67,7 +67,7 @@ class Applier:
         file = self._file
         self._seen = (yield from newest(self._start)).revision
         yield from self.settle()
-        yield from self._check()
+        yield from self.check()
         after, done, last, check_due = 0, file.count("done"), file.last_unwritten(), False
         total = done + file.count(UNWRITTEN)
         while batch := self._next_batch(after):
@@ -75,7 +75,7 @@ class Applier:
                 progress(done, total)
             if check_due and batch[-1].id == last:
                 check_due = False
-                yield from self._check()  # it can settle the batch
+                yield from self.check()  # it can settle the batch
             elif (yield from self._write(batch)):
                 after, done, check_due = batch[-1].id, done + len(batch), True
         if progress is not None:
@@ -158,7 +158,7 @@ class Applier:
 
     # ---- changes by others
 
-    def _check(self) -> Steps[None]:
+    def check(self) -> Steps[None]:
         """Raise Conflict if the range differs from what the plan and the transactions so far lead to."""
         while not self._skip_conflicts:
             self._seen = (yield from newest(self._start)).revision

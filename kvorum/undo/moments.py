@@ -74,10 +74,16 @@ def is_before_first_write(seconds: float, key: bytes) -> Steps[bool]:
     """
     if (yield from newest(key)).revision == EMPTY_REVISION:
         return True
+    first_write = yield from time_of(EMPTY_REVISION + 1)
+    return first_write is not None and seconds < first_write
+
+
+def time_of(revision: int) -> Steps[float | None]:
+    """None if the cluster has no record of it."""
     try:
-        (first_write,) = yield changes.revision_times([EMPTY_REVISION + 1])
+        found: list[float | None] = yield changes.revision_times([revision])
     except errors.Refused as error:
         if error.code != errors.Code.UNIMPLEMENTED:
             raise
-        return False
-    return first_write is not None and seconds < first_write
+        return None
+    return found[0]

@@ -10,14 +10,14 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from datetime import datetime
 from itertools import islice
-from typing import Literal, Self, TypedDict
+from typing import Literal, NamedTuple, Self, TypedDict
 
 from kvorum import errors, txn
 from kvorum import etcd_pb2 as pb
 from kvorum._iterators import guarded
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
-from kvorum.undo import batches, planning, readable, reverting
+from kvorum.undo import batches, leases, planning, readable, reverting
 from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
 from kvorum.undo.plan_file import UNCHANGED, UNKNOWN_REVISION, UNWRITTEN, Head, PlanFile
@@ -116,6 +116,13 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     )
 
 
+class LeasedWrites(NamedTuple):
+    """How many keys with a lease a plan has yet to write, and those of them that hold a lock or wait for one."""
+
+    total: int
+    locks: list[bytes]
+
+
 class BasePlan:
     """The plan's steps, for both clients."""
 
@@ -124,6 +131,7 @@ class BasePlan:
         self._limits = batches.Limits(1, 0)
         self._guarded = Guarded(b"", b"")
         self._finished = self._closed = False
+        self._is_partial = False  # the user may not read all selected keys
         self.resumed = False
         """Whether the plan comes from the state file of an earlier run."""
         self.transactions = 0
@@ -145,6 +153,7 @@ class BasePlan:
                 self._guard_only_planned(parts[0].start)
                 yield from reverting.make(file, target, parts, request_bytes)
                 if parts != [target.keys]:
+                    self._is_partial = True
                     planning.warn("the plan covers only the keys that the user may read")
             else:
                 yield from planning.make(file, target, revision, request_bytes, use_backup=use_backup)
@@ -207,6 +216,10 @@ class BasePlan:
         ):
             raise ChangedAgain(row.key)
 
+    def _accept_known_conflicts(self) -> None:
+        """apply() then skips the conflicts that the plan lists, but still stops at a new one."""
+        self._file.update(started=True)
+
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
         if not skip_conflicts:
             self._refuse_known_conflicts()
@@ -228,6 +241,19 @@ class BasePlan:
     @property
     def _has_written_leased_keys(self) -> bool:
         return bool(self._file.count("done AND lease AND NOT lease_ended"))
+
+    def _leased_writes(self) -> LeasedWrites:
+        leased = f"{UNWRITTEN} AND lease AND NOT lease_ended"
+        locks = [row.key for row in self._file.rows(leased) if leases.is_named_after(row.key, row.lease)]
+        return LeasedWrites(self._file.count(leased), locks)
+
+    @property
+    def _is_reversible(self) -> bool:
+        """Whether an undo that spares the owners of leases can take back any of the writes so far."""
+        return any(
+            not row.attached and not (row.lease and leases.is_named_after(row.key, row.lease))
+            for row in self._file.rows("done")
+        )
 
     def _unaccounted_key(self) -> bytes | None:
         """A key that the plan may have written at a revision that `written_revisions` lacks."""

@@ -1,0 +1,178 @@
+"""The page that reviews a deletion or an undo. The plan is kept, so that what the user has seen is what is applied.
+
+    shown ──confirm──▶ running ──▶ done
+                        ▲   └────▶ stopped ─┐
+                        └──────confirm──────┘
+
+The rules about conflicts and leases are those of kvorum.undo.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from flask import redirect, render_template, request
+from flask.typing import ResponseReturnValue
+
+from kvorum import errors
+from kvorum._shared.values.difference import Row, difference
+from kvorum.console.context import Console, console, folder_of, link, parameters_of, raw
+from kvorum.recipes.steps import run
+from kvorum.undo import Change, Conflict, Plan
+from kvorum.undo.deleting import DeletionPlan
+from kvorum.undo.plan_file import WRITES
+from kvorum.undo.reading import look_up
+from kvorum.undo.revisions import Revisions
+from kvorum.undo.selection import Selection
+
+REVIEWS_MAX = 8
+KEYS_OF_AN_ACTION = 25
+WAIT_SECONDS = 2.0
+"""A change that takes longer shows its progress."""
+
+
+class Entry(NamedTuple):
+    change: Change
+    value: bytes
+    """What is created or deleted."""
+    lines: list[Row]
+
+
+@dataclass
+class Review:
+    """`reverted` are the revisions that an undo takes back. `moment` is the time of the first, or of its target."""
+
+    plan: Plan
+    keys: Selection
+    reverted: Revisions | None = None
+    moment: float | None = None
+    id: str = field(default_factory=lambda: secrets.token_hex(8))
+    made_at: float = field(default_factory=time.time)
+    worker: threading.Thread | None = None
+    progress: tuple[int, int] = (0, 0)
+    error: Exception | None = None
+    may_have_written: bool = False
+
+    @property
+    def is_deletion(self) -> bool:
+        return isinstance(self.plan, DeletionPlan)
+
+    @property
+    def is_running(self) -> bool:
+        return self.worker is not None and self.worker.is_alive()
+
+    @property
+    def parameters(self) -> dict[str, Any]:
+        """Those that make the plan again."""
+        target = {"change": self.reverted} if self.reverted else {"rev": self.plan.revision}
+        return {**parameters_of(self.keys), **target}
+
+    def apply(self, shared: Console, skip_conflicts: bool) -> None:
+        def note(done: int, total: int) -> None:
+            self.progress = (done, total)
+
+        try:
+            self.plan._accept_known_conflicts()
+            self.plan.apply(skip_conflicts=skip_conflicts, progress=note)
+        except Exception as error:  # _state() shows or raises it
+            self.error = error
+            self.may_have_written |= isinstance(error, errors.Ambiguous)
+        shared.throttle.clear()
+
+
+_reviews: dict[str, Review] = {}
+_lock = threading.Lock()
+"""Guards `_reviews` and their plans. A running plan belongs to its worker."""
+
+
+def respond(make: Callable[[], Review]) -> ResponseReturnValue:
+    """A POST confirms the plan that the address names. A GET shows its state, or else a new plan."""
+    id = raw("plan").decode("latin-1")
+    if request.method == "POST":
+        _confirm(id, skip_conflicts=bool(raw("skip")))
+        return redirect(f"?{request.query_string.decode('latin-1')}", 303)
+    return _state(id, make) or _show(make())
+
+
+def _show(review: Review, changed: str = "") -> str:
+    """`changed` says why the user is asked again."""
+    try:
+        page = _page(review, entries=_entries(review.plan), changed=changed)
+    except BaseException:
+        review.plan.close()
+        raise
+    with _lock:
+        _reviews[review.id] = review
+        for old in [one for one in _reviews.values() if not one.is_running][:-REVIEWS_MAX]:
+            _reviews.pop(old.id).plan.close()
+    return page
+
+
+def _confirm(id: str, *, skip_conflicts: bool) -> None:
+    """Does nothing if the plan has expired, is running or is done."""
+    with _lock:
+        review = _reviews.get(id)
+        if review is None or review.is_running or (review.worker and not review.error):
+            return
+        review.error = None
+        review.progress = (0, review.plan.remaining)
+        review.worker = threading.Thread(target=review.apply, args=(console(), skip_conflicts), daemon=True)
+        review.worker.start()
+    review.worker.join(WAIT_SECONDS)
+
+
+def _state(id: str, make: Callable[[], Review]) -> ResponseReturnValue | None:
+    """The progress or the outcome of a confirmed plan. None if it has expired."""
+    with _lock:
+        review = _reviews.get(id)
+        if review is None or review.worker is None:
+            return None
+        if review.is_running:
+            return render_template("progress.html", review=review), {"Refresh": "1"}
+        error = review.error
+        if error is None:
+            return redirect(_outcome(review), 303)
+        if not isinstance(error, errors.KvorumError):
+            raise error
+        is_conflict = isinstance(error, Conflict)
+        if not (review.is_deletion and is_conflict) or review.plan.last_revision or review.may_have_written:
+            return _page(review, error=error, is_conflict=is_conflict, written=_undoable(review.plan)), 409
+    return _show(make(), error.text), 409
+
+
+def _page(review: Review, **more: Any) -> str:
+    return render_template("review.html", review=review, plan=review.plan, keys=review.keys, **more)
+
+
+def _entries(plan: Plan) -> list[Entry]:
+    changes = plan._first_changes(KEYS_OF_AN_ACTION)
+    found = run(console().client, look_up([change.key for change in changes], plan.base_revision))
+    entries = []
+    for change, kv in zip(changes, found, strict=True):
+        lines = difference(kv.value, change.value) if kv and change.action == "update" else []
+        entries.append(Entry(change, kv.value if kv else change.value, lines))
+    return entries
+
+
+def _undoable(plan: Plan) -> Revisions | None:
+    """The revisions that the plan has written, if an undo can take back any of that."""
+    written = plan.written_revisions
+    return Revisions.of(written) if written and plan._is_reversible and not console().is_etcd else None
+
+
+def _outcome(review: Review) -> str:
+    """The address of the keys, with the parameters of the notice."""
+    plan = review.plan
+    keys = review.keys
+    counts = plan.counts
+    count = sum(counts.get(action, 0) for action in WRITES)
+    notice: dict[str, Any] = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
+    notice.update(skipped=sum(counts.values()) - count, before=plan.base_revision, written=_undoable(plan))
+    if review.is_deletion:
+        return link("keys.level", prefix=folder_of(keys.key if keys.exact else keys.key[:-1]), deleted=count, **notice)
+    return link("keys.one" if keys.exact else "keys.level", **parameters_of(keys), restored=count, **notice)

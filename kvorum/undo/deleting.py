@@ -1,0 +1,79 @@
+"""The plan of a deletion: it deletes the keys that it lists, also those of live leases, and no others.
+
+One transaction deletes the whole range, if no key in it is newer than the plan. Where that is not possible, because
+conflicts are skipped or the range is too large to compare, it is applied like any other plan. The plan is temporary,
+and every transaction has its comparisons, so neither a crash nor a repetition deletes another key.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core import api
+from kvorum.core.interfaces import SyncClient
+from kvorum.recipes.steps import Steps, run
+from kvorum.undo import Plan, batches
+from kvorum.undo.applying import Applier, Guarded, Progress
+from kvorum.undo.plan_file import Head, Row
+from kvorum.undo.reading import Stream, newest
+from kvorum.undo.selection import Selection
+from kvorum.wire import Method
+
+__all__: list[str] = []
+
+
+class DeletionPlan(Plan):
+    """Its `revision` is 0."""
+
+    def __init__(self, client: SyncClient, keys: Selection) -> None:
+        super().__init__(client, None)
+        self._guarded = Guarded(*keys.range)
+        try:
+            run(client, self._make(keys))
+        except BaseException:
+            self.close()
+            raise
+
+    def _make(self, keys: Selection) -> Steps[None]:
+        hello: pb.HelloResponse = yield api.hello()
+        header = yield from newest(keys.start)
+        # Only kvorum is known to report a key's lease without its value.
+        stream = Stream(*keys.range, header.revision, keys_only=bool(hello.request_bytes_max))
+        count = 0
+        while (kvs := (yield from stream.page())) is not None:
+            rows = [_row(id, kv) for id, kv in enumerate(kvs, count + 1)]
+            self._file.add(rows, [])
+            count += len(rows)
+        self._file.save(
+            Head(header.cluster_id, keys.encode(), 0, header.revision, detach=False, source="", verified=True)
+        )
+        yield from self._find_limits(keys.start, (yield from self._request_bytes()))
+        self.transactions = min(count, 1)
+
+    def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
+        if self.remaining > 1 and not (skip_conflicts or self.last_revision or self.in_doubt):
+            yield from Applier(self._file, self._limits, False, self._guarded).check()
+            with suppress(errors.ExaminesTooMuch):
+                yield from self._delete_range()
+        yield from super()._apply(skip_conflicts, progress)
+
+    def _delete_range(self) -> Steps[None]:
+        start, end = self._keys.range
+        unchanged = pb.Compare(
+            key=start, range_end=end, target=pb.Compare.MOD, result=pb.Compare.LESS, mod_revision=self.base_revision + 1
+        )
+        deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=end))
+        request = pb.TxnRequest(compare=[unchanged], success=[deletion]).SerializeToString()
+        response: pb.TxnResponse = yield api.Request(Method.TXN, request, pb.TxnResponse.FromString, False, None)
+        if response.succeeded:
+            has_written = bool(response.responses[0].response_delete_range.deleted)
+            self._file.record(1, self._file.last_unwritten(), response.header.revision, is_own=has_written)
+
+
+def _row(id: int, kv: pb.KeyValue) -> Row:
+    size = batches.request_bytes(kv.key, None, kv.mod_revision, kv.lease)
+    return Row(id, kv.key, "delete", kv.mod_revision, kv.lease, False, size, kv.ByteSize())

@@ -1,0 +1,193 @@
+"""The console's deletions, undos and edits do what they have shown."""
+
+import html
+import re
+import threading
+
+import pytest
+from werkzeug.test import Client as WebClient
+
+import kvorum
+from kvorum import txn
+from kvorum.console import app, review
+from kvorum.console.context import Console
+from kvorum.undo import Conflict
+from kvorum.undo.applying import Applier
+from kvorum.undo.deleting import DeletionPlan
+from kvorum.undo.selection import Selection
+from ops import browser
+from tests.system.console.pages import click, shows
+from tests.system.harness.commands import kvorumctl
+
+
+def keys_of(client, prefix):
+    return [meta.key.decode().removeprefix(prefix) for _, meta in client.get_prefix(prefix)]
+
+
+@pytest.fixture(params=["endpoints", "etcd"])
+def either(request):
+    return request.getfixturevalue(request.param)
+
+
+def test_a_key_that_arrives_after_the_review_is_not_deleted(page, url, client):
+    client.transaction(success=[txn.put(f"queue/{n}", "job") for n in (1, 2)])
+    page.goto(f"{url}delete?prefix=queue/")
+    client.transaction(success=[txn.delete("queue/1"), txn.put("queue/3", "job")])
+    click(page, "Delete 2 keys")
+    shows(page, "Nothing was deleted")
+    assert keys_of(client, "queue/") == ["2", "3"]
+    client.put("queue/4", "job")
+    click(page, "Delete those that stay unchanged")
+    shows(page, "Deleted 2 keys.")
+    assert keys_of(client, "queue/") == ["4"]
+
+
+@pytest.mark.soak
+def test_a_deletion_is_one_revision_and_guards_against_a_key_after_its_check(either, monkeypatch):
+    check = Applier.check
+
+    def check_then_put(applier):
+        yield from check(applier)
+        client.put("atomic/late", "")
+
+    with kvorum.client(either.split(","), timeout=60) as client:
+        for part in range(3):
+            client.transaction(success=[txn.put(f"atomic/{part}/{n}", "") for n in range(100)])
+        with DeletionPlan(client, Selection(b"atomic/")) as plan, monkeypatch.context() as patch:
+            patch.setattr(Applier, "check", check_then_put)
+            with pytest.raises(Conflict, match="atomic/late"):
+                plan.apply()
+        assert len(keys_of(client, "atomic/")) == 301
+        with DeletionPlan(client, Selection(b"atomic/")) as plan:
+            plan.apply()
+            assert plan.written_revisions == [plan.base_revision + 1]
+        assert keys_of(client, "atomic/") == []
+
+
+@pytest.mark.soak
+def test_a_deletion_warns_of_leases_and_locks(page, either):
+    with kvorum.client(either.split(","), timeout=60) as client, browser.console(either) as url:
+        lease = client.lease_grant(600).ID
+        client.put(f"jobs/nightly/{lease:x}", "", lease)
+        client.put("jobs/worker", "10.0.0.7", lease)
+        client.put("jobs/worker2", "10.0.0.8", lease)
+        page.goto(f"{url}delete?prefix=jobs/")
+        shows(page, "A second client can get the lock")
+        assert "3 keys with a lease" in page.inner_text("main")
+        assert "You can undo" not in page.inner_text("main")
+        page.goto(f"{url}delete?key=jobs/worker")
+        click(page, "Delete 1 key")
+        shows(page, "Deleted 1 key.")
+        assert keys_of(client, "jobs/work") == ["er2"]
+
+
+@pytest.mark.soak
+def test_the_undo_of_one_change_skips_the_conflict_that_it_showed_and_asks_about_another(page, url, client):
+    for level in "replica", "logical":
+        value = f'{{"ttl":30,"note":"{"x" * 130}","wal_level":"{level}"}}'
+        client.transaction(success=[txn.put(f"one/{name}", value) for name in "abc"])
+    client.put("one/b", "later")
+    page.goto(f"{url}history?prefix=one/")
+    shows(page, "Undo this change")
+    page.get_by_text("Undo this change").nth(1).click()
+    shows(page, "A later revision has changed it again")
+    assert "logical" in page.inner_text(".diff .removed")
+    assert "replica" in page.inner_text(".diff .added")
+    client.put("one/c", "unseen")
+    click(page, "Undo 2 keys")
+    shows(page, 'somebody else has changed the key "one/c"')
+    click(page, "Make a new plan")
+    click(page, "Undo 1 key")
+    shows(page, "Put 1 key back, and skipped 2.")
+    assert [value[-9:] for value, _ in client.get_prefix("one/")] == [b'replica"}', b"later", b"unseen"]
+
+
+@pytest.mark.soak
+def test_a_long_change_shows_progress_and_is_applied_once(client, monkeypatch):
+    may_end = threading.Event()
+    runs = []
+
+    def apply(plan, *, skip_conflicts, progress):
+        runs.append(plan)
+        may_end.wait(60)
+
+    monkeypatch.setattr(DeletionPlan, "apply", apply)
+    monkeypatch.setattr(review, "WAIT_SECONDS", 0)
+    client.put("long/key", "")
+    web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
+    action = html.unescape(re.search(r'method="post" action="(.*?)"', web.get("/s/delete?prefix=long/").text)[1])
+    for _ in range(2):
+        assert web.post(action, headers={"Origin": "http://localhost"}).status_code == 303
+    running = web.get(action)
+    assert "0 of 1 key" in running.text
+    assert running.headers["Refresh"] == "1"
+    may_end.set()
+    next(reversed(review._reviews.values())).worker.join()
+    assert "deleted=1" in web.get(action).location
+    assert len(runs) == 1
+
+
+@pytest.mark.soak
+def test_the_format_menu_converts(page, url, client):
+    client.put("format", "hi")
+    page.goto(f"{url}edit?key=format")
+
+    def choose(form):
+        with page.expect_navigation():
+            page.select_option("select", form)
+        return page.input_value("textarea")
+
+    assert choose("hex") == "6869"
+    page.fill("textarea", "ff00")
+    assert choose("text") == "ff00"
+    shows(page, "cannot be edited as text")
+    page.fill("textarea", "686f")
+    assert choose("text") == "ho"
+    shows(page, "Nothing is saved yet")
+    assert client.get("format")[0] == b"hi"
+    click(page, "Save")
+    shows(page, "Saved.")
+    assert client.get("format")[0] == b"ho"
+
+
+@pytest.mark.soak
+def test_the_editor_asks_about_invalid_json_and_a_lost_lease(page, url, client):
+    lease = client.lease_grant(600).ID
+    client.put("leader", '{"id":1}', lease)
+    page.goto(f"{url}edit?key=leader")
+    page.fill("textarea", '{"id":2,}')
+    click(page, "Save")
+    shows(page, "valid JSON, and yours is not")
+    client.put("leader", "other", lease)
+    click(page, "Save invalid JSON")
+    shows(page, "What saving yours changes")
+    client.revoke_lease(lease)
+    click(page, "Save mine instead")
+    shows(page, "it never expires")
+    assert keys_of(client, "leader") == []
+    click(page, "Save without a lease")
+    shows(page, "Saved.")
+    assert client.get("leader")[0] == b'{"id":2,}'
+
+
+@pytest.mark.soak
+def test_a_limited_user_deletes_and_undoes(page, endpoints, client):
+    client.transaction(success=[txn.put(f"own/{n}", "v") for n in (1, 2)])
+    for line in (
+        *("user add root:r", "user grant-role root root", "user add bob:b", "role add own"),
+        *("user grant-role bob own", "role grant-permission own readwrite own/ --prefix", "auth enable"),
+    ):
+        assert kvorumctl(endpoints, "--command-timeout=30s", *line.split()).code == 0
+    try:
+        with browser.console(endpoints, "--user=bob:b", "--command-timeout=20s") as url:
+            page.goto(f"{url}delete?prefix=own/")
+            click(page, "Delete 2 keys")
+            shows(page, "Deleted 2 keys.")
+            page.goto(f"{url}history")
+            click(page, "Undo this change…")
+            shows(page, "as far as you may read them")
+            click(page, "Undo 2 keys")
+            shows(page, "Put 2 keys back.")
+    finally:
+        assert kvorumctl(endpoints, "--command-timeout=30s", "--user=root:r", "auth", "disable").code == 0
+    assert keys_of(client, "own/") == ["1", "2"]
