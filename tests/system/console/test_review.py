@@ -3,6 +3,7 @@
 import html
 import re
 import threading
+from urllib.parse import parse_qs
 
 import pytest
 from werkzeug.test import Client as WebClient
@@ -183,8 +184,7 @@ def test_a_limited_user_deletes_and_undoes(page, endpoints, client):
             page.goto(f"{url}delete?prefix=own/")
             click(page, "Delete 2 keys")
             shows(page, "Deleted 2 keys.")
-            page.goto(f"{url}history")
-            click(page, "Undo this change…")
+            page.goto(f"{url}undo?change={parse_qs(page.url)['written'][0]}")
             shows(page, "as far as you may read them")
             click(page, "Undo 2 keys")
             shows(page, "Put 2 keys back.")
