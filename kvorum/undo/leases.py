@@ -60,14 +60,16 @@ class Ends:
             self._available = False
 
 
-def ended_since(revision: int) -> Steps[set[int]]:
-    """The existing leases whose IDs other leases had at `revision`, as far as Ends can tell."""
+def ended_since(revision: int) -> Steps[dict[int, bool]]:
+    """For each existing lease, whether another lease had its ID at `revision`, as far as Ends can tell. Empty if the
+    user may not list them."""
     try:
-        ends = Ends(set((yield api.leases())), revision, revision)
+        existing = set((yield api.leases()))
     except errors.PermissionDenied:
-        return set()
+        return {}
+    ends = Ends(existing, revision, revision)
     yield from ends.update()
-    return ends.found
+    return {lease: lease in ends.found for lease in existing}
 
 
 def without_lease(row: Row, detach: bool) -> Row:

@@ -144,7 +144,7 @@ class Planner:
         self._source = target.backup.location if target.backup and state else ""
         self._verified = state is None
         self._ended: dict[int, bool] = {}
-        self._regranted: set[int] | None = None
+        self._regranted: dict[int, bool] | None = None
 
     def run(self, at: int | None) -> Steps[None]:
         """`at` is as for open_backup()."""
@@ -208,13 +208,16 @@ class Planner:
 
     def _has_ended(self, lease: int) -> Steps[bool]:
         if lease not in self._ended:
+            if self._state is None and self._regranted and lease in self._regranted:
+                return self._regranted[lease]
             if len(self._ended) >= _LEASES_MAX:
                 self._ended.clear()
             ttl = yield from leases.granted_ttl(lease)
             if ttl is not None and self._regranted is None:
                 self._regranted = yield from leases.ended_since(self._revision)
             former_ttl = self._state.lease_ttl(lease) if self._state else None
-            self._ended[lease] = ttl is None or lease in (self._regranted or ()) or former_ttl not in (None, ttl)
+            is_regranted = (self._regranted or {}).get(lease, False)
+            self._ended[lease] = ttl is None or is_regranted or former_ttl not in (None, ttl)
         return self._ended[lease]
 
     # ---- does the backup belong to this cluster?
