@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
@@ -13,7 +12,6 @@ from flask import abort, current_app, g, request, url_for
 from kvorum.console.sampler import Sampler
 from kvorum.console.throttle import Throttle
 from kvorum.sync.client import Client
-from kvorum.undo import Plan
 from kvorum.undo.selection import Selection
 
 T = TypeVar("T")
@@ -21,7 +19,7 @@ T = TypeVar("T")
 
 @dataclass
 class Console:
-    """`sampler` is None on etcd. `plans` are the undos that were shown and not applied, by their IDs."""
+    """`sampler` is None on etcd."""
 
     client: Client
     sampler: Sampler | None
@@ -29,8 +27,6 @@ class Console:
     user: str
     read_only: bool
     throttle: Throttle = field(default_factory=Throttle)
-    plans: dict[str, Plan] = field(default_factory=dict)
-    plans_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @property
     def is_etcd(self) -> bool:

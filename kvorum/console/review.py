@@ -12,7 +12,7 @@ from __future__ import annotations
 import secrets
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -21,7 +21,7 @@ from flask.typing import ResponseReturnValue
 
 from kvorum import errors
 from kvorum._shared.values.difference import Row, difference
-from kvorum.console.context import Console, console, folder_of, link, parameters_of, raw
+from kvorum.console.context import Console, console, epoch, folder_of, link, parameters_of, raw
 from kvorum.recipes.steps import run
 from kvorum.undo import Change, Conflict, Plan
 from kvorum.undo.deleting import DeletionPlan
@@ -53,6 +53,7 @@ class Review:
     moment: float | None = None
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     made_at: float = field(default_factory=time.time)
+    epoch: Hashable = None
     worker: threading.Thread | None = None
     progress: tuple[int, int] = (0, 0)
     error: Exception | None = None
@@ -96,11 +97,14 @@ def respond(make: Callable[[], Review]) -> ResponseReturnValue:
     if request.method == "POST":
         _confirm(id, skip_conflicts=bool(raw("skip")))
         return redirect(f"?{request.query_string.decode('latin-1')}", 303)
-    return _state(id, make) or _show(make())
+    return _state(id, make) or _show(make)
 
 
-def _show(review: Review, changed: str = "") -> str:
+def _show(make: Callable[[], Review], changed: str = "") -> str:
     """`changed` says why the user is asked again."""
+    began_in = epoch()
+    review = make()
+    review.epoch = began_in
     try:
         page = _page(review, entries=_entries(review.plan), changed=changed)
     except BaseException:
@@ -114,10 +118,15 @@ def _show(review: Review, changed: str = "") -> str:
 
 
 def _confirm(id: str, *, skip_conflicts: bool) -> None:
-    """Does nothing if the plan has expired, is running or is done."""
+    """Does nothing if the plan has expired, is running or is done. It expires with its epoch, because a restored
+    cluster can pass its comparisons with other values."""
+    present = epoch()
     with _lock:
         review = _reviews.get(id)
         if review is None or review.is_running or (review.worker and not review.error):
+            return
+        if review.epoch != present:
+            _reviews.pop(id).plan.close()
             return
         review.error = None
         review.progress = (0, review.plan.remaining)
@@ -142,7 +151,7 @@ def _state(id: str, make: Callable[[], Review]) -> ResponseReturnValue | None:
         is_conflict = isinstance(error, Conflict)
         if not (review.is_deletion and is_conflict) or review.plan.last_revision or review.may_have_written:
             return _page(review, error=error, is_conflict=is_conflict, written=_undoable(review.plan)), 409
-    return _show(make(), error.text), 409
+    return _show(make, error.text), 409
 
 
 def _page(review: Review, **more: Any) -> str:
@@ -172,7 +181,7 @@ def _outcome(review: Review) -> str:
     counts = plan.counts
     count = sum(counts.get(action, 0) for action in WRITES)
     notice: dict[str, Any] = {f"undo_{name}": value for name, value in parameters_of(keys).items()}
-    notice.update(skipped=sum(counts.values()) - count, before=plan.base_revision, written=_undoable(plan))
+    notice.update(skipped=sum(counts.values()) - count, applied=1, written=_undoable(plan))
     if review.is_deletion:
         return link("keys.level", prefix=folder_of(keys.key if keys.exact else keys.key[:-1]), deleted=count, **notice)
     return link("keys.one" if keys.exact else "keys.level", **parameters_of(keys), restored=count, **notice)

@@ -22,7 +22,6 @@ OWN = {"Host": "127.0.0.1:9", "Origin": "http://127.0.0.1:9"}
 def request(method, path, headers, *, read_only=False):
     """The response, and the calls to the cluster."""
     cluster = Mock()
-    cluster.delete_prefix.return_value = Mock(deleted=1, header=Mock(revision=5))
     browser = Client(app.create(Console(cluster, None, "", "", read_only), "secret"))
     return browser.open(path, method=method, headers=headers, buffered=True), cluster.method_calls
 
@@ -48,8 +47,8 @@ def test_a_foreign_request_reaches_no_page(path, headers, read_only):
 
 def test_the_users_own_request_is_served_with_a_strict_policy():
     response, calls = request("POST", "/secret/delete?prefix=%FF", OWN)
-    assert (response.status_code, [call.args for call in calls]) == (303, [(b"\xff",)])
-    assert response.location.startswith("/secret/keys?")
+    assert (response.status_code, response.location) == (303, "?prefix=%FF")
+    assert [name for name, _, _ in calls] == ["hello"], "without a reviewed plan, nothing is deleted"
     for path in "/secret/static/console.js", "/secret/missing", "/missing":
         policy = request("GET", path, {"Host": "localhost:8080"})[0].headers["Content-Security-Policy"]
         assert policy.startswith("default-src 'none'")

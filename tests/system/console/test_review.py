@@ -25,6 +25,10 @@ def keys_of(client, prefix):
     return [meta.key.decode().removeprefix(prefix) for _, meta in client.get_prefix(prefix)]
 
 
+def action_of(response):
+    return html.unescape(re.search(r'method="post" action="(.*?)"', response.text)[1])
+
+
 @pytest.fixture(params=["endpoints", "etcd"])
 def either(request):
     return request.getfixturevalue(request.param)
@@ -116,7 +120,7 @@ def test_a_long_change_shows_progress_and_is_applied_once(client, monkeypatch):
     monkeypatch.setattr(review, "WAIT_SECONDS", 0)
     client.put("long/key", "")
     web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
-    action = html.unescape(re.search(r'method="post" action="(.*?)"', web.get("/s/delete?prefix=long/").text)[1])
+    action = action_of(web.get("/s/delete?prefix=long/"))
     for _ in range(2):
         assert web.post(action, headers={"Origin": "http://localhost"}).status_code == 303
     running = web.get(action)
@@ -126,6 +130,17 @@ def test_a_long_change_shows_progress_and_is_applied_once(client, monkeypatch):
     next(reversed(review._reviews.values())).worker.join()
     assert "deleted=1" in web.get(action).location
     assert len(runs) == 1
+
+
+@pytest.mark.soak
+def test_a_plan_does_not_outlive_a_restart_of_the_cluster(client, monkeypatch):
+    client.put("restored", "")
+    web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
+    action = action_of(web.get("/s/delete?key=restored"))
+    monkeypatch.setattr(review, "epoch", lambda: "another")
+    assert web.post(action, headers={"Origin": "http://localhost"}).status_code == 303
+    assert "That plan has expired" in web.get(action).text
+    assert client.get("restored")[0] == b""
 
 
 @pytest.mark.soak
