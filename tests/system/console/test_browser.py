@@ -106,7 +106,7 @@ def test_a_deletion_its_undo_and_the_past(page, url, client):
     click(page, "Delete 12 keys")
     shows(page, "Deleted 12 keys.")
     assert [meta.key for _, meta in client.get_prefix("undo")] == [b"undo0"]
-    click(page, "Undo…")
+    click(page, "Undo this change…")
     shows(page, "Undo 12 keys")
     client.put("undo/3", "theirs")
     click(page, "Undo 12 keys")
