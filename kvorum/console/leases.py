@@ -93,7 +93,8 @@ class Reader:
         """Each lease, and whether the response has its keys."""
         ids = self._client.leases()
         without_keys = []
-        for id, info in zip(ids, self._responses([api.get_lease_info(id) for id in ids]), strict=True):
+        responses = self._responses([api.get_lease_info(id) for id in ids])
+        for id, info in zip(ids, responses, strict=True):
             if info is None:
                 without_keys.append(api.get_lease_info(id, keys=False))
             else:
@@ -105,7 +106,8 @@ class Reader:
 
     def groups(self, keys: list[bytes]) -> Iterator[Group]:
         folders = defaultdict(list)
-        for response in filter(None, self._responses([api.get_response(key) for key in keys])):
+        responses = self._responses([api.get_response(key) for key in keys])
+        for response in filter(None, responses):
             for kv in response.kvs:
                 folders[folder_of(kv.key)].append(Entry(kv.create_revision, kv.key, kv.lease, view.preview(kv.value)))
         for prefix, entries in folders.items():
@@ -115,7 +117,8 @@ class Reader:
 
     def with_oldest(self, groups: list[Group]) -> Iterator[Group]:
         oldest = partial(api.get_prefix_response, sort_target="create", sort_order="ascend", limit=1, keys_only=True)
-        for group, response in zip(groups, self._responses([oldest(group.prefix) for group in groups]), strict=True):
+        responses = self._responses([oldest(group.prefix) for group in groups])
+        for group, response in zip(groups, responses, strict=True):
             if response is None or not response.kvs:
                 yield group
                 continue
