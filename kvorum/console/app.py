@@ -16,7 +16,6 @@ from kvorum._shared.values import view
 from kvorum.console import changes, cluster, context, history, keys, leases, search
 from kvorum.console.context import Console, NeedsKvorum
 from kvorum.console.guard import Guard
-from kvorum.keyfiles.editing import Changed
 from kvorum.overview import look
 from kvorum.overview.diagnosis import size
 from kvorum.recipes.steps import is_outage
@@ -94,8 +93,6 @@ def _cluster_error(error: errors.KvorumError) -> tuple[str, int]:
         return _page(410, "This revision is compacted", text)
     if isinstance(error, errors.FutureRevision):
         return _page(404, "This revision does not exist yet", "The cluster has not reached it.")
-    if isinstance(error, Changed):
-        return _page(409, "The key has changed meanwhile", "", error.text)
     if isinstance(error, UnknownTime):
         return _page(404, "The cluster has no record of that time", "", error.text)
     if is_outage(error) or isinstance(error, errors.Ambiguous):

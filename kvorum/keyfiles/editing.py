@@ -27,14 +27,7 @@ class Changed(errors.Refused):
 
 def save(key: bytes, value: bytes, mod_revision: int) -> Steps[int]:
     """The key keeps its lease. A `mod_revision` of 0 creates it. Returns the new revision, or raises Changed."""
-    return _write(key, txn.put(key, value, ignore_lease=bool(mod_revision)), mod_revision)
-
-
-def delete(key: bytes, mod_revision: int) -> Steps[int]:
-    return _write(key, txn.delete(key), mod_revision)
-
-
-def _write(key: bytes, operation: pb.RequestOp, mod_revision: int) -> Steps[int]:
+    operation = txn.put(key, value, ignore_lease=bool(mod_revision))
     request = api.transaction([txn.mod(key) == mod_revision], [operation], [txn.get(key, keys_only=True)])
     response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
     if not response.succeeded:
