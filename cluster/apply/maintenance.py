@@ -20,7 +20,8 @@ from cluster.apply.readiness import Readiness
 from cluster.apply.reads.builder import Reads
 from cluster.apply.snapshots.catch_up import CatchUp
 from cluster.apply.space.builder import Space
-from cluster.ipc.message_types import MoveLeader
+from cluster.ipc.message_types import MoveLeader, Priorities
+from cluster.ipc.priorities import pack_priorities
 from cluster.runtime import log
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -28,8 +29,6 @@ from kvorum.wire import Method
 from storage.keyspace import Result
 from storage.mvcc.history import busy_prefixes
 
-PREFER_ELECTIONS = 5
-"""How often, in election timeouts, a leader looks for a member with a higher --leader-priority."""
 CHANGES_MAX = 1000
 """The most recent changes that Status examines to find the busiest prefixes."""
 
@@ -61,6 +60,7 @@ class Maintenance:
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
+        self._informed_session = 0  # the session in which raft was sent their priorities
         self.sizes = space.defragmenter.sizes
         self.is_published = False
         self.readiness = Readiness(
@@ -162,7 +162,7 @@ class Maintenance:
             self._replies.send(caller, 0, b"")
             return
         self._moves.append((caller, target, raft.ticks))
-        raft.send(MoveLeader(raft.session, target, 0))
+        raft.send(MoveLeader(raft.session, target))
 
     def _finish_move(self, caller: Caller, target: int, since: int) -> bool:
         """Respond to a MoveLeader that has succeeded or timed out. Returns False if the transfer is in progress."""
@@ -184,25 +184,22 @@ class Maintenance:
             self._members_changed()
         if not self.is_published:
             self._publish()
-        self._prefer_leader()
+        if self._raft.session not in (0, self._informed_session):
+            self._send_priorities()
 
     def _members_changed(self) -> None:
+        self._informed_session = 0
         self.is_published = self._node.publication in self._members
         before, self.cluster_version = self.cluster_version, lowest_version(self._keyspace.membership, self._members)
         if before not in ("", self.cluster_version):
             log.info(f"the cluster's version is {self.cluster_version} now, the lowest of its members; it was {before}")
 
-    def _prefer_leader(self) -> None:
-        """Transfer leadership if another voter has a higher --leader-priority. Raft does so only if that member is up
-        to date."""
-        raft, voters = self._raft, self._keyspace.membership.configuration.voters
-        if raft.status.leader != raft.member_id or raft.ticks % (PREFER_ELECTIONS * raft.election_ticks):
-            return
-        own = self._node.publication.leader_priority
-        better = [(m.leader_priority, m.member.ID) for m in self._keyspace.members if m.leader_priority > own]
-        wanted = [id for _, id in sorted(better, reverse=True) if id in voters]
-        if wanted:
-            raft.send(MoveLeader(raft.session, wanted[0], 1))
+    def _send_priorities(self) -> None:
+        raft = self._raft
+        priorities = {one.member.ID: one.leader_priority for one in self._members}
+        priorities[raft.member_id] = self._node.publication.leader_priority
+        self._informed_session = raft.session
+        raft.send(Priorities(raft.session, pack_priorities(priorities)))
 
     def _publish(self) -> None:
         """Publish this member's name and URLs, because the replicated state has different ones."""

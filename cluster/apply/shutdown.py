@@ -1,6 +1,6 @@
 """Graceful shutdown of the apply process: clients move to other nodes, and none of their requests fails.
 
-    begin() ──▶ raft transfers the leadership
+    begin() ──▶ raft transfers the leadership, and tells the others not to hand it to this member
             └─▶ each client that sends a request is served, and notified that this node is stopping (LEAVING)
     finished ◀─ no request is pending and none has arrived for QUIET_TICKS, or an election timeout has passed
 
@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from cluster.apply.proposer.raft_client import RaftClient
-from cluster.ipc.message_types import MoveLeader
+from cluster.ipc.message_types import Stopping
 from cluster.serving.outbox import Outbox
 from kvorum import wire
 from kvorum.wire import Kind
@@ -35,8 +35,8 @@ class Shutdown:
     def begin(self) -> None:
         raft = self._raft
         self.begun, self._began, self._last_request = True, raft.ticks, raft.ticks
-        if self._must_transfer_leadership():
-            raft.send(MoveLeader(raft.session, 0, 1))
+        if raft.session:
+            raft.send(Stopping(raft.session))
 
     def notify(self, clients: Iterable[bytes]) -> None:
         """Send LEAVING to these clients, whose requests have just arrived."""

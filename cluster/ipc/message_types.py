@@ -1,7 +1,8 @@
 """The messages between the processes of a node, and the control messages between raft processes.
 
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, RelayRequest, ForwardResponse,
-                      MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged
+                      MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged, Priorities,
+                      Stopping
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
                       ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming, Resend,
                       ReadDelayed
@@ -242,12 +243,23 @@ class Damaged(NamedTuple):
 
 
 class MoveLeader(NamedTuple):
-    """Transfer leadership to the member `target`; 0 selects the one that could take over first. If `if_ready` is 1,
-    transfer only if the target can take over at once."""
+    """Transfer leadership to the member `target`, at a client's request."""
 
     session: int
     target: int
-    if_ready: int
+
+
+class Priorities(NamedTuple):
+    """The members' --leader-priority (cluster/ipc/priorities.py). Sent in each session, and when one changes."""
+
+    session: int
+    data: bytes
+
+
+class Stopping(NamedTuple):
+    """This node is shutting down, so it should neither remain nor become the leader."""
+
+    session: int
 
 
 class ForwardRequest(NamedTuple):
@@ -646,7 +658,7 @@ class RevisionPart(NamedTuple):
 
 Message = (
     Attach | Propose | ReadIndex | Applied | MoveLeader | ForwardRequest | ForwardResponse | MembershipApplied
-    | RelayRequest | Resend
+    | RelayRequest | Resend | Priorities | Stopping
     | ChangeMembership | ChangeRefused | Attached | Fenced | Committed | Status | ReadReady | ReadFailed | Rejected
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost

@@ -25,7 +25,8 @@ class MalformedFrame(ValueError):
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     3: (types.ReadIndex, struct.Struct("<QQ")),
     4: (types.Applied, struct.Struct("<QQQBBB")),
-    5: (types.MoveLeader, struct.Struct("<QQB")),
+    5: (types.MoveLeader, struct.Struct("<QQ")),
+    50: (types.Stopping, struct.Struct("<Q")),
     27: (types.Replay, struct.Struct("<QQQ")),
     10: (types.Attached, struct.Struct("<Q")),
     11: (types.Fenced, struct.Struct("<Q")),
@@ -60,6 +61,7 @@ _WITH_BODY: dict[int, tuple[type, struct.Struct]] = {
     7: (types.ForwardResponse, struct.Struct("<QQQ")),
     8: (types.MembershipApplied, _TWO),
     9: (types.ChangeMembership, _TWO),
+    51: (types.Priorities, struct.Struct("<Q")),
     41: (types.Fetch, _TWO),
     44: (types.SnapshotOffer, struct.Struct("<QQQ")),
     45: (types.SnapshotReady, struct.Struct("<QQQ")),

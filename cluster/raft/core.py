@@ -37,7 +37,7 @@ Every decision that safety depends on is a small method, so that tests can repla
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from cluster.raft.config import Config
 from cluster.raft.elections import Role
@@ -45,8 +45,10 @@ from cluster.raft.leadership import Leadership, TransferRefused
 from cluster.raft.log import Log
 from cluster.raft.membership import Change, ChangeKind, ChangeRefused, changed, leave_joint
 from cluster.raft.message import DropReason, Message, MessageType, ProposalDropped
+from cluster.raft.progress import Progress
 from cluster.raft.read_indexes import ReadIndexes
 from cluster.raft.ready import Append, Ready, SnapshotMetadata
+from cluster.raft.succession import Succession
 from cluster.raft.writes import written_bytes
 from storage.log.configuration import Configuration, encode, members
 from storage.log.entry import Entry, EntryKind, HardState
@@ -77,6 +79,7 @@ class Raft(ReadIndexes):
 
     def __init__(self, config: Config, log: Log, hard_state: HardState, rng: random.Random) -> None:
         super().__init__(config, log, hard_state, rng)
+        self.succession = Succession(config, log)
         self._ticks = 0
         self._heartbeat_elapsed = 0
         self._acknowledged = 0  # the last index acknowledged to the leader of this term
@@ -192,6 +195,7 @@ class Raft(ReadIndexes):
         self._ticks += 1
         self._elapsed += 1
         self._out.failed_reads += self._reads.expire(self._ticks)
+        self.succession.tick(self.other_voters())
         leading = self._leading
         if leading is None:
             self._tick_election()
@@ -258,10 +262,13 @@ class Raft(ReadIndexes):
         if self._leading.transfer(to):
             self._elapsed = 0  # the transfer has a whole election timeout
 
-    def best_successor(self, excluding: Collection[int] = ()) -> int:
-        """The recently active voter with the highest match index, excluding those in `excluding`. 0 if there is
-        none."""
-        return self._leading.best_successor(excluding) if self._leading else 0
+    def other_voters(self) -> dict[int, Progress]:
+        """The members among which `succession` chooses. Empty unless this member leads."""
+        return self._leading.other_voters() if self._leading else {}
+
+    def best_successor(self) -> int:
+        """The first in the ranking of cluster/raft/succession.py. 0 if no other voter has responded lately."""
+        return self.succession.best(self.other_voters(), self.transferee)
 
     def change(self, changes: Sequence[Change], context: bytes = b"") -> int:
         """Propose a membership change. Only the leader can do this. `context` is stored in the entry.
@@ -502,7 +509,7 @@ class Raft(ReadIndexes):
             return
         leading.switch_configuration(self.voters, members(self.configuration))
         if self._was_removed():
-            leading.resign()
+            leading.resign(self.best_successor())
             self._become_follower(self.term)
             return
         if leading.transferee not in self.voters.incoming:

@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from cluster.raft.config import Config
 from cluster.raft.log import ENTRY_OVERHEAD_BYTES, Log, entry_bytes
@@ -122,12 +122,9 @@ class Leadership:
         progress = self._progress.get(id)
         return progress.match if progress else 0
 
-    def best_successor(self, excluding: Collection[int] = ()) -> int:
-        """The voter with the highest match index among those active since the last quorum check, excluding those in
-        `excluding`. 0 if there is none."""
-        voters = [peer for peer in self._voters.incoming if peer not in excluding]
-        active = [(progress.match, peer) for peer, progress in self._peers if progress.recent_active and peer in voters]
-        return max(active)[1] if active else 0
+    def other_voters(self) -> dict[int, Progress]:
+        """The members that could succeed this leader."""
+        return {peer: progress for peer, progress in self._peers if peer in self._voters.incoming}
 
     def check_quorum(self) -> bool:
         """Whether a majority has been active since the last call."""
@@ -198,10 +195,9 @@ class Leadership:
         for peer, _ in leaving:
             self.offers.on_removed(peer)
 
-    def resign(self) -> None:
-        """Step down after this member's removal: send the others the commit index, and ask one of them to take over."""
+    def resign(self, successor: int) -> None:
+        """Step down after this member's removal: send the others the commit index, and ask `successor` to take over."""
         self._send_last_append(self._peers)
-        successor = self.best_successor()
         if successor:
             self._send(Message(MessageType.TIMEOUT_NOW, successor, self._id, self._term))
 
@@ -220,6 +216,7 @@ class Leadership:
         if progress is None:
             return False
         progress.recent_active = True
+        progress.silent_ticks = 0
         if m.reject:
             self._on_reject(m.sender, progress, m)
             return False
@@ -273,6 +270,7 @@ class Leadership:
         if m.force:
             self.offers.on_old_member(m.sender)
         progress.recent_active = True
+        progress.silent_ticks = 0
         if not progress.heartbeat_acknowledged:
             progress.heartbeat_acknowledged = True
             progress.suspect_loss(self._log.last_index)

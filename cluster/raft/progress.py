@@ -96,6 +96,10 @@ class Progress:
     reads cause many heartbeats."""
     recent_active: bool = False
     """The leader has received a message from this member since the last quorum check."""
+    silent_ticks: int = 1 << 30
+    """How long ago this voter has last responded."""
+    steady_ticks: int = 0
+    """For how long this voter has been fit to lead without a break (cluster/raft/succession.py)."""
     sent_commit: int = 0
     """The highest commit index that was sent to this member and that it could use."""
     read_round: int = 0

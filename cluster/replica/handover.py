@@ -1,9 +1,13 @@
-"""Decides whether this member is eligible to lead, and to which member a leader transfers the leadership.
+"""Decides whether this member is eligible to lead, and when a leader transfers the leadership.
 
     its apply process is silent, or its store lacks entries ──▶ it never campaigns. As the leader it hands over,
     a WAL write has been in flight for too long             ──▶ preferably to a member that can lead
     its log's disk is nearly full                           ──▶ as the leader it hands over, if another member can lead
     its store is damaged, or that disk is full              ──▶ the same
+    it is stopping                                          ──▶ the same
+    none of these                                           ──▶ as the leader it yields to a higher --leader-priority
+
+cluster/raft/succession.py chooses the successor.
 
 Members send each other their eligibility periodically, and immediately when it changes.
 
@@ -18,35 +22,38 @@ from cluster.raft.core import Raft, Role
 from cluster.replica.peers import Peers
 from storage.sizes.disk import HANDOVER_BYTES
 
-READY_ENTRIES = 1000
-"""A member that is at most this many entries behind can take over at once."""
-
 
 class Handover:
     """`hang_ticks`: if a WAL write takes longer, the disk is considered hung."""
 
     def __init__(self, core: Raft, peers: Peers, hang_ticks: int) -> None:
         self._core, self._peers, self._hang_ticks = core, peers, hang_ticks
-        self._unable: set[int] = set()  # the other members that have reported that they can't lead
+        self._succession = core.succession
+        self.is_stopping = False
         self.problem = ""
         """Why this member should not lead; "" if it can."""
+
+    @property
+    def is_willing(self) -> bool:
+        """Whether the others may hand the leadership to this member."""
+        return not self.problem and not self.is_stopping
 
     def others_can_serve(self) -> bool:
         """Whether the other voters that have not reported a problem are a majority, or the voters are not known yet."""
         voters = self._peers.newest.voters
-        able = [voter for voter in voters if voter != self._core.id and voter not in self._unable]
+        able = [voter for voter in voters if voter != self._core.id and voter not in self._succession.unable]
         return not voters or 2 * len(able) > len(voters)
 
     def can_lead(self, member: int) -> bool:
         """Whether this other member has reported no problem."""
-        return member not in self._unable
+        return member not in self._succession.unable
 
     def record_eligibility(self, member: int, can_lead: bool) -> None:
         """Record whether `member` has reported that it can lead."""
         if can_lead:
-            self._unable.discard(member)
+            self._succession.unable.discard(member)
         else:
-            self._unable.add(member)
+            self._succession.unable.add(member)
 
     def update_eligibility(
         self, *, participates: bool, serves: bool, is_impaired: bool, write_ticks: int, free_bytes: int
@@ -73,21 +80,26 @@ class Handover:
             self.problem = "its store is damaged, or that disk is full"
         return self.problem != before
 
-    def successor(self, tick: int) -> int:
-        """The member to which this leader should transfer the leadership; 0 if it should stay the leader."""
-        core = self._core
-        if core.role is not Role.LEADER or not self.problem:
-            return 0
-        best = core.best_successor(self._unable)
-        if core.eligible:  # it still serves reads, and must not wait for a member that is behind
-            return best if self.may_lead(best, 1, tick) else 0
-        return best or core.best_successor()
+    def on_disconnected(self, member: int) -> None:
+        progress = self._core.other_voters().get(member)
+        if progress is not None:
+            self._succession.on_disconnected(progress)
 
-    def may_lead(self, target: int, if_ready: int, tick: int) -> bool:
-        """Whether this leader can transfer the leadership to `target`. Writes are refused during a transfer. So an
-        automatic transfer (`if_ready`) must not wait for a member that is down, behind or not eligible."""
+    def transfer_if_due(self) -> int:
+        """Transfer the leadership if this member leads and should not. Returns the successor, or 0."""
         core = self._core
-        if core.role is not Role.LEADER or target not in core.voters.incoming:
-            return False
-        is_close = self._peers.reachable(target, tick) and core.commit - core.match(target) <= READY_ENTRIES
-        return not if_ready or (is_close and target not in self._unable)
+        if core.role is not Role.LEADER:
+            return 0
+        if self.problem and not core.eligible:
+            successor = core.best_successor()
+        elif not self.is_willing:
+            successor = self._succession.ready(core.other_voters(), core.transferee)
+        elif core.transferee:
+            return 0
+        else:
+            successor = self._succession.preferred(core.other_voters())
+            if successor:
+                self._succession.record_attempt(successor)
+        if successor:
+            core.transfer_leadership(successor)
+        return successor

@@ -65,6 +65,7 @@ from cluster.ipc.message_types import (
     PeerRefusal,
     PeerRequest,
     PeerResponse,
+    Priorities,
     Propose,
     QuorumSilence,
     ReadDelayed,
@@ -80,8 +81,10 @@ from cluster.ipc.message_types import (
     SnapshotOffer,
     SnapshotReady,
     Status,
+    Stopping,
     Tick,
 )
+from cluster.ipc.priorities import unpack_priorities
 from cluster.ipc.sighting import Sighting
 from cluster.raft import message as peer
 from cluster.raft.core import Append, ProposalDropped, Raft, SnapshotMetadata
@@ -237,6 +240,7 @@ class Raftd:
         self._snapshots = Snapshots(self, link, self._peers)
         hang_ticks = 2 * election_ticks
         self._handover = Handover(core, self._peers, hang_ticks)
+        self._announced: bool | None = None  # whether it can lead, as the others were last told
         self._handover_log = logger.RateLimited()
         self._ticks = 0
         self._implausible = logger.RateLimited()
@@ -365,6 +369,7 @@ class Raftd:
                 self._on_durable_index(sender, index)
             case PeerLost():
                 self._crashes.on_lost(item)
+                self._handover.on_disconnected(item.member)
             case PeerReconnected(member):
                 self._resend(member)
             case QuorumSilence(sender, ticks):
@@ -444,10 +449,17 @@ class Raftd:
             case SnapshotReady(session, index, term, membership):
                 if self._check_session(session):
                     self._snapshots.on_ready(item, SnapshotMetadata(index, term, decode(membership)[0]))
-            case MoveLeader(session, target, if_ready):
-                target = target or self.core.best_successor()
-                if self._check_session(session) and self._handover.may_lead(target, if_ready, self._ticks):
+            case MoveLeader(session, target):
+                if self._check_session(session) and target in self.core.other_voters():
                     self.core.transfer_leadership(target)
+            case Priorities(session, data):
+                if self._check_session(session):
+                    self.core.succession.priorities = unpack_priorities(data)
+            case Stopping(session):
+                if self._check_session(session):
+                    self._handover.is_stopping = True
+                    self._announce_eligibility()
+                    self._handover.transfer_if_due()
             case _:
                 raise AssertionError(f"not for raft: {item!r}")
 
@@ -456,6 +468,7 @@ class Raftd:
         an election timeout."""
         if not self._participation.participates:
             return
+        self._announced = None
         self.core.resend(member)
         self._snapshots.resend(member)
         if self._attached and self.core.leader in (0, member):  # without a leader, any member relays lease calls
@@ -483,6 +496,7 @@ class Raftd:
             self._ids = RequestIds(epoch, self._nonce)
         self._epoch, self._attached, self._silent_ticks = epoch, True, 0
         self._feed.begin(self._session, applied)
+        self._handover.is_stopping = False
         self._snapshots.attached()
         self._retention.rewind(applied)
         self._changes.attached(applied)
@@ -612,8 +626,8 @@ class Raftd:
         if self._participation.applicant is None:  # a removed member that holds nothing applies again
             self._changes.tick(self._ticks)
         self._second_cluster.tick(self._peers, has_leader=self.core.leader != 0)
-        if self._health.update_eligibility(self._vitals()):
-            self._send_durable_index()
+        self._health.update_eligibility(self._vitals())
+        self._announce_eligibility()
         self.core.tick()
         self._distances.tick()
         self._crashes.campaign_after_restart()
@@ -623,11 +637,10 @@ class Raftd:
         if self._participation.campaigns:
             self._participation.campaigns = False
             self.core.campaign()
-        successor = self._handover.successor(self._ticks)
-        if successor:
+        successor = self._handover.transfer_if_due()
+        if successor and self._handover.problem:
             why = self._handover.problem
             self._handover_log.warn(f"this member hands the leadership over to member {successor:x}: {why}")
-            self.core.transfer_leadership(successor)
         self._participation.tick()
         if self._participation.participates and self._ticks % DURABLE_INDEX_TICKS == 0:
             self._participation.introduce()
@@ -666,8 +679,14 @@ class Raftd:
             write_ticks=self._write_ticks,
         )
 
+    def _announce_eligibility(self) -> None:
+        """Also after a start, because the others remember that this member was stopping."""
+        if self._participation.participates and self._announced != self._handover.is_willing:
+            self._send_durable_index()
+
     def _send_durable_index(self) -> None:
-        self.link.send_durable_index(self._retention.durable(self.core.config.id), not self._handover.problem)
+        self._announced = self._handover.is_willing
+        self.link.send_durable_index(self._retention.durable(self.core.config.id), self._announced)
 
     def _send_status(self, always: bool = False) -> None:
         core, before = self.core, self._status

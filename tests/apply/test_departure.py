@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from cluster.apply.shutdown import LEAVING, QUIET_TICKS
-from cluster.ipc.message_types import MoveLeader, Status
+from cluster.ipc.message_types import Status, Stopping
 from cluster.ipc.transport import ClientFrame
 from kvorum import wire
 from tests.apply.harness import ELECTION, ApplydHarness, attached, proposals, put
@@ -37,7 +37,7 @@ def test_it_waits_until_clients_have_moved() -> None:
 
 def test_a_leader_hands_over_first() -> None:
     harness = leaving(leader=1)
-    assert harness.sent_to_raft(MoveLeader) == [MoveLeader(harness.session, 0, 1)]
+    assert harness.sent_to_raft(Stopping) == [Stopping(harness.session)]
     harness.tick(QUIET_TICKS)
     assert not harness.apply.shutdown.finished
     harness.turn(Status(harness.session, 2, 3, 0))

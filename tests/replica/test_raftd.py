@@ -25,6 +25,7 @@ from cluster.ipc.message_types import (
     ReadReady,
     Rejected,
     Status,
+    Stopping,
     Tick,
 )
 from cluster.raft import message as peer
@@ -110,7 +111,7 @@ def test_an_older_apply_process_is_fenced_and_a_newer_one_replaces_the_first() -
     harness.strangers.clear()
     second = harness.attach(epoch=6)
     assert second != first
-    harness.turn(Propose(first, 1, b"x"), ReadIndex(first, 1), Applied(first, 0, 0), MoveLeader(first, 2, 0))
+    harness.turn(Propose(first, 1, b"x"), ReadIndex(first, 1), Applied(first, 0, 0), MoveLeader(first, 2))
     harness.turn(ForwardRequest(first, 1, b"x"), ForwardResponse(first, 2, 1, b"x"))
     assert harness.strangers == [Fenced(6)] * 6
     assert harness.aside == []
@@ -310,9 +311,9 @@ def test_many_entries_of_usual_size_give_apply_no_more_time() -> None:
 def test_leadership_moves_only_to_members() -> None:
     harness = RaftdHarness()
     session = harness.make_leader()
-    harness.turn(acknowledged(1, 1, sender=3), MoveLeader(session, 4, 0))
+    harness.turn(acknowledged(1, 1, sender=3), MoveLeader(session, 4))
     assert (harness.core.transferee, harness.sent_to_peers(MessageType.TIMEOUT_NOW)) == (0, [])
-    harness.turn(MoveLeader(session, 3, 0))
+    harness.turn(MoveLeader(session, 3))
     assert [m.to for m in harness.sent_to_peers(MessageType.TIMEOUT_NOW)] == [3]
 
 
@@ -353,18 +354,18 @@ def test_when_all_disks_are_full_the_leader_stays() -> None:
     harness = leader_with_a_full_disk(2, 3)
     harness.tick(3)
     assert (harness.core.role, harness.core.transferee) == (Role.LEADER, 0)
-    harness.turn(DurableIndex(2, 0, True))
+    harness.turn(DurableIndex(2, 0, True), acknowledged(1, harness.core.log.last_index))
     harness.tick()
     assert [m.to for m in harness.sent_to_peers(MessageType.TIMEOUT_NOW)] == [2]
 
 
 def test_an_optional_transfer_never_goes_to_a_member_that_cannot_lead() -> None:
-    """The member with the highest --leader-priority has handed over because its disk is full."""
     harness = RaftdHarness()
     session = harness.make_leader()
-    harness.turn(acknowledged(1, harness.core.log.last_index, 3), DurableIndex(3, 0, False), MoveLeader(session, 3, 1))
+    harness.turn(acknowledged(1, harness.core.log.last_index, 3), DurableIndex(3, 0, False))
+    harness.turn(DurableIndex(2, 0, False), Stopping(session))
     assert harness.core.transferee == 0
-    harness.turn(MoveLeader(session, 3, 0))
+    harness.turn(MoveLeader(session, 3))
     assert harness.core.transferee == 3, "an operator may ask for anything"
 
 
@@ -375,10 +376,10 @@ def test_an_optional_transfer_never_waits_for_a_member_that_is_behind() -> None:
     last = harness.core.log.last_index
     for _ in range(REACH_TICKS + 1):
         harness.turn(Tick(), acknowledged(1, last), Applied(session, last, 0))
-    harness.turn(MoveLeader(session, 3, 1))
+    harness.turn(DurableIndex(2, 0, False), Stopping(session))
     assert harness.core.transferee == 0, "it has been silent for long"
     harness.turn(acknowledged(1, 1, sender=3))
-    harness.turn(MoveLeader(session, 3, 1))
+    harness.tick()
     assert [m.to for m in harness.sent_to_peers(MessageType.TIMEOUT_NOW)] == [3]
 
 
@@ -428,7 +429,7 @@ def test_the_log_releases_what_its_own_store_has_on_disk_and_no_other_member_nee
     harness.turn(DurableIndex(2, 4))
     assert (harness.wal.released, harness.core.log.first_index) == (4, 5)
     harness.tick(DURABLE_INDEX_TICKS)
-    assert harness.floors == [8]
+    assert harness.floors == [8, 8], "after the start, and periodically"
     harness.tick(REACH_TICKS + 1)
     assert harness.wal.released == 8 - CATCH_UP, "member 2 was silent for long"
     harness.wal.too_much = 9

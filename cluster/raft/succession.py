@@ -1,0 +1,107 @@
+"""Chooses the successor whenever a leader gives up the leadership on purpose and nobody has named one.
+
+The leader refuses writes during a transfer, so health comes first. The voters are ranked by:
+
+    1. health     it responds, has not reported that it can't lead, and keeps up with the log
+    2. priority   --leader-priority
+    3. distance   it has every committed entry, so it is among the fastest to acknowledge; then the round trip
+
+A leader without a problem yields only to a strictly higher priority, so such moves form no cycle. The member must also
+have been steady for a probation in this term. Each attempt doubles its next probation, so a member that keeps crashing,
+or that fails to take over, disturbs the cluster less and less.
+
+Any choice is safe, because the successor must win an election. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.raft.config import Config
+from cluster.raft.log import Log
+from cluster.raft.progress import Progress, ProgressState
+
+READY_ENTRIES: Final = 1000
+"""A member that is at most this many entries behind can take over at once."""
+PROMPT_HEARTBEATS: Final = 2
+"""A healthy member responds, and acknowledges a committed entry, within this many heartbeat intervals."""
+PROBATION_ELECTIONS: Final = 5
+"""The first probation, in election timeouts."""
+MEMORY_ELECTIONS: Final = 600
+"""The probation starts over after this many election timeouts without an attempt."""
+
+
+class Succession:
+    """Outlives the terms. `voters` are always the other voters, as the leader sees them. A choice of 0 means nobody."""
+
+    def __init__(self, config: Config, log: Log) -> None:
+        self._config = config
+        self._log = log
+        self._prompt_ticks = PROMPT_HEARTBEATS * config.heartbeat_ticks
+        self._commits: deque[int] = deque([0], maxlen=config.election_ticks)  # at the last ticks, the newest first
+        self._ticks = 0
+        self._attempts: dict[int, tuple[int, int]] = {}  # the tick of the last one, and the next probation
+        self.priorities: dict[int, int] = {}
+        """Those that are not 0."""
+        self.unable: set[int] = set()
+        """The other members that have reported that they can't lead."""
+
+    def tick(self, voters: Mapping[int, Progress]) -> None:
+        self._ticks += 1
+        self._commits.appendleft(self._log.committed)
+        for id, progress in voters.items():
+            progress.silent_ticks += 1
+            is_steady = self._is_active(progress) and id not in self.unable and progress.match >= self._commits[-1]
+            progress.steady_ticks = progress.steady_ticks + 1 if is_steady else 0
+
+    def on_disconnected(self, progress: Progress) -> None:
+        """The member may have died, so it counts as silent until its next response."""
+        progress.silent_ticks = max(progress.silent_ticks, self._prompt_ticks + 1)
+        progress.steady_ticks = 0
+
+    def best(self, voters: Mapping[int, Progress], transferee: int) -> int:
+        """For a leader that cannot continue: even an unhealthy voter. A healthy `transferee` remains the choice."""
+        ranks = [(self._rank(id, one, transferee), id) for id, one in voters.items() if self._is_active(one)]
+        return max(ranks)[1] if ranks else 0
+
+    def ready(self, voters: Mapping[int, Progress], transferee: int) -> int:
+        """For a leader that still serves: only a voter that can take over at once."""
+        return self.best({id: one for id, one in voters.items() if self._is_ready(id, one)}, transferee)
+
+    def preferred(self, voters: Mapping[int, Progress]) -> int:
+        """For a leader without a problem. Call `record_attempt` if a transfer follows."""
+        own = self.priorities.get(self._config.id, 0)
+        higher = [id for id in voters if self.priorities.get(id, 0) > own]
+        return self.ready({id: voters[id] for id in higher if voters[id].steady_ticks >= self._probation_ticks(id)}, 0)
+
+    def record_attempt(self, id: int) -> None:
+        self._attempts[id] = (self._ticks, 2 * self._probation_ticks(id))
+
+    def _probation_ticks(self, id: int) -> int:
+        if id in self._attempts:
+            tick, probation = self._attempts[id]
+            if self._ticks - tick < MEMORY_ELECTIONS * self._config.election_ticks:
+                return probation
+        return PROBATION_ELECTIONS * self._config.election_ticks
+
+    def _rank(self, id: int, progress: Progress, transferee: int) -> list[float]:
+        if not self._is_ready(id, progress) or not self._keeps_up(progress):
+            return [0.0, float(id not in self.unable), float(self._responds(progress)), float(progress.match)]
+        has_commit = progress.match >= self._log.committed
+        return [1.0, float(id == transferee), float(self.priorities.get(id, 0)), float(has_commit), -progress.distance]
+
+    def _is_active(self, progress: Progress) -> bool:
+        return progress.silent_ticks < self._config.election_ticks
+
+    def _responds(self, progress: Progress) -> bool:
+        return progress.silent_ticks <= self._prompt_ticks
+
+    def _is_ready(self, id: int, progress: Progress) -> bool:
+        is_close = self._log.committed - progress.match <= READY_ENTRIES
+        return is_close and self._responds(progress) and id not in self.unable
+
+    def _keeps_up(self, progress: Progress) -> bool:
+        due = self._commits[min(self._prompt_ticks, len(self._commits)) - 1]
+        return progress.state is ProgressState.REPLICATE and not progress.inflight.full and progress.match >= due
