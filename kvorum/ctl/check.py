@@ -40,9 +40,9 @@ def health(settings: Settings, archive: str | None) -> None:
 
     It detects unreachable, lagging or overloaded members, hung or crashing processes, a missing leader, alarms, a
     damaged store, a slow disk, a nearly full quota or disk, expiring certificates, failed reloads, failed or missing
-    daily snapshots, clock skew, settings that differ, learners that were not promoted, and an even number of voting
-    members. Name every node in --endpoints to detect nodes that form separate clusters. With --archive, it also detects
-    a continuous backup that has stopped. Exits with 0 only if it finds no problem.
+    daily snapshots, clock skew, settings that differ, and an even number of voting members. Name every node in
+    --endpoints to detect nodes that form separate clusters. With --archive, it also detects a continuous backup that
+    has stopped. Exits with 0 only if it finds no problem.
 
     It also says to which release the cluster can go back: on a terminal, in JSON, and whenever a member has
     compatible-with.

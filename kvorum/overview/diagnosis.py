@@ -45,7 +45,6 @@ def problems(survey: Survey) -> list[Problem]:
         *_clocks(survey),
         *_compatibility(survey),
         *_settings(survey),
-        *_learners(survey),
         *_voters(survey),
     ]
 
@@ -345,15 +344,6 @@ def _settings(survey: Survey) -> Iterator[Problem]:
     for name, how in setup.differences(survey.members):
         remedy = "Give all members the same value, and restart those that change, one at a time."
         yield Problem("", f"The setting {name} differs between the members: {how}.", remedy)
-
-
-def _learners(survey: Survey) -> Iterator[Problem]:
-    """A learner that is behind or silent is reported as such, and one that is still starting is not due."""
-    for one, status in survey.answering:
-        is_ready = status.leader and one.metrics.get("kvorum_member_published")
-        if one.is_learner and is_ready and lag(status, survey) <= thresholds.LAG_ENTRIES:
-            remedy = f"Run `kvorumctl member promote {one.id:x}`, or `kvorumctl member remove {one.id:x}`."
-            yield Problem(one.name, "It has caught up, but is still a learner, so it does not vote.", remedy)
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:

@@ -343,7 +343,11 @@ groups:
           runbook_url: docs/monitoring.md#kvorumslowdisk
 
       - alert: KvorumSlowNetwork
-        expr: instance_to:etcd_network_peer_round_trip_time_seconds:p99_rate5m > <<ROUND_TRIP_SECONDS>>
+        expr: |
+          instance_to:etcd_network_peer_round_trip_time_seconds:p99_rate5m > <<ROUND_TRIP_SECONDS>>
+            unless on (job, instance) etcd_server_is_learner{job=~".*kvorum.*"} == 1
+            unless on (job, instance, To)
+              label_replace(kvorum_cluster_member{job=~".*kvorum.*", role="learner"}, "To", "$1", "server_id", "(.*)")
         for: 10m
         labels: {severity: warning}
         annotations:

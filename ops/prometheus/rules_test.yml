@@ -675,6 +675,26 @@ tests:
     alert_rule_test:
       - {eval_time: 15m, alertname: KvorumQuotaNearlyUsed}
 
+  - name: a far learner is reported only when it falls behind
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{job="kvorum", instance="a", To="d", le="0.4096"}', values: "0+12x40"}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{job="kvorum", instance="a", To="d", le="+Inf"}', values: "0+12x40"}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{job="kvorum", instance="d", To="a", le="0.4096"}', values: "0+12x40"}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_bucket{job="kvorum", instance="d", To="a", le="+Inf"}', values: "0+12x40"}
+      - {series: 'kvorum_cluster_member{job="kvorum", instance="a", server_id="d", name="d", role="learner"}', values: "1x40"}
+      - {series: 'etcd_server_is_learner{job="kvorum", instance="d"}', values: "1x40"}
+      - {series: 'etcd_server_id{job="kvorum", instance="d", server_id="d"}', values: "1x40"}
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum", instance="a", server_id="d"}', values: "10x20 9000x20"}
+    alert_rule_test:
+      - {eval_time: 20m, alertname: KvorumSlowNetwork}
+      - {eval_time: 20m, alertname: KvorumMemberBehind}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="KvorumMemberBehind", alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - {labels: '{instance="d"}', value: 1}
+
   - name: learners that are up make no majority
     interval: 1m
     input_series:

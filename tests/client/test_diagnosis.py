@@ -27,9 +27,8 @@ def test_a_healthy_cluster_has_no_problems() -> None:
     assert found(seen(1), seen(2), seen(3), seen(4, learner=True)) == []
 
 
-def test_a_learner_that_was_not_promoted() -> None:
-    problem = only(seen(1), seen(2), seen(3), seen(4, learner=True, metrics={"kvorum_member_published": 1}))
-    assert (problem.member, "member promote 4" in problem.remedy) == ("n4", True)
+def test_a_learner_that_keeps_up_may_be_a_standby() -> None:
+    assert found(seen(1), seen(2), seen(3), seen(4, learner=True, metrics={"kvorum_member_published": 1})) == []
 
 
 def test_a_member_that_does_not_answer() -> None:

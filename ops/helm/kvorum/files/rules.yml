@@ -355,7 +355,11 @@ groups:
           runbook_url: docs/monitoring.md#kvorumslowdisk
 
       - alert: KvorumSlowNetwork
-        expr: instance_to:etcd_network_peer_round_trip_time_seconds:p99_rate5m > 0.15
+        expr: |
+          instance_to:etcd_network_peer_round_trip_time_seconds:p99_rate5m > 0.15
+            unless on (job, instance) etcd_server_is_learner{job=~".*kvorum.*"} == 1
+            unless on (job, instance, To)
+              label_replace(kvorum_cluster_member{job=~".*kvorum.*", role="learner"}, "To", "$1", "server_id", "(.*)")
         for: 10m
         labels: {severity: warning}
         annotations:
