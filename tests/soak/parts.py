@@ -58,7 +58,7 @@ PARTS = (
         reads_manual=False,
     ),
     Part("sharing", ("system/sharing/",), 3, reads_manual=False),
-    Part("members", ("system/members/",), 11, reads_manual=False),
+    Part("members", ("system/members/",), 11),
     Part("operations", ("system/",), 6, (ETCD, "tests.backup.seaweed:program")),
     Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards"), 5),
     Part("etcd-clients", ("system/realclients/",), 5, (ETCD, "tests.system.realclients.kubernetes:program")),
