@@ -23,6 +23,7 @@ def quiet_cluster(seed: int, members: int, shells: Shells | None = None) -> Iter
         plan.habits.clients = plan.lease_clients = plan.stream_watchers = plan.broadcast_watchers = 0
         plan.session_clients = plan.session_lease_clients = 0
         plan.sizes.timeout_ticks = 70
+        plan.knobs.checkpoint_seconds = 300.0  # a lease with a checkpoint waits for the disks (L9)
 
     run = Run(seed, plan=quiet, shells=shells)
     run.supervised = False
