@@ -9,8 +9,6 @@ Private (docs/reference/python.md).
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core import api
@@ -20,6 +18,7 @@ from kvorum.undo import Plan, batches
 from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.plan_file import Head, Row
 from kvorum.undo.reading import Stream, newest
+from kvorum.undo.results import UndoError
 from kvorum.undo.selection import Selection
 from kvorum.wire import Method
 
@@ -27,11 +26,12 @@ __all__: list[str] = []
 
 
 class DeletionPlan(Plan):
-    """Its `revision` is 0."""
+    """Its `revision` is 0. If one transaction is not enough, the first apply() raises UndoError and deletes nothing."""
 
     def __init__(self, client: SyncClient, keys: Selection) -> None:
         super().__init__(client, None)
         self._guarded = Guarded(*keys.range)
+        self._is_too_large = False
         try:
             run(client, self._make(keys))
         except BaseException:
@@ -55,10 +55,16 @@ class DeletionPlan(Plan):
         self.transactions = min(count, 1)
 
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
-        if self.remaining > 1 and not (skip_conflicts or self.last_revision or self.in_doubt):
+        if self.remaining > 1 and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
             yield from Applier(self._file, self._limits, False, self._guarded).check()
-            with suppress(errors.ExaminesTooMuch):
+            try:
                 yield from self._delete_range()
+            except errors.ExaminesTooMuch as error:
+                self._is_too_large = True
+                raise UndoError(
+                    "this is too much data for one transaction. "
+                    "If you continue, it takes several, and clients see the states in between"
+                ) from error
         yield from super()._apply(skip_conflicts, progress)
 
     def _delete_range(self) -> Steps[None]:

@@ -206,3 +206,36 @@ def test_a_limited_user_deletes_and_undoes(page, endpoints, client):
     finally:
         assert kvorumctl(endpoints, "--command-timeout=30s", "--user=root:r", "auth", "disable").code == 0
     assert keys_of(client, "own/") == ["1", "2"]
+
+
+@pytest.mark.soak
+def test_a_deletion_asks_before_it_is_split_and_its_first_part_can_be_undone(client, monkeypatch):
+    write = Applier._write
+
+    def refuse(plan):
+        raise kvorum.errors.ExaminesTooMuch
+
+    def write_then_put(applier, batch):
+        has_written = yield from write(applier, batch)
+        client.put("split/late", "")
+        return has_written
+
+    def confirm(response):
+        web.post(action_of(response), headers={"Origin": "http://localhost"})
+        return web.get(action_of(response))
+
+    for part in range(2):
+        client.transaction(success=[txn.put(f"split/{part}/{n}", "") for n in range(100)])
+    monkeypatch.setattr(review, "WAIT_SECONDS", 60)
+    monkeypatch.setattr(Console, "is_etcd", False)
+    monkeypatch.setattr(DeletionPlan, "_delete_range", refuse)
+    monkeypatch.setattr(Applier, "_write", write_then_put)
+    web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
+    asked = confirm(web.get("/s/delete?prefix=split/"))
+    assert len(keys_of(client, "split/")) == 200
+    assert "clients see the states in between" in asked.text
+    stopped = confirm(asked)
+    assert "128 of 200 keys" in stopped.text
+    undo = re.search(r'href="([^"]*)">Undo what was written', stopped.text)[1]
+    confirm(web.get(html.unescape(undo)))
+    assert len(keys_of(client, "split/")) == 201
