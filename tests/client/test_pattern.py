@@ -18,13 +18,17 @@ from kvorum._shared.values.pattern import Pattern
         (b"^[[:digit:]x]+$", "iE", b"a1\n1X\n", [b"1X"]),
         (rb"\<db\>", "E", b"mydb\na db\n", [b"a db"]),
         (rb"[\<]", "E", b"<\nw", [b"<"]),
+        (b"[[][a&&]", "E", b"[&\na", [b"[&"]),
     ],
 )
+@pytest.mark.filterwarnings("error")
 def test_matching_lines(text, flags, value, lines):
     assert Pattern(text, ignore_case="i" in flags, is_regex="E" in flags).lines(value) == lines
 
 
-@pytest.mark.parametrize("text", [b"(", b"[:digit:]", b"[[:number:]]", b"a{99999999999}", b"a\nb"])
+@pytest.mark.parametrize(
+    "text", [b"(", b"[:digit:]", b"[[:number:]]", b"[[=a=]]", b"[[.-.]]", b"a{99999999999}", b"a\nb"]
+)
 def test_invalid_patterns(text):
     with pytest.raises(ValueError, match=r"invalid regular expression|line break"):
         Pattern(text, is_regex=True)

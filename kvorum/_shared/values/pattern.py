@@ -30,8 +30,11 @@ _POSIX = {
     "[:xdigit:]": "0-9a-fA-F",
 }
 _WORD_EDGES = {r"\<": r"\b(?=\w)", r"\>": r"\b(?<=\w)"}
-_CLASS = re.compile(r"\[:\w+:\]")
-_ESCAPE_OR_SET = re.compile(r"\\.|\[\^?\]?(?:\[:\w+:\]|\\.|[^\]])*+\]")
+_CLASS = re.compile(r"\[:\w+:\]|\[=[^\]]=\]|\[\.[^\]]\.\]")
+_MEMBER = re.compile(rf"{_CLASS.pattern}|\\.|[^\]]")
+_ESCAPE_OR_SET = re.compile(rf"\\.|\[\^?\]?(?:{_MEMBER.pattern})*+\]")
+_RESERVED = {char: re.escape(char) for char in "[&|~"}
+"""Python warns of these in a set."""
 
 
 class Excerpt(NamedTuple):
@@ -103,10 +106,13 @@ class Pattern:
 
 def _from_posix(found: re.Match[str]) -> str:
     """Translates what `grep -E` knows, and Python would silently read as something else."""
-    for name in _CLASS.findall(found[0]):
-        if name not in _POSIX or name == found[0]:
-            raise re.error(f"{found[0]} is not a character class such as [[:digit:]]")
-    return _WORD_EDGES.get(found[0]) or _CLASS.sub(lambda name: _POSIX[name[0]], found[0])
+    text = found[0]
+    if not text.startswith("["):
+        return _WORD_EDGES.get(text, text)
+    if text in _POSIX or any(name not in _POSIX for name in _CLASS.findall(text, 1)):
+        raise re.error(f"{text} is not a character class such as [[:digit:]]")
+    translations = _POSIX | _RESERVED
+    return "[" + _MEMBER.sub(lambda member: translations.get(member[0], member[0]), text[1:])
 
 
 def _decode(raw: bytes) -> str:
