@@ -23,6 +23,7 @@ from cluster.ipc.message_types import (
     ReadReady,
     Rejected,
     Status,
+    Upcoming,
 )
 from cluster.ipc.transport import ClientFrame
 from kvorum import etcd_pb2 as pb
@@ -467,3 +468,12 @@ def test_a_revision_is_shown_to_the_watch_process_before_it_is_answered(
     assert harness.shown == 1
     harness.commit(*proposals(harness))
     assert shown_at_answer == [2]
+
+
+def test_announced_entries_are_forgotten_with_their_term(harness: ApplydHarness) -> None:
+    """They were only offered, so another leader may have replaced them with the end of a lease."""
+    lookahead = harness.apply._lessor.lookahead
+    harness.turn(Upcoming(harness.session, [Entry(1, 1, 0, b"")]), Status(harness.session, 1, 1, 0))
+    assert lookahead.advance(0) == 1
+    harness.turn(Status(harness.session, 2, 0, 0))
+    assert lookahead.advance(0) == 0
