@@ -1,6 +1,6 @@
 """Graceful shutdown of the apply process: clients move to other nodes, and none of their requests fails.
 
-    begin() ──▶ raft transfers the leadership, and tells the others not to hand it to this member
+    begin() ──▶ raft transfers the leadership
             └─▶ each client that sends a request is served, and notified that this node is stopping (LEAVING)
     finished ◀─ no request is pending and none has arrived for QUIET_TICKS, or an election timeout has passed
 

@@ -257,7 +257,7 @@ class Priorities(NamedTuple):
 
 
 class Stopping(NamedTuple):
-    """This node is shutting down, so it should neither remain nor become the leader."""
+    """This node is shutting down, so it hands over whenever it leads."""
 
     session: int
 

@@ -9,7 +9,8 @@
 
 cluster/raft/succession.py chooses the successor.
 
-Members send each other their eligibility periodically, and immediately when it changes.
+Members send each other their eligibility periodically, and immediately when it changes. A stop is not reported: a
+member with a full disk would conclude that the others cannot serve, and would refuse writes instead of redirecting.
 
 A leader refuses writes while its WAL has no free space, so it transfers the leadership a little earlier, and clients
 notice nothing. If no other member is eligible, it stays the leader and serves reads. So the leadership does not move
@@ -32,11 +33,6 @@ class Handover:
         self.is_stopping = False
         self.problem = ""
         """Why this member should not lead; "" if it can."""
-
-    @property
-    def is_willing(self) -> bool:
-        """Whether the others may hand the leadership to this member."""
-        return not self.problem and not self.is_stopping
 
     def others_can_serve(self) -> bool:
         """Whether the other voters that have not reported a problem are a majority, or the voters are not known yet."""
@@ -92,7 +88,7 @@ class Handover:
             return 0
         if self.problem and not core.eligible:
             successor = core.best_successor()
-        elif not self.is_willing:
+        elif self.problem or self.is_stopping:
             successor = self._succession.ready(core.other_voters(), core.transferee)
         elif core.transferee:
             return 0

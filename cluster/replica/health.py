@@ -84,8 +84,8 @@ class Health:
         self._election_ticks = election_ticks
         self._hang_ticks = hang_ticks
 
-    def update_eligibility(self, vitals: Vitals) -> None:
-        """Check whether this member can lead, and log a change."""
+    def update_eligibility(self, vitals: Vitals) -> bool:
+        """Check whether this member can lead. Returns whether the other members must be notified of a change."""
         has_changed = self._handover.update_eligibility(
             participates=self._participation.participates,
             serves=vitals.is_attached and vitals.silent_ticks <= self._apply_patience and vitals.store_applies,
@@ -94,12 +94,13 @@ class Health:
             free_bytes=self._wal.free_bytes(),
         )
         if not has_changed or not self._participation.participates:
-            return
+            return False
         why = self._handover.problem
         if why:
             logger.warn(f"this member can't lead: {why}")
         else:
             logger.info("this member can lead again")
+        return True
 
     def status(self, vitals: Vitals, *, session: int, age: int) -> Status:
         """`age` counts the ticks of the raft process."""

@@ -240,7 +240,6 @@ class Raftd:
         self._snapshots = Snapshots(self, link, self._peers)
         hang_ticks = 2 * election_ticks
         self._handover = Handover(core, self._peers, hang_ticks)
-        self._announced: bool | None = None  # whether it can lead, as the others were last told
         self._handover_log = logger.RateLimited()
         self._ticks = 0
         self._implausible = logger.RateLimited()
@@ -458,7 +457,6 @@ class Raftd:
             case Stopping(session):
                 if self._check_session(session):
                     self._handover.is_stopping = True
-                    self._announce_eligibility()
                     self._handover.transfer_if_due()
             case _:
                 raise AssertionError(f"not for raft: {item!r}")
@@ -468,7 +466,6 @@ class Raftd:
         an election timeout."""
         if not self._participation.participates:
             return
-        self._announced = None
         self.core.resend(member)
         self._snapshots.resend(member)
         if self._attached and self.core.leader in (0, member):  # without a leader, any member relays lease calls
@@ -626,8 +623,8 @@ class Raftd:
         if self._participation.applicant is None:  # a removed member that holds nothing applies again
             self._changes.tick(self._ticks)
         self._second_cluster.tick(self._peers, has_leader=self.core.leader != 0)
-        self._health.update_eligibility(self._vitals())
-        self._announce_eligibility()
+        if self._health.update_eligibility(self._vitals()):
+            self._send_durable_index()
         self.core.tick()
         self._distances.tick()
         self._crashes.campaign_after_restart()
@@ -679,14 +676,8 @@ class Raftd:
             write_ticks=self._write_ticks,
         )
 
-    def _announce_eligibility(self) -> None:
-        """Also after a start, because the others remember that this member was stopping."""
-        if self._participation.participates and self._announced != self._handover.is_willing:
-            self._send_durable_index()
-
     def _send_durable_index(self) -> None:
-        self._announced = self._handover.is_willing
-        self.link.send_durable_index(self._retention.durable(self.core.config.id), self._announced)
+        self.link.send_durable_index(self._retention.durable(self.core.config.id), not self._handover.problem)
 
     def _send_status(self, always: bool = False) -> None:
         core, before = self.core, self._status

@@ -359,6 +359,14 @@ def test_when_all_disks_are_full_the_leader_stays() -> None:
     assert [m.to for m in harness.sent_to_peers(MessageType.TIMEOUT_NOW)] == [2]
 
 
+def test_a_stop_is_not_reported_as_a_problem() -> None:
+    harness = RaftdHarness()
+    session = harness.make_leader()
+    for _ in range(DURABLE_INDEX_TICKS):
+        harness.turn(Stopping(session), Applied(session, 0, 0), Tick())
+    assert harness.can_lead
+
+
 def test_an_optional_transfer_never_goes_to_a_member_that_cannot_lead() -> None:
     harness = RaftdHarness()
     session = harness.make_leader()
@@ -429,7 +437,7 @@ def test_the_log_releases_what_its_own_store_has_on_disk_and_no_other_member_nee
     harness.turn(DurableIndex(2, 4))
     assert (harness.wal.released, harness.core.log.first_index) == (4, 5)
     harness.tick(DURABLE_INDEX_TICKS)
-    assert harness.floors == [8, 8], "after the start, and periodically"
+    assert harness.floors == [8]
     harness.tick(REACH_TICKS + 1)
     assert harness.wal.released == 8 - CATCH_UP, "member 2 was silent for long"
     harness.wal.too_much = 9
