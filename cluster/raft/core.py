@@ -599,7 +599,7 @@ class Raft(ReadIndexes):
 
     def _send_offers(self, index: int) -> None:
         leading = self._leading
-        if leading and self._may_offer(leading):
+        if leading and self._may_offer(leading) and leading.voters_keep_up:
             for member in leading.offers.recipients():
                 if self._may_commit_alone(member):
                     leading.offer(member, index)

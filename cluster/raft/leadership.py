@@ -113,6 +113,14 @@ class Leadership:
     def has_open_offer(self) -> bool:
         return self.offers.highest > self._log.committed
 
+    @property
+    def voters_keep_up(self) -> bool:
+        """Whether every voter is sent new entries at once, and so could soon close an offer."""
+        for peer, progress in self._peers:
+            if peer in self._voters and (progress.state is not ProgressState.REPLICATE or progress.inflight.full):
+                return False
+        return True
+
     def round_at_majority(self) -> int:
         """The newest round of reads that a majority has confirmed."""
         return self._voters.quorum_value({id: progress.read_round for id, progress in self._progress.items()})
@@ -318,12 +326,10 @@ class Leadership:
         self._send(heartbeat)
 
     def offer(self, peer: int, index: int) -> None:
-        """Let a member that is being sent entries commit them up to `index`. This replaces the message with that
-        commit index."""
-        progress = self._progress[peer]
-        if progress.state is ProgressState.REPLICATE and index > self._log.committed:
+        """Let a member commit up to `index`. This replaces the message with that commit index."""
+        if index > self._log.committed:
             self.offers.record(peer, index)
-            progress.sent_commit = index
+            self._progress[peer].sent_commit = index
             self._send(Message(MessageType.OFFER, peer, self._id, self._term, index=index))
 
     def replicate(self) -> None:

@@ -263,6 +263,21 @@ def test_a_member_does_not_report_a_snapshot_that_is_not_on_its_disk():
     assert scene[1].match(2) == 1
 
 
+def test_reads_do_not_wait_for_a_follower_that_needs_a_snapshot():
+    scene = Scene()
+    scene.isolate(3)
+    for _ in range(3):
+        scene.offer()
+        scene.stabilize()
+    scene.release(1, scene[1].commit)
+    scene.heal()
+    scene.heartbeat(1)
+    scene.isolate(2)
+    scene.offer()
+    scene.heartbeat(1)
+    assert scene.read(1, 3) == 4
+
+
 def test_delayed_reads_fail_instead_of_piling_up():
     scene = _only_member_3_has_committed(Raft)
     scene.isolate(3)
