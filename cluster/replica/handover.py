@@ -76,6 +76,11 @@ class Handover:
             self.problem = "its store is damaged, or that disk is full"
         return self.problem != before
 
+    def on_handed_over(self, leader: int) -> None:
+        """Two stopping members must not pass the leadership back and forth."""
+        if self.is_stopping:
+            self._succession.unable.add(leader)
+
     def on_disconnected(self, member: int) -> None:
         progress = self._core.other_voters().get(member)
         if progress is not None:

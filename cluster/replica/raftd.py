@@ -325,6 +325,8 @@ class Raftd:
             self._proposer = m.sender
         elif m.type is peer.MessageType.HEARTBEAT_REPLY or m.type is peer.MessageType.REPORT:
             self._distances.on_response(m.sender, m.context)
+        elif m.type is peer.MessageType.TIMEOUT_NOW:
+            self._handover.on_handed_over(m.sender)
         self._crashes.on_message(m)
         self.core.step(m)
         self._contact.on_message(m)

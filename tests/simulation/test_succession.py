@@ -99,7 +99,7 @@ def test_priority_decides_and_then_distance(cause: Callable[[Run, Node], None], 
         assert run.leader.term == term + 1
 
 
-@pytest.mark.parametrize("fault", [stop, crash, fall_silent, stall_disk])
+@pytest.mark.parametrize("fault", [crash, fall_silent, stall_disk])
 def test_health_comes_before_priority(fault: Callable[[Run, Node], None]) -> None:
     with sites(2, 1, 0) as (run, leader, near, far):
         fault(run, near)
@@ -114,10 +114,18 @@ def test_the_second_priority_leads_while_the_first_is_down() -> None:
         assert next_leader(run, leader, PROBATION) is far
 
 
-def test_neither_an_equal_priority_nor_a_stopping_member_takes_over() -> None:
-    with sites(1, 1, 2) as (run, leader, _, far):
-        stop(run, far)
+def test_an_equal_priority_does_not_take_over() -> None:
+    with sites(1, 1, 1) as (run, leader, _, _):
         assert next_leader(run, leader, PROBATION) is leader
+
+
+def test_two_stopping_members_leave_the_leadership_to_the_third() -> None:
+    with sites(2, 1, 0) as (run, leader, near, far):
+        term = leader.term
+        stop(run, near)
+        stop(run, leader)
+        run.let(ELECTION // 2)
+        assert (run.leader, far.term) == (far, term + 2)
 
 
 def test_a_member_in_a_crash_loop_takes_over_only_when_that_has_ended() -> None:
