@@ -12,6 +12,8 @@ import math
 
 QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
 """Pieces may wait in queues for one more round trip, within these limits."""
+HOLD_SECONDS = 1.0
+"""A shrinking window sends no requests. After this time, the source is told that its pieces are still being read."""
 
 
 class Window:

@@ -19,15 +19,13 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from kvorum import etcd_pb2 as pb
-from kvorum._shared.window import Window
+from kvorum._shared.window import HOLD_SECONDS, Window
 from kvorum.core.api import Request
 from kvorum.core.snapshot import SnapshotReader
 from kvorum.errors import Code, Unavailable
 
 WINDOW_MAX = 128
 """Limits the client's memory to 32 MiB, whatever the node announces."""
-HOLD_SECONDS = 1.0
-"""After this time without a request, the node is told that the client still reads the chunks that it has sent."""
 
 
 class _Sent(NamedTuple):

@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 from cluster.apply.snapshots.sender import BUSY, PIECE_BYTES, WINDOW_MAX
 from kvorum import etcd_pb2 as pb
 from kvorum import wire
-from kvorum._shared.window import Window
+from kvorum._shared.window import HOLD_SECONDS, Window
 from storage.sizes.memory import SIZES
 
 FIRST_CALL_BYTES_MAX = 4096
@@ -49,6 +49,7 @@ class Pieces:
     ) -> None:
         self._link, self._clock, self._silence_seconds = link, clock, silence_seconds
         self._call = 0
+        self._sent_at = 0.0
         self._left = 1  # pieces that are known to follow
         self._in_flight: deque[_Request] = deque()
         self._responses: dict[int, wire.Record] = {}  # to the requests in flight
@@ -63,6 +64,9 @@ class Pieces:
         """The next piece, or b"" if the source has none yet. Raises SourceFailed."""
         while len(self._in_flight) < min(self._window.size, self._left):
             self._send(pb.SnapshotRequest(snapshot=self._id), self._window.size)
+        if self._clock() - self._sent_at >= HOLD_SECONDS:
+            # Its response is ignored: the source forgets the snapshot when it sends the last piece.
+            self._transmit(pb.SnapshotRequest(snapshot=self._id, hold=True))
         request, record = self._receive()
         if record.status == BUSY.code:  # a source of an earlier release lets only one request wait for its piece
             return b""
@@ -77,16 +81,20 @@ class Pieces:
         return self._receive()[1]
 
     def _send(self, request: pb.SnapshotRequest, window: int) -> None:
+        self._transmit(request)
+        self._in_flight.append(_Request(self._call, self._sent_at, window))
+
+    def _transmit(self, request: pb.SnapshotRequest) -> None:
         self._call += 1
         self._link.send(self._call, request, self._clock() + self._silence_seconds)
-        self._in_flight.append(_Request(self._call, self._clock(), window))
+        self._sent_at = self._clock()
 
     def _receive(self) -> tuple[_Request, wire.Record]:
         """The oldest request and its response. Responses can overtake each other, as BUSY does."""
         request, deadline = self._in_flight.popleft(), self._clock() + self._silence_seconds
         while request.call not in self._responses:
             for record in self._link.receive(deadline):
-                if request.call <= record.id <= self._call:
+                if record.id == request.call or any(record.id == later.call for later in self._in_flight):
                     self._responses[record.id] = record
         return request, self._responses.pop(request.call)
 

@@ -128,6 +128,18 @@ def test_the_window_shrinks_when_the_link_becomes_slow() -> None:
     assert network.free_at - network.now <= QUEUE_SECONDS_MAX
 
 
+@pytest.mark.parametrize("count", [430, 1000])
+def test_the_source_hears_from_a_member_whose_link_becomes_slow(count: int) -> None:
+    network = Network(count, 0.2, 10_000)
+    pieces = network.begin_transfer()
+    received = b"".join(pieces.next() for _ in range(200))
+    network.piece_seconds = 0.5
+    while len(received) < len(network.data):
+        network.snapshots.tick(int(network.now * ELECTION))
+        received += pieces.next()
+    assert received == network.data
+
+
 @pytest.mark.parametrize("stalls", [False, True])
 def test_responses_may_be_duplicated_and_reordered(stalls: bool) -> None:
     network = Network(300, 0.05, 300, stalls=stalls)
