@@ -334,15 +334,16 @@ class Channel:
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
             self._suspect(self.current, now, "does not answer")
         for connection in self._connections():
-            suspect = False
+            expired = waited_long = False
             for id, call in list(connection.pending.items()):
                 if call.deadline <= now:
                     connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
-                    suspect |= now - call.submitted_at >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS
+                    expired = True
+                    waited_long |= now - call.submitted_at >= SUSPECT_SECONDS
                 else:
                     earliest = min(earliest, call.deadline)
-            if suspect:
+            if (expired and connection.timeouts >= SUSPECT_CALLS) or (waited_long and not connection.reads_ahead):
                 self._suspect(connection, now, "does not answer")
             self._close_if_done(connection)
         self._sweep_at = earliest

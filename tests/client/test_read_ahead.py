@@ -19,8 +19,14 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import window
 from kvorum.backup_agent import source
+from kvorum.core.call import Call
+from kvorum.core.channel import SUSPECT_CALLS, Channel
+from kvorum.core.connection import Connection, Phase
+from kvorum.core.endpoints import Endpoints, parse
+from kvorum.core.login import NEVER
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import SnapshotReader
+from kvorum.wire import Method
 from tests.client.fake import FakeNode
 
 PIECE_BYTES, ROUND_TRIP = 64, 0.2
@@ -106,6 +112,20 @@ def test_requests_may_reach_the_node_in_another_order() -> None:
 def test_a_repeated_piece_is_an_error() -> None:
     with pytest.raises(errors.Unavailable, match="do not fit together"):
         Link(128).transfer(lambda responses: responses[:1] * len(responses))
+
+
+@pytest.mark.parametrize(("calls", "phase"), [(1, Phase.READY), (SUSPECT_CALLS, Phase.DRAINING)])
+def test_one_call_that_times_out_behind_chunks_leaves_the_snapshot_its_connection(calls: int, phase: Phase) -> None:
+    rng = random.Random(1)
+    channel = Channel(Endpoints(parse(["a:1", "b:1"]), rng), rng)
+    connection = channel.current = Connection(channel.via, 0, 1)
+    connection.phase = Phase.READY
+    channel.submit(Call(Method.SNAPSHOT, b"", NEVER), 0)
+    for _ in range(calls):
+        channel.submit(Call(Method.RANGE, b"", 10), 0)
+    channel.next_batch()
+    channel.tick(10)
+    assert (len(channel.finished), connection.phase) == (calls, phase)
 
 
 def save_sync(address: str, **options) -> bytes:
