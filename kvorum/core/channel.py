@@ -335,15 +335,17 @@ class Channel:
             self._suspect(self.current, now, "does not answer")
         for connection in self._connections():
             expired = waited_long = False
+            reads_ahead = connection.reads_ahead
             for id, call in list(connection.pending.items()):
                 if call.deadline <= now:
                     connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
                     expired = True
-                    waited_long |= now - call.submitted_at >= SUSPECT_SECONDS
+                    is_behind_chunks = reads_ahead and call.method != Method.SNAPSHOT
+                    waited_long |= now - call.submitted_at >= SUSPECT_SECONDS and not is_behind_chunks
                 else:
                     earliest = min(earliest, call.deadline)
-            if (expired and connection.timeouts >= SUSPECT_CALLS) or (waited_long and not connection.reads_ahead):
+            if (expired and connection.timeouts >= SUSPECT_CALLS) or waited_long:
                 self._suspect(connection, now, "does not answer")
             self._close_if_done(connection)
         self._sweep_at = earliest

@@ -114,15 +114,22 @@ def test_a_repeated_piece_is_an_error() -> None:
         Link(128).transfer(lambda responses: responses[:1] * len(responses))
 
 
-@pytest.mark.parametrize(("calls", "phase"), [(1, Phase.READY), (SUSPECT_CALLS, Phase.DRAINING)])
-def test_one_call_that_times_out_behind_chunks_leaves_the_snapshot_its_connection(calls: int, phase: Phase) -> None:
+@pytest.mark.parametrize(
+    ("method", "calls", "phase"),
+    [
+        (Method.RANGE, 1, Phase.READY),
+        (Method.RANGE, SUSPECT_CALLS, Phase.DRAINING),
+        (Method.SNAPSHOT, 1, Phase.DRAINING),
+    ],
+)
+def test_one_call_that_times_out_behind_chunks_leaves_the_snapshot_its_connection(method, calls, phase) -> None:
     rng = random.Random(1)
     channel = Channel(Endpoints(parse(["a:1", "b:1"]), rng), rng)
     connection = channel.current = Connection(channel.via, 0, 1)
     connection.phase = Phase.READY
     channel.submit(Call(Method.SNAPSHOT, b"", NEVER), 0)
     for _ in range(calls):
-        channel.submit(Call(Method.RANGE, b"", 10), 0)
+        channel.submit(Call(method, b"", 10), 0)
     channel.next_batch()
     channel.tick(10)
     assert (len(channel.finished), connection.phase) == (calls, phase)
