@@ -27,7 +27,7 @@ def test_matching_lines(text, flags, value, lines):
 
 
 @pytest.mark.parametrize(
-    "text", [b"(", b"[:digit:]", b"[[:number:]]", b"[[=a=]]", b"[[.-.]]", b"a{99999999999}", b"a\nb"]
+    "text", [b"(", b"[:digit:]", b"[:word:]", b"[[:number:]]", b"[[=a=]]", b"[[.-.]]", b"a{99999999999}", b"a\nb"]
 )
 def test_invalid_patterns(text):
     with pytest.raises(ValueError, match=r"invalid regular expression|line break"):

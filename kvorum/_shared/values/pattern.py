@@ -109,7 +109,7 @@ def _from_posix(found: re.Match[str]) -> str:
     text = found[0]
     if not text.startswith("["):
         return _WORD_EDGES.get(text, text)
-    if text in _POSIX or any(name not in _POSIX for name in _CLASS.findall(text, 1)):
+    if re.fullmatch(r"\[:\w+:\]", text) or any(name not in _POSIX for name in _CLASS.findall(text, 1)):
         raise re.error(f"{text} is not a character class such as [[:digit:]]")
     translations = _POSIX | _RESERVED
     return "[" + _MEMBER.sub(lambda member: translations.get(member[0], member[0]), text[1:])
