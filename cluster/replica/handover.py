@@ -30,6 +30,7 @@ class Handover:
     def __init__(self, core: Raft, peers: Peers, hang_ticks: int) -> None:
         self._core, self._peers, self._hang_ticks = core, peers, hang_ticks
         self._succession = core.succession
+        self._predecessor = 0  # the leader that has handed over to this member while it was stopping
         self.is_stopping = False
         self.problem = ""
         """Why this member should not lead; "" if it can."""
@@ -78,8 +79,7 @@ class Handover:
 
     def on_handed_over(self, leader: int) -> None:
         """Two stopping members must not pass the leadership back and forth."""
-        if self.is_stopping:
-            self._succession.unable.add(leader)
+        self._predecessor = leader if self.is_stopping else 0
 
     def on_disconnected(self, member: int) -> None:
         progress = self._core.other_voters().get(member)
@@ -94,7 +94,10 @@ class Handover:
         if self.problem and not core.eligible:
             successor = core.best_successor()
         elif self.problem or self.is_stopping:
-            successor = self._succession.ready(core.other_voters(), core.transferee)
+            voters = core.other_voters()
+            if self.is_stopping:
+                voters.pop(self._predecessor, None)
+            successor = self._succession.ready(voters, core.transferee)
         elif core.transferee:
             return 0
         else:
