@@ -14,6 +14,7 @@ from kvorum.ctl.errors import Failure
 @pytest.mark.parametrize(("by_time", "end"), [(False, "7."), (True, "7 instead of --to-time.")])
 def test_the_advice_to_resume_gives_a_valid_command(by_time: bool, end: str) -> None:
     plan = Mock(revision=7, counts={"create": 2}, remaining=1, apply=Mock(side_effect=errors.NoSpace))
+    plan.configure_mock(written_revisions=[], _unaccounted_key=lambda: None)
     with pytest.raises(Failure) as stopped:
         undo._apply(plan, False, by_time=by_time)
     assert stopped.value.text.endswith(f"after 1 of 2 keys. To resume it, repeat the command with --to-revision {end}")
