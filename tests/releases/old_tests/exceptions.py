@@ -10,7 +10,7 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
-        ("0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"),
+        ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
         "client/test_ctl_undo.py::test_the_advice_to_resume_gives_a_valid_command",
         Reason.INTERNALS,
         "It calls kvorum.ctl.undo._apply() with a mock of a plan, which is now also asked for its written revisions.",
