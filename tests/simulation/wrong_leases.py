@@ -142,7 +142,7 @@ class LeavesTheCheckpoint(_OtherLessor):
 
 class _ConfirmsAtOnce(PendingReads):
     def __init__(self, lessor: Lessor) -> None:
-        super().__init__()
+        super().__init__(lambda: 0.0)
         self._lessor = lessor
 
     def add(self, read: Read, *, serializable: bool = False) -> None:
