@@ -291,9 +291,9 @@ def test_delayed_reads_fail_instead_of_piling_up():
 @pytest.mark.parametrize("chunk", range(15))
 def test_random_walks_with_many_offers_break_no_promise(chunk):
     habits = {"nodes": 3, "offers": True, "arrive": 120, "sync": 60, "read": 30, "propose": 20}
-    habits |= {"learners": 0, "tick": 14, "settle": 10, "lost": 0.1, "late": 0.05}
+    habits |= {"learners": 0, "tick": 14, "settle": 10, "lost": 0.1, "late": 0.05, "heal": 8, "change": 0.5}
     walks = [Walk(seed, **habits) for seed in range(60 * chunk, 60 * chunk + 60)]
     for walk in walks:
-        walk.walk(500)
+        walk.walk(600)
         walk.finish()
     assert sum(walk.offers_taken for walk in walks) > len(walks)
