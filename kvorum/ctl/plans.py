@@ -120,10 +120,11 @@ def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: 
     else:
         out.line(title)
         listed = plan.changes() if whole else plan._first_changes(SHOWN_KEYS)
+        rows_max = ROWS if whole else SHOWN_ROWS
         for change, present in plan._with_present(listed):
             out.line(_describe(out, change))
             if present is not None and present != change.value:
-                for row in out.difference(present, change.value, ROWS if whole else SHOWN_ROWS):
+                for row in out.difference(present, change.value, rows_max):
                     out.line(f"    {row}")
         if not whole and (hidden := sum(max(count - SHOWN_KEYS, 0) for count in counts.values())):
             out.line(f"  ... and {hidden} more, which --dry-run lists")

@@ -43,7 +43,9 @@ def refuse_mistaken_prefix(client: Client, plan: ImportPlan, wanted: Wanted) -> 
 
 def _use_another_prefix(given: bytes, others: list[bytes]) -> str:
     file = click.get_current_context().params["file"]
-    arguments = [] if file == "-" else [f"./{file}" if file.startswith("-") else file]
+    arguments = []
+    if file != "-":
+        arguments.append(f"./{file}" if file.startswith("-") else file)
     options = _given_options(*_OF_THE_PLAN, *_OF_THE_FILE)
     lines = [f"It matches under another prefix. You probably meant{' one of these' if others[1:] else ''}:"]
     for other in others:

@@ -135,7 +135,10 @@ class Trial:
             if previous < self.world.store.keyspace.compacted or self.value(key, previous) == present:
                 self.seen["repeated"] += 1
                 return "conflict", b""
-        return ("delete", b"") if wanted is None else ("create" if present is None else "update", wanted)
+        if wanted is None:
+            return "delete", b""
+        action = "create" if present is None else "update"
+        return action, wanted
 
     def apply(self, plan: BasePlan, reopen: Callable[[], BasePlan] | None) -> None:
         world = self.world

@@ -48,7 +48,8 @@ def difference(old: bytes | None, new: bytes | None, *, limit: int = ROWS, hex: 
     if old == new:
         return [Row("note", "The value is the same.")]
     rows: list[Row] = []
-    for hunk in _excerpts(old, new, _hexed) if hex else _hunks(old, new, limit):
+    hunks = _excerpts(old, new, _hexed) if hex else _hunks(old, new, limit)
+    for hunk in hunks:
         if len(rows) >= limit:
             return [*rows, Row("note", "Further differences are left out.")]
         rows += hunk
@@ -138,7 +139,12 @@ def _excerpts(
 def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], str]) -> list[Row]:
     start = view.character_start(value, max(part.start - CONTEXT_BYTES, 0))
     stop = view.character_start(value, min(part.stop + CONTEXT_BYTES, start + CHANGE_BYTES))
-    row = Row(kind, (_CUT if start else "") + spell(value[start:stop]) + (_CUT if stop < len(value) else ""))
+    text = spell(value[start:stop])
+    if start:
+        text = _CUT + text
+    if stop < len(value):
+        text += _CUT
+    row = Row(kind, text)
     return [row, Row("note", f"{kind} bytes left out: {part.stop - stop:,}")] if stop < part.stop else [row]
 
 

@@ -85,7 +85,8 @@ def _lines(fields: list[_Field], depth: int) -> Iterator[str]:
             yield f"{indent}}}"
             continue
         label = f"{indent}{number}: "
-        for piece in _hex_lines(content) if text is None else _quoted_lines(text):
+        pieces = _hex_lines(content) if text is None else _quoted_lines(text)
+        for piece in pieces:
             yield label + piece
             label = " " * len(label)
 
