@@ -4,8 +4,8 @@ import pytest
 
 import kvorum
 from ops import browser
-from tests import skips
 from tests.support import etcds
+from tests.system.harness import browsers
 from tests.system.harness.cluster import Cluster
 
 WAIT_MS = 90_000
@@ -41,10 +41,8 @@ def etcd(tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def chromium():
-    if browser.program() is None:
-        skips.lacking("a browser: apt-get install chromium-headless-shell")
-    with browser.chromium() as chromium:
+def chromium(tmp_path_factory):
+    with browsers.undisturbed(tmp_path_factory.mktemp("browser")), browser.chromium() as chromium:
         yield chromium
 
 
@@ -57,6 +55,7 @@ def page(chromium):
     page.on("pageerror", faults.append)
     page.on("console", lambda message: "Content Security Policy" in message.text and faults.append(message.text))
     page.on("response", lambda response: response.status == 500 and faults.append(response.url))
+    page.on("requestfailed", lambda request: print(request.failure, request.url))  # for the report of a failure
     yield page
     page.close()
     assert faults == []

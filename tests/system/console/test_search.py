@@ -47,29 +47,42 @@ def test_the_next_page_has_the_same_revision(page, url, client):
 
 
 @pytest.fixture
-def stepwise_url(client, monkeypatch):
+def gate():
+    """While it is not set, the requests that continue a search wait."""
+    return threading.Event()
+
+
+@pytest.fixture
+def stepwise_url(client, gate, monkeypatch):
     """A console that searches one page of keys in each request."""
     monkeypatch.setattr(search, "STEP_SECONDS", 0)
     guard = app.create(Console(client, None, "", "", True), "secret")
-    server = make_server("127.0.0.1", 0, guard, threaded=True)
+
+    def gated(environ, start_response):
+        if "pinned=" in environ["QUERY_STRING"]:
+            gate.wait()
+        return guard(environ, start_response)
+
+    server = make_server("127.0.0.1", 0, gated, threaded=True)
     threading.Thread(target=server.serve_forever).start()
     yield f"http://127.0.0.1:{server.port}/secret/"
+    gate.set()
     server.shutdown()
 
 
-def test_a_long_search_stops_continues_and_reports_a_compaction(page, stepwise_url, client):
+def test_a_long_search_stops_continues_and_reports_a_compaction(page, stepwise_url, gate, client):
     keys = [f"long/{number}" for number in range(8)]
     for key in keys:
         client.put(key, "x" * 700_000 + "\na needle")
 
     def start_and_stop():
-        page.route(lambda url: "pinned=" in url, lambda route: None)  # holds the second request
+        gate.clear()
         page.goto(f"{stepwise_url}search?prefix=long/&text=needle")
         shows(page, "found in the first")
         click(page, "Stop")
         shows(page, "Continue")
         assert page.locator("[data-row]").all_inner_texts() == keys[:1]
-        page.unroute_all(behavior="ignoreErrors")
+        gate.set()
 
     start_and_stop()
     click(page, "Continue")
