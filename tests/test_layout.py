@@ -61,7 +61,7 @@ LAYERS = (
     "cluster.certificates",
     *("cluster.version", "cluster.scheduler", "cluster.raft", "cluster.runtime"),
     *("cluster.datadir.files", "cluster.config", "cluster.ipc"),
-    *("cluster.startup.entry", "cluster.startup.join", "cluster.datadir", "cluster.startup", "cluster.serving"),
+    *("cluster.datadir", "cluster.startup", "cluster.serving"),
     *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway"),
     *("cluster.apply.proposer", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
     *("cluster.apply.leases", "cluster.apply.auth", "cluster.apply.snapshots", "cluster.apply.writes", "cluster.apply"),

@@ -9,12 +9,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from cluster.datadir import places
-from kvorum._shared.filesystem import exists
-
-
-def in_image() -> bool:
-    return exists(places.IMAGE_MARK)
+from cluster.datadir import container
 
 
 def explain(error: Exception) -> str:
@@ -28,12 +23,12 @@ def explain(error: Exception) -> str:
         except OSError:  # it is missing, or a parent cannot be entered
             continue
         facts = f". {path} belongs to uid {status.st_uid} (mode {status.st_mode & 0o777:o})"
-        if in_image() and _volume_of(path) is None:
+        if container.in_image() and _volume_of(path) is None:
             return f"{facts}, and is not on a volume. Keep the node's files on one that uid {uid} can write to"
         if status.st_uid == uid:
             remedy = "which this process runs as. Check its mode (chmod), and any security label"
             return f"{facts}, {remedy}{where_to_act(path)}"
-        how = " (--user, or runAsUser)" if in_image() else ""
+        how = " (--user, or runAsUser)" if container.in_image() else ""
         return (
             f"{facts}, and this process runs as uid {uid}. Run it as uid {status.st_uid}{how}, or give the node's "
             f"directories and all their files to uid {uid} (chown -R){where_to_act(path)}"
@@ -48,7 +43,7 @@ def away(directory: str | Path) -> str:
 
 def where_to_act(*paths: str | Path) -> str:
     """What to append to a remedy that moves, copies or changes these files. It is "" outside the image."""
-    if not in_image():
+    if not container.in_image():
         return ""
     volumes = dict.fromkeys(filter(None, (_volume_of(Path(path)) for path in paths)))
     if not volumes:
@@ -61,14 +56,14 @@ def where_to_act(*paths: str | Path) -> str:
 
 def where_to_run() -> str:
     """Where and as whom to run a command of kvorum on this node's files, as the words after "run it"."""
-    if in_image():
+    if container.in_image():
         return f"as the command of a new container with this image, the same volumes and uid {os.geteuid()}"
     return "as the node's user"
 
 
 def _mount_points() -> list[Path]:
     try:
-        return places.mount_points()
+        return container.mount_points()
     except OSError:  # without /proc
         return []
 
@@ -78,5 +73,5 @@ def _is_mount_point(path: Path) -> bool:
 
 
 def _volume_of(path: Path) -> Path | None:
-    real, points = Path(os.path.realpath(path)), set(_mount_points()) - {places.ETCD_HOME}
+    real, points = Path(os.path.realpath(path)), set(_mount_points()) - {container.ETCD_HOME}
     return next((candidate for candidate in (real, *real.parents) if candidate in points), None)

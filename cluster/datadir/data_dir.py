@@ -164,7 +164,7 @@ class DataDir:
 
     def _join(self) -> None:
         """Adopt the identity that `member add` has assigned. Without one, a member with --auto-join applies later."""
-        from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
+        from cluster.ipc.join import CannotJoin, NoResponse, join  # loads ZeroMQ
 
         try:
             self.config = join(self.config)

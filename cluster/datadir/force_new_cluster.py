@@ -32,11 +32,11 @@ from cluster.config.urls import peer_address
 from cluster.datadir import access, revision_bump
 from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.own_log import OwnLog
+from cluster.ipc.job_entry import enter
+from cluster.ipc.join import is_running
 from cluster.runtime import last_quorum, log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup.entry import enter
-from cluster.startup.join import is_running
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.filesystem import exists
 from storage.engine.rocks import RocksEngine

@@ -10,23 +10,18 @@ kvorum's volume, so that it never lands in the container's own layer.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.config.settings import ConfigError
-from cluster.datadir import files
+from cluster.datadir import access, container, files
 from cluster.datadir.etcd import etcd_files
-from kvorum._shared.filesystem import exists
-
-IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
-"""Only the image has this program (ops/release/image.py)."""
-ETCD_HOME, KVORUM_HOME = Path("/"), Path("/var/lib/kvorum")
 
 
 def _homes() -> tuple[Path, ...]:
-    here, both = Path.cwd(), (KVORUM_HOME, ETCD_HOME)
-    return both if here in both and exists(IMAGE_MARK) else (here,)
+    here = Path.cwd()
+    both = (container.KVORUM_HOME, container.ETCD_HOME)
+    return both if here in both and container.in_image() else (here,)
 
 
 def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
@@ -52,8 +47,6 @@ def has_etcd(directory: Path) -> bool:
 def only(used: list[Path], setting: str) -> Path | None:
     """The one directory with data that `setting` can mean, if any. Raises ConfigError if there are several."""
     if len(used) > 1:
-        from cluster.datadir import access  # which imports this module
-
         raise ConfigError(
             f"there is data in {' and in '.join(map(str, used))}. Name the directory to use by an absolute "
             f"--{setting}, or move the other away{access.where_to_act(*used)}"
@@ -74,7 +67,7 @@ def alternatives(directory: Path, name: str) -> list[Path]:
 def for_new_data(given: str, name: str) -> Path:
     """The candidate in which to create the directory."""
     found = candidates(given, name)
-    return found[-1] if len(found) > 1 and len(_homes()) > 1 and _is_on_volume(found[-1]) else found[0]
+    return found[-1] if len(found) > 1 and len(_homes()) > 1 and container.is_on_volume(found[-1]) else found[0]
 
 
 def for_restore(values: Mapping[str, str]) -> dict[str, str]:
@@ -86,15 +79,6 @@ def for_restore(values: Mapping[str, str]) -> dict[str, str]:
 
 def is_lost_with_container(directory: Path) -> bool:
     """Whether only etcd's `member` in it is on a volume."""
-    return exists(IMAGE_MARK) and _is_on_volume(directory / "member") and not _is_on_volume(directory)
-
-
-def _is_on_volume(path: Path) -> bool:
-    return any(path.resolve().is_relative_to(point) for point in mount_points() if point != ETCD_HOME)
-
-
-def mount_points() -> list[Path]:
-    """Unlike a comparison of devices, this also shows a bind mount from the same file system."""
-    escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
-    points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), one) for one in escaped)
-    return [Path(os.fsdecode(point)) for point in points]
+    if not container.in_image():
+        return False
+    return container.is_on_volume(directory / "member") and not container.is_on_volume(directory)

@@ -72,7 +72,7 @@ def _keep_attempt(seen: Observation, identity: Identity) -> None:
 
 def _assigned(config: NodeConfig) -> NodeConfig | None:
     """The identity that the cluster has for this node; None if it can't be asked, or has none."""
-    from cluster.startup.join import CannotJoin, NoResponse, join  # loads ZeroMQ
+    from cluster.ipc.join import CannotJoin, NoResponse, join  # loads ZeroMQ
 
     try:
         return join(config)

@@ -23,7 +23,7 @@ RESPONSE: Final = 3
 INTRODUCTION: Final = 4
 INTRODUCED: Final = 5
 JOIN: Final = 6
-"""A new node's request for the member list, and the response (cluster/startup/join.py). After 0.5.0, the response has
+"""A new node's request for the member list, and the response (cluster/ipc/join.py). After 0.5.0, the response has
 the fingerprint of the sender's token as a second frame (cluster/ipc/sighting.py), which earlier releases ignore."""
 JOIN_REQUEST: Final = HEAD.pack(VERSION, JOIN, 0, 0, 0)
 CHANGE: Final = 7

@@ -18,6 +18,7 @@ from cluster.datadir.files import is_vacant
 from cluster.datadir.member_file import Identity
 from cluster.datadir.own_log import OwnLog
 from cluster.datadir.peer_logs import PeerLogs
+from cluster.ipc.join import RestoreCheck
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
@@ -41,7 +42,6 @@ from cluster.runtime.exits import Exit, exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import RaftMetrics, metrics_directory
 from cluster.runtime.process import Process, exit_for
-from cluster.startup.join import RestoreCheck
 from kvorum._shared.filesystem import exists
 from storage.log.configuration import Configuration, decode
 from storage.log.entry import Entry, EntryKind
@@ -182,7 +182,7 @@ def _check_data_dir(node: NodeConfig, found: Recovered, attach: Attach, own_log:
 
 
 def _is_late_founder(node: NodeConfig, found: Recovered) -> bool:
-    """Whether a running member has told this empty one that it is among the founders (cluster/startup/join.py).
+    """Whether a running member has told this empty one that it is among the founders (cluster/ipc/join.py).
     With a valid list, the start discards any other provisional founder that has these settings."""
     has_list = bool(node.initial_cluster_text) and not node.initial_cluster_error
     has_asked = node.initial_cluster_state == "existing" and has_list and not node.auto_join

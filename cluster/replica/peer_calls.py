@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from cluster.config.peer_network import PeerNetwork
 from cluster.config.peer_tls import PeerTls
 from cluster.ipc import sockets
+from cluster.ipc.join import ADDRESSES_MAX, parse_response
 from cluster.ipc.peer_protocol import APPLICATION_HEAD, JOIN_REQUEST
 from cluster.ipc.sighting import Sighting
 from cluster.replica.auto_join.messages import Application, Response, unpack_response
-from cluster.startup.join import ADDRESSES_MAX, parse_response
 from native.poller import Poller
 
 

@@ -18,9 +18,9 @@ from collections.abc import Sequence
 
 from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
+from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, exit_for_setting
-from cluster.startup.entry import enter
 from cluster.startup.tls_watch import TlsWatch
 from native._edge import ffi, lib
 from native.edge import Edge, TlsError

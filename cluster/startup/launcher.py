@@ -1,7 +1,7 @@
 """Runs the processes that prepare a node's start, each to its end and without a timeout.
 
 They are separate processes because they load RocksDB or OpenSSL, which the supervisor must not keep. Each begins with
-`enter` (cluster/startup/entry.py). A signal that stops the node is passed on, and all of them may end at any moment.
+`enter` (cluster/ipc/job_entry.py). A signal that stops the node is passed on, and all of them may end at any moment.
 """
 
 from __future__ import annotations

@@ -20,9 +20,9 @@ from enum import Enum, auto
 
 from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
+from cluster.ipc import join
 from cluster.runtime import last_quorum, log
 from cluster.runtime.last_quorum import LastQuorum
-from cluster.startup import join
 from kvorum import etcd_pb2 as pb
 
 LEADER_AGE_MS = 500

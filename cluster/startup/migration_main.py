@@ -12,11 +12,11 @@ from pathlib import Path
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.datadir import access
+from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import Process, exit_for
 from cluster.startup import data_formats
-from cluster.startup.entry import enter
 from storage import formats
 from storage.engine.rocks_errors import StoreDamaged
 from storage.migrations import detection, driver

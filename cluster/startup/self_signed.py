@@ -24,8 +24,8 @@ from cluster.config import listeners
 from cluster.config.node import NodeConfig
 from cluster.config.peer_tls import PeerTls
 from cluster.config.tls import Tls
+from cluster.ipc.job_entry import enter
 from cluster.runtime import log
-from cluster.startup.entry import enter
 from kvorum._shared.filesystem import sync_dir
 from native.edge import TlsError
 

@@ -147,7 +147,7 @@ def test_a_member_joins_with_the_identity_that_the_cluster_gave_it(
         members = (config.members[0]._replace(id=0xD),)
         return config._replace(cluster_id=0xC, member_id=0xD, members=members, joined=True)
 
-    monkeypatch.setattr("cluster.startup.join.join", join)
+    monkeypatch.setattr("cluster.ipc.join.join", join)
     data = DataDir.open(config(tmp_path, initial_cluster_state="existing"))
     data.close()
     again = DataDir.open(config(tmp_path))  # without --initial-cluster-state: the directory knows

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from cluster.config.settings import ConfigError
-from cluster.datadir import places
+from cluster.datadir import container, places
 from cluster.datadir.data_dir import DataDir
 from cluster.startup.configuration import configuration
 
@@ -18,8 +18,8 @@ def volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     mounted = [tmp_path, tmp_path / "own"]
     (tmp_path / "own").mkdir()
     for name, value in {"IMAGE_MARK": tmp_path, "ETCD_HOME": tmp_path, "KVORUM_HOME": tmp_path / "own"}.items():
-        monkeypatch.setattr(places, name, value)
-    monkeypatch.setattr(places, "mount_points", lambda: mounted)
+        monkeypatch.setattr(container, name, value)
+    monkeypatch.setattr(container, "mount_points", lambda: mounted)
     monkeypatch.chdir(tmp_path)
     return mounted
 
@@ -60,4 +60,4 @@ def test_another_working_directory_is_used_alone(volumes, tmp_path, monkeypatch)
 
 
 def test_the_mount_points_of_this_machine_are_read() -> None:
-    assert Path("/proc") in places.mount_points()
+    assert Path("/proc") in container.mount_points()

@@ -13,10 +13,10 @@ from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.datadir.own_log import OwnLog
 from cluster.datadir.peer_logs import PeerLogs
 from cluster.datadir.restore import target_dirs
+from cluster.ipc import join
 from cluster.ipc.sighting import Relation
 from cluster.replica import main as raft_main
 from cluster.replica.known_clusters import KnownClusters
-from cluster.startup import join
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 

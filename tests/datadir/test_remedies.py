@@ -12,7 +12,7 @@ import pytest
 from cluster.cli import main
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
-from cluster.datadir import access, data_dir, places
+from cluster.datadir import access, container, data_dir, places
 from cluster.datadir.etcd import etcd_data, etcd_files, etcd_receipt
 from cluster.datadir.etcd.etcd_state import State
 from cluster.datadir.unusable import UnusableDataDir
@@ -42,8 +42,8 @@ def refusal(monkeypatch: pytest.MonkeyPatch, settings: dict[str, str], own: int,
 @pytest.fixture
 def image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The volume of a container."""
-    monkeypatch.setattr(places, "IMAGE_MARK", tmp_path)
-    monkeypatch.setattr(places, "mount_points", lambda: [Path("/"), tmp_path / "volume"])
+    monkeypatch.setattr(container, "IMAGE_MARK", tmp_path)
+    monkeypatch.setattr(container, "mount_points", lambda: [Path("/"), tmp_path / "volume"])
     (tmp_path / "volume").mkdir()
     return tmp_path / "volume"
 

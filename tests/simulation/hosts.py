@@ -15,6 +15,7 @@ from itertools import count
 
 from cluster.config.node import NodeConfig
 from cluster.datadir.contacts import Contact
+from cluster.ipc.join import parse_response
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting
 from cluster.replica.auto_join.applicant import Applicant
@@ -22,7 +23,6 @@ from cluster.replica.auto_join.messages import Application, Response, unpack_res
 from cluster.replica.known_clusters import KnownClusters
 from cluster.replica.lookout import Lookout
 from cluster.replica.participation import PATIENCE_ELECTIONS
-from cluster.startup.join import parse_response
 from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.log.entry import RESTORED, HardState

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import resolve
+from cluster.ipc import join
 from cluster.runtime import last_quorum
 from cluster.runtime.last_quorum import LastQuorum
-from cluster.startup import join, lost_member
+from cluster.startup import lost_member
 from cluster.startup.lost_member import Verdict, judge
 from kvorum import etcd_pb2 as pb
 

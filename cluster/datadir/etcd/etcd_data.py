@@ -22,7 +22,7 @@ from cluster.config.initial_cluster import Member
 from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
-from cluster.datadir import access, places
+from cluster.datadir import access, container, places
 from cluster.datadir.etcd import etcd_files, etcd_receipt, import_command
 from cluster.datadir.etcd.etcd_files import DATABASE, Files, Refused
 from cluster.datadir.etcd.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
@@ -109,7 +109,7 @@ def _checked_state(files: Files) -> State:
 
 
 def _catch_up(state: State) -> str:
-    program = "etcd from its own image" if access.in_image() else "etcd"  # in this image, `etcd` is kvorum
+    program = "etcd from its own image" if container.in_image() else "etcd"  # in this image, `etcd` is kvorum
     where = "on this data" if len(state.members) == 1 else "on this member and on the others"
     return (
         f"Stop etcd's clients, start {program} {where}, wait until it is healthy, and stop it with SIGTERM. With "

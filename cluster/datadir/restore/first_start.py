@@ -29,10 +29,10 @@ from cluster.config.node import NodeConfig
 from cluster.datadir import data_dir
 from cluster.datadir.restore import from_archive, from_snapshot, target_dirs
 from cluster.datadir.restore.from_snapshot import Options, Refused
+from cluster.ipc import join
+from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
-from cluster.startup import join
-from cluster.startup.entry import enter
 from kvorum._shared.cli import times
 from kvorum.backup import point
 from kvorum.backup.archive import Archive

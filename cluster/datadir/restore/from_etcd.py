@@ -26,10 +26,10 @@ from cluster.datadir.etcd import etcd_files, etcd_state
 from cluster.datadir.observation import Etcd, observe_node
 from cluster.datadir.restore import from_snapshot, target_dirs
 from cluster.datadir.restore.space import Shortage, Space
+from cluster.ipc.job_entry import enter
 from cluster.runtime import log
 from cluster.runtime.exits import Exit
 from cluster.runtime.process import exit_for
-from cluster.startup.entry import enter
 from kvorum._shared.bbolt import Damaged
 from kvorum.backup import snapshot_file
 

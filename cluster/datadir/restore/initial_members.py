@@ -9,7 +9,7 @@ membership change every machine keeps the list from its first start:
 
 Both cases are rejected, unless the list is given on the command line. A cluster that shares no peer address with the
 backup is a copy on other machines, and may have any members. If the lists differ anyway, a member that is left without
-a quorum stops as soon as its peers have formed a different cluster (cluster/startup/join.py).
+a quorum stops as soon as its peers have formed a different cluster (cluster/ipc/join.py).
 """
 
 from __future__ import annotations

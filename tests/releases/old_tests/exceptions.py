@@ -282,7 +282,10 @@ _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
 _SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
 _RECOVERY = {f"cluster.startup:{name}": f"cluster.datadir.{name}" for name in ("force_new_cluster", "whole_log")}
-_PRESENCE = {"cluster.startup.join:PRESENCE_SECONDS": "cluster.config.peer_network:PRESENCE_SECONDS"}
+_PRESENCE = {
+    "cluster.startup.join": "cluster.ipc.join",
+    "cluster.startup.join:PRESENCE_SECONDS": "cluster.config.peer_network:PRESENCE_SECONDS",
+}
 
 
 def _connections(names: str) -> dict[str, str]:

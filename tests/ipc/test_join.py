@@ -11,10 +11,10 @@ import pytest
 import zmq
 
 from cluster.config.node import NodeConfig, resolve
+from cluster.ipc import join as joining
 from cluster.ipc import sockets
+from cluster.ipc.join import POLL_MS, CannotJoin, NoResponse, _responses, join
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
-from cluster.startup import join as joining
-from cluster.startup.join import POLL_MS, CannotJoin, NoResponse, _responses, join
 from kvorum import etcd_pb2 as pb
 from native.poller import Poller
 from tests.conftest import PortBlock
@@ -140,6 +140,6 @@ def test_a_member_is_asked_as_soon_as_it_is_connected(monkeypatch: pytest.Monkey
     poller.send.side_effect = [True, False]  # the first attempt fails
     fakes = {"Poller": lambda: poller, "_dealer": Mock(), "parse_response": bytes, "RETRY_SECONDS": 600}
     for name, fake in fakes.items():
-        monkeypatch.setattr(f"cluster.startup.join.{name}", fake)
+        monkeypatch.setattr(f"cluster.ipc.join.{name}", fake)
     assert next(_responses(["address"], Mock())) == b"reply"
     assert (poller.send.call_count, waits_ms[0]) == (2, POLL_MS)

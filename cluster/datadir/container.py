@@ -1,0 +1,29 @@
+"""Whether the node runs in kvorum's image, and which of its paths are on volumes."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+
+from kvorum._shared.filesystem import exists
+
+IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
+"""Only the image has this program (ops/release/image.py)."""
+ETCD_HOME = Path("/")
+KVORUM_HOME = Path("/var/lib/kvorum")
+
+
+def in_image() -> bool:
+    return exists(IMAGE_MARK)
+
+
+def is_on_volume(path: Path) -> bool:
+    return any(path.resolve().is_relative_to(point) for point in mount_points() if point != ETCD_HOME)
+
+
+def mount_points() -> list[Path]:
+    """Unlike a comparison of devices, this also shows a bind mount from the same file system."""
+    escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
+    points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), one) for one in escaped)
+    return [Path(os.fsdecode(point)) for point in points]
