@@ -60,7 +60,7 @@ LAYERS = (
     ),
     "cluster.certificates",
     *("cluster.version", "cluster.scheduler", "cluster.raft", "cluster.runtime"),
-    *("cluster.datadir.files", "cluster.config", "cluster.ipc"),
+    *("cluster.config", "cluster.ipc"),
     *("cluster.datadir", "cluster.startup", "cluster.serving"),
     *("cluster.audit", "cluster.replica", "cluster.watch", "cluster.gateway"),
     *("cluster.apply.proposer", "cluster.apply.calls", "cluster.apply.space", "cluster.apply.reads"),
@@ -197,12 +197,24 @@ def imports_of_other_processes(name: str, module: ast.Module) -> list[str]:
     return [each for each in imported(module) if any(is_within(each, other) for other in others)]
 
 
+def branch(name: str, other: str) -> str:
+    """The outermost folder around module `name` that does not contain `other`, or else the module itself."""
+    parent = name.rpartition(".")[0]
+    return branch(parent, other) if parent and not is_within(other, parent) else name
+
+
 def import_cycle(trees: dict[str, ast.Module]) -> set[str]:
-    """The modules of one import cycle, if there is any. Imports in functions and for type checking count too."""
-    graph = {
-        name: {each if each in trees else each.rpartition(".")[0] for each in imported(module)}
-        for name, module in trees.items()
-    }
+    """The files and subfolders of one folder that import each other in a circle, if there are any.
+
+    Every cycle of modules is such a circle. Imports in functions and for type checking count too.
+    """
+    files = {name.removesuffix(".__init__"): name for name in trees}
+    graph: dict[str, set[str]] = {}
+    for name, module in trees.items():
+        for each in imported(module):
+            target = files.get(each) or files.get(each.rpartition(".")[0])
+            if target and target != name:
+                graph.setdefault(branch(name, target), set()).add(branch(target, name))
     try:
         TopologicalSorter(graph).prepare()
     except CycleError as error:
@@ -298,8 +310,8 @@ def test_the_consensus_core_imports_nothing_else_of_cluster() -> None:
     assert not faulty(modules("cluster/raft"), outside)
 
 
-def test_the_client_package_has_no_import_cycle() -> None:
-    assert not import_cycle({module_name(path).removesuffix(".__init__"): tree(path) for path in modules("kvorum")})
+def test_no_files_or_folders_import_each_other() -> None:
+    assert not import_cycle({module_name(path): tree(path) for path in modules(*PACKAGES, "ops")})
 
 
 def test_pure_modules_are_pure() -> None:
@@ -453,10 +465,16 @@ def test_the_rule_for_processes_finds(name: str, source: str, wrong: list[str]) 
 
 
 def test_the_rule_for_cycles_finds() -> None:
-    sources = {"p": "from p.a import A", "p.a": "def late():\n    from p import b", "p.b": "import os"}
+    sources = {"p.__init__": "from p.a import A", "p.a": "def late():\n    from p import b", "p.b": "import os"}
     trees = {name: ast.parse(source) for name, source in sources.items()}
     assert import_cycle(trees) == set()
-    assert import_cycle(trees | {"p.b": ast.parse("if TYPE_CHECKING:\n    from p import A")}) == {"p", "p.a", "p.b"}
+    trees["p.b"] = ast.parse("if TYPE_CHECKING:\n    from p import A")
+    assert import_cycle(trees) == {"p.__init__", "p.a", "p.b"}
+
+
+def test_the_rule_for_cycles_finds_a_folder_with_files_above_and_below_its_neighbour() -> None:
+    sources = {"p.a.high": "from p import b", "p.b": "from p.a import low", "p.a.low": ""}
+    assert import_cycle({name: ast.parse(source) for name, source in sources.items()}) == {"p.a", "p.b"}
 
 
 def test_the_rule_for_forks_finds() -> None:

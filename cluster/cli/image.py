@@ -10,11 +10,11 @@ from functools import partial
 from pathlib import Path
 
 from cluster.cli import main
-from cluster.config import sources
+from cluster.config import data_names, sources
 from cluster.config.bitnami import Bitnami
 from cluster.config.settings import ConfigError
 from cluster.config.values import Warn
-from cluster.datadir import access, files, places
+from cluster.datadir import access, places
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.startup import configuration
@@ -99,4 +99,4 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
 
 def _has_data(directory: str) -> bool:
     """Whether it has data of kvorum or etcd. An interrupted restore does not count, because it can be repeated."""
-    return files.names_its_members(directory) or os.path.isdir(os.path.join(directory, "member"))
+    return data_names.names_its_members(directory) or os.path.isdir(os.path.join(directory, "member"))

@@ -13,10 +13,10 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Mapping
 
+from cluster.config import data_names
 from cluster.config.etcd_settings import NO_DISCOVERY
 from cluster.config.initial_cluster import Unresolved
 from cluster.config.settings import BY_NAME, ConfigError
-from cluster.datadir import files
 
 Lookup = Callable[[str], list[tuple[str, int]]]
 """Returns the hosts and ports of the SRV records of a name; empty if the name does not exist. Raises ConfigError."""
@@ -28,7 +28,7 @@ def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dic
     "data-dir" must name the directory that the node will use (cluster/startup/configuration.py).
     """
     domain, suffix = values.get("discovery-srv", ""), values.get("discovery-srv-name", "")
-    has_data = files.names_its_members(values["data-dir"])
+    has_data = data_names.names_its_members(values["data-dir"])
     if not has_data and (values.get("discovery-endpoints") or values.get("discovery-token")):
         raise ConfigError(f"--discovery-endpoints and --discovery-token are not supported: {NO_DISCOVERY}")
     if not domain:

@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha1
 from typing import Any, NamedTuple
 
+from cluster.config import data_names
 from cluster.config.settings import BY_NAME, ConfigError
 from cluster.config.urls import for_clients, peer_address
-from cluster.datadir import files
 from storage.log.configuration import MEMBERS_MAX
 
 DEFAULT_TOKEN = BY_NAME["initial-cluster-token"].default
@@ -94,7 +94,7 @@ def resolve(name: str, advertised: Sequence[str], data_dir: str, values: Mapping
     Raises ConfigError, but only if `data_dir` has no member yet.
     """
     token = values.get("initial-cluster-token", DEFAULT_TOKEN)
-    has_member = files.names_its_members(data_dir)
+    has_member = data_names.names_its_members(data_dir)
     alone = {name: list(dict.fromkeys(advertised))}
     text = given_list(name, values.get("initial-cluster", ""))
     try:

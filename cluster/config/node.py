@@ -21,6 +21,7 @@ from cluster.config import (
     addresses,
     compatibility,
     curve,
+    data_names,
     etcd_settings,
     initial_cluster,
     listeners,
@@ -42,7 +43,6 @@ from cluster.config.settings import BY_NAME, SETTINGS, ConfigError
 from cluster.config.tls import Tls
 from cluster.config.tracing import Tracing
 from cluster.config.values import Get, Warn, between, boolean, choice, milliseconds, number, seconds, texts, unsigned
-from cluster.datadir import files
 
 QUOTA_BYTES = 2 << 30
 """What quota-backend-bytes = 0 means."""
@@ -240,7 +240,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     defaults = etcd_settings.DEFAULTS | {setting.name: moved.get(setting.name, setting.default) for setting in SETTINGS}
     get = {name: values.get(name, default) for name, default in defaults.items()}.__getitem__
     name = _name(get("name"))
-    data_dir = os.path.abspath(get("data-dir") or files.default_names(name)[0])
+    data_dir = os.path.abspath(get("data-dir") or data_names.default_names(name)[0])
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
 
     found = addresses.resolve(get)

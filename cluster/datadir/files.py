@@ -13,7 +13,8 @@ from enum import Enum, auto
 from pathlib import Path
 from typing import NamedTuple
 
-from kvorum._shared.filesystem import is_dir
+from cluster.config import data_names
+from kvorum._shared.filesystem import is_dir, is_file
 from storage.migrations import detection
 
 MEMBER = detection.MEMBER
@@ -31,7 +32,7 @@ EPOCH = "epoch"
 RECEIPT = "etcdutl.json"
 ORIGIN = "origin.json"
 RESERVE = "reserve"
-ETCD_DATABASE = "member/snap/db"
+ETCD_DATABASE = data_names.ETCD_DATABASE
 
 
 class Meaning(Enum):
@@ -137,19 +138,18 @@ def entries(directory: Path) -> set[str]:
     return set(os.listdir(directory)) - {file.name for file in FILES if file.meaning is Meaning.NOTHING}
 
 
-def default_names(name: str) -> tuple[str, str]:
-    """kvorum's and etcd's data directory for the member `name`, if none is set. places.py chooses between them."""
-    return f"{name}.kvorum", f"{name}.etcd"
-
-
 def has_member(directory: str | Path) -> bool:
     """Whether a node or a restore has made this the directory of a member, or has begun to."""
-    return _has_any(directory, MEMBER, MEMBER_MIGRATING, MEMBER_RESTORING)
+    names = (MEMBER, MEMBER_MIGRATING, MEMBER_RESTORING)
+    return any(os.path.exists(os.path.join(directory, name)) for name in names)
 
 
-def names_its_members(directory: str | Path) -> bool:
-    """Whether the data of kvorum or etcd says who the members are, so that the --initial-* settings do not."""
-    return _has_any(directory, MEMBER, MEMBER_MIGRATING, ETCD_DATABASE)
+def database_may_exist(database: Path) -> bool:
+    """Whether there is such a database of etcd, or its data directory exists and this user cannot search it."""
+    try:
+        return is_file(database)
+    except PermissionError:
+        return os.path.isdir(database.parents[2])
 
 
 def is_vacant(path: str) -> bool:
@@ -158,7 +158,3 @@ def is_vacant(path: str) -> bool:
         return not os.listdir(path)
     except OSError as error:
         return isinstance(error, FileNotFoundError)
-
-
-def _has_any(directory: str | Path, *names: str) -> bool:
-    return any(os.path.exists(os.path.join(directory, name)) for name in names)

@@ -171,7 +171,7 @@ def _lists_itself(data: Path, identity: Identity) -> bool:
 
 
 def _etcd(data: Path, wal: Path) -> Etcd:
-    if os.path.isdir(data / "member") and etcd_files.may_exist(data / files.ETCD_DATABASE):
+    if os.path.isdir(data / "member") and files.database_may_exist(data / files.ETCD_DATABASE):
         return Etcd.DATABASE
     if etcd_files.entries(data):
         return Etcd.FILES

@@ -13,9 +13,9 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
+from cluster.config import data_names
 from cluster.config.settings import ConfigError
 from cluster.datadir import access, container, files
-from cluster.datadir.etcd import etcd_files
 
 
 def _homes() -> tuple[Path, ...]:
@@ -28,7 +28,7 @@ def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
     """The directories that the setting `given` can mean for the member `name`. `home`: its working directory."""
     if os.path.isabs(given):
         return [Path(os.path.abspath(given))]
-    names = [given] if given else files.default_names(name)
+    names = [given] if given else data_names.default_names(name)
     homes = _homes() if home is None else (home,)
     return list(dict.fromkeys(Path(os.path.abspath(base / relative)) for base in homes for relative in names))
 
@@ -41,7 +41,7 @@ def existing(given: str, name: str, home: Path | None = None) -> Path | None:
 
 
 def has_etcd(directory: Path) -> bool:
-    return os.path.isdir(directory / "member/wal") or etcd_files.may_exist(directory / files.ETCD_DATABASE)
+    return os.path.isdir(directory / "member/wal") or files.database_may_exist(directory / files.ETCD_DATABASE)
 
 
 def only(used: list[Path], setting: str) -> Path | None:

@@ -15,7 +15,7 @@ import tomllib
 from collections.abc import Iterator, Mapping
 from functools import lru_cache
 
-from cluster.datadir.files import default_names
+from cluster.config.data_names import default_names
 from cluster.deploy.facts import ETC, HOME
 
 Value = str | int | bool | list[str]

@@ -26,6 +26,7 @@ from cluster.datadir import access, container, places
 from cluster.datadir.etcd import etcd_files, etcd_receipt, import_command
 from cluster.datadir.etcd.etcd_files import DATABASE, Files, Refused
 from cluster.datadir.etcd.etcd_receipt import EMPTY, UNREADABLE, Data, Receipt
+from cluster.datadir.files import database_may_exist
 from cluster.datadir.ownership import Owner
 from cluster.runtime import log
 from storage.log.configuration import MEMBERS_MAX
@@ -245,4 +246,4 @@ def _databases(config: NodeConfig, others: Iterable[Path] = ()) -> Iterator[Path
 
 
 def _in(directories: Iterable[Path]) -> Iterator[Path]:
-    return filter(etcd_files.may_exist, (directory / DATABASE for directory in dict.fromkeys(directories)))
+    return filter(database_may_exist, (directory / DATABASE for directory in dict.fromkeys(directories)))

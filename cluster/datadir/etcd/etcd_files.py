@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from cluster.datadir.files import ETCD_DATABASE
-from kvorum._shared.filesystem import is_dir, is_file
+from kvorum._shared.filesystem import is_dir
 
 DATABASE = ETCD_DATABASE
 OWN_WAL_FILES = "kvorum's files out of {} (etcd's stay: `member`, *.tmp, and those with a hyphen in their names)"
@@ -62,14 +62,6 @@ def find(database: Path, wal_dir: str) -> Files:
 
 def _wal_files(directory: Path) -> tuple[Path, ...]:
     return tuple(directory / name for name in sorted(entries(directory)) if name.endswith(".wal"))
-
-
-def may_exist(database: Path) -> bool:
-    """Whether there is such a database, or its data directory exists and this user cannot search it."""
-    try:
-        return is_file(database)
-    except PermissionError:
-        return os.path.isdir(database.parents[2])
 
 
 def entries(directory: Path) -> set[str]:
