@@ -8,7 +8,7 @@ The leader refuses writes during a transfer, so health comes first. The voters a
 
 A leader without a problem yields only to a strictly higher priority, so such moves form no cycle. The member must also
 have been steady for a probation in this term. Each attempt doubles its next probation, so a member that keeps crashing,
-or that fails to take over, disturbs the cluster less and less.
+or that fails to take over, disturbs the cluster less and less. An orderly handover, as for a restart, ends that.
 
 Any choice is safe, because the successor must win an election. Pure.
 """
@@ -78,6 +78,11 @@ class Succession:
 
     def record_attempt(self, id: int) -> None:
         self._attempts[id] = (self._ticks, 2 * self._probation_ticks(id))
+
+    def on_handed_over(self, leader: int) -> None:
+        """A leader reports its problem before it hands over. Without one, it has not failed."""
+        if leader not in self.unable:
+            self._attempts.pop(leader, None)
 
     def _probation_ticks(self, id: int) -> int:
         if id in self._attempts:

@@ -78,7 +78,8 @@ class Handover:
         return self.problem != before
 
     def on_handed_over(self, leader: int) -> None:
-        """Two stopping members must not pass the leadership back and forth."""
+        self._succession.on_handed_over(leader)
+        # Two stopping members must not pass the leadership back and forth.
         self._predecessor = leader if self.is_stopping else 0
 
     def on_disconnected(self, member: int) -> None:

@@ -147,3 +147,14 @@ def test_a_member_that_has_failed_as_the_leader_waits_twice_as_long() -> None:
         near.start(near.apply)
         assert next_leader(run, leader, 2 * PROBATION - ELECTION) is leader
         assert next_leader(run, leader, PROBATION) is near
+
+
+def test_an_orderly_stop_does_not_lengthen_the_wait() -> None:
+    with sites(1, 2, 0) as (run, leader, near, _):
+        assert next_leader(run, leader, PROBATION) is near
+        run.let(ELECTION // 2)
+        stop(run, near)
+        assert next_leader(run, near, ELECTION) is leader
+        near.kill(near.apply)
+        near.start(near.apply)
+        assert next_leader(run, leader, PROBATION + 2 * ELECTION) is near
