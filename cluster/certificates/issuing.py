@@ -47,6 +47,9 @@ def issue(
 ) -> Pair:
     """A member's certificate, for server and client use, or without `hosts` a client's. It ends with its CA at the
     latest. Without `key`, it gets a new one. Raises CertificateError."""
+    signer = signers(ca)[0]
+    if _subject(name) == signer.parsed.subject:  # some programs would take it for self-signed
+        raise CertificateError(f"a certificate needs another name than its CA, {signer.subject}")
     names = [_alternative_name(host) for host in dict.fromkeys(map(reading.normal_host, hosts))]
     usages = [ExtendedKeyUsageOID.SERVER_AUTH] if names else []
     usages.append(ExtendedKeyUsageOID.CLIENT_AUTH)
@@ -141,8 +144,6 @@ def _issue(
     issuer, first_to_end = above[0].parsed, min(above, key=lambda one: one.ends)
     if first_to_end.ends <= now:
         raise CertificateError(f"the CA {first_to_end.subject} expired on {_time(first_to_end.ends):%Y-%m-%d}")
-    if subject == issuer.subject:  # OpenSSL would take it for self-signed
-        raise CertificateError(f"a certificate needs another name than its CA, {above[0].subject}")
     builder = _builder(subject, key, now, min(_end(now, days), first_to_end.ends), is_ca=False)
     if identifier := extension(issuer, x509.SubjectKeyIdentifier):
         authority = x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)

@@ -147,6 +147,18 @@ def test_a_certificate_that_is_named_like_its_ca_is_not_replaced_by_a_self_signe
         issuing.extend_self_signed(issuing.Pair(leaf.pem, leaf.key_pem()), now=time.time(), days=1)
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("flag", ["", "--new-key"])
+def test_a_certificate_that_is_named_like_its_ca_is_renewed(flag):
+    chain = situations()["one CA"][GUIDE]
+    for name, (one,) in (("root", chain.trusted), ("namesake", chain.presented)):
+        Path(f"{name}.pem").write_bytes(one.pem)
+        Path(f"{name}.key").write_bytes(one.key_pem())
+    assert cert(f"renew namesake --ca root {flag}") == 0
+    assert first("namesake.pem").subject == first("root.pem").subject
+    assert openssl("verify -CAfile root.pem namesake.pem")
+
+
 def test_dates_names_and_signatures():
     now = 2e9
     ca, namesake = issuing.make_ca("ca", now, 100), issuing.make_ca("ca", now)
