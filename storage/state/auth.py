@@ -24,7 +24,6 @@ from __future__ import annotations
 import base64
 import hmac
 from collections.abc import Callable, Mapping
-from hashlib import sha256
 from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
@@ -44,7 +43,6 @@ _USERS, _USERS_END = row_keys.AUTH[b"authUsers"]
 _ROLES, _ROLES_END = row_keys.AUTH[b"authRoles"]
 _SECRET = b"mauth-secret"
 _SIGNATURE_LENGTH = 32
-_MARK_BYTES = 8
 _ENABLED, _REVISION = _SETTINGS + b"authEnabled", _SETTINGS + b"authRevision"
 
 
@@ -130,13 +128,12 @@ users cannot have these names."""
 
 
 def packed(auth: Auth) -> bytes:
-    """Encode the users and roles for the watch process. Each password hash is replaced by a short fingerprint, which
-    is followed by the revision that added the user."""
+    """Encode the users and roles for the watch process. Each password hash is replaced by the revision that added
+    the user."""
     users = []
     for name, user in auth.users.items():
-        fingerprint = sha256(user.password).digest()[:_MARK_BYTES]
         added = auth.added.get(name, 0).to_bytes(8, "big")
-        users.append(pb.User(name=user.name, roles=user.roles, password=fingerprint + added))
+        users.append(pb.User(name=user.name, roles=user.roles, password=added))
     rules = pb.AuthRules(enabled=auth.on, revision=auth.revision, users=users, roles=auth.roles.values())
     return rules.SerializeToString()
 
@@ -147,8 +144,8 @@ def unpacked(data: bytes) -> Auth:
     roles = {role.name.decode(): role for role in rules.roles}
     added = {}
     for name, user in users.items():
-        added[name] = int.from_bytes(user.password[_MARK_BYTES:], "big")
-        user.password = user.password[:_MARK_BYTES]
+        added[name] = int.from_bytes(user.password, "big")
+        user.password = b""
     return Auth(rules.enabled, rules.revision, users, roles, added=added)
 
 
