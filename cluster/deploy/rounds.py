@@ -43,20 +43,19 @@ from cluster.deploy.inventory import (
     validate,
 )
 from cluster.deploy.keyring import BACKUP_KEY, Keyring, Source
-from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Run
+from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Findings, Run
 from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
 MOMENT_SECONDS = 12 * 3600
 """For so long, a repeated command with a relative AT continues the preparation that its first attempt began."""
 
 
-@dataclass
-class Progress:
+@dataclass(frozen=True, kw_only=True)
+class Progress(Findings):
     """What the rounds of one run pass on. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
 
     Attributes:
       granted: the run is checked, and no ROTATE or RETIRE is waiting for its turn.
-      source, chosen, former_package: as in `Run`. The last is None until it is worked out.
       is_unattended: there was no terminal for the question.
       answer: what the operator has typed at the question, or None.
       may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
@@ -64,9 +63,6 @@ class Progress:
     """
 
     granted: bool = False
-    source: Source | None = None
-    chosen: str = ""
-    former_package: str | None = None
     answer: str | None = None
     is_unattended: bool = False
     may_fall_back: bool = False
@@ -116,7 +112,7 @@ class Response:
 
 
 def respond(request: Request) -> Response:
-    response = Response(replace(request.progress))
+    response = Response(request.progress)
     try:
         inventory = _inventory(request, response)
         response.package, response.secrets = inventory.package, inventory.secrets
@@ -265,9 +261,8 @@ def _takes_from_etcd(inventory: Inventory) -> bool:
 
 
 def _plan_or_fall_back(request: Request, inventory: Inventory, response: Response) -> None:
-    progress = response.progress
-    if not progress.failure:
-        progress.may_fall_back = _may_fall_back(request, inventory)
+    if not response.progress.failure:
+        response.progress = replace(response.progress, may_fall_back=_may_fall_back(request, inventory))
         try:
             _go_on(request, inventory, response)
             return
@@ -276,11 +271,11 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
             response.question = f"{unconfirmed}\nTo go on, type the name of {cluster}:"
             return
         except (Refusal, OSError) as error:
-            if not progress.may_fall_back:
+            if not response.progress.may_fall_back:
                 raise
-            progress.failure = _text_of(error)
-            progress.may_fall_back = False
-            response.notes.append(f"the move has failed, so etcd is started again: {progress.failure}")
+            failure = _text_of(error)
+            response.progress = replace(response.progress, failure=failure, may_fall_back=False)
+            response.notes.append(f"the move has failed, so etcd is started again: {failure}")
     _fall_back(request, inventory, response)
 
 
@@ -288,7 +283,8 @@ def _go_on(request: Request, inventory: Inventory, response: Response) -> None:
     """Plan towards the inventory. Raises Unconfirmed, Refusal and OSError."""
     if request.failure:
         raise Refusal(request.failure)
-    response.progress.source = _source(request, inventory, response)
+    source = _source(request, inventory, response)
+    response.progress = replace(response.progress, source=source)
     _plan(request, inventory, _run(inventory, response.progress), response)
 
 
@@ -326,13 +322,13 @@ def _plan(request: Request, inventory: Inventory, run: Run, response: Response) 
     if request.check:
         _show_plan(request, inventory, run, response)
         return
-    progress = response.progress
     shipped = monitoring_files.shipped()
     history = previous_package.load(_keyring(inventory).files)
     new_history = history if inventory.goes_back else history.after(inventory.package, request.facts)
-    if progress.former_package is None:
-        progress.former_package = "" if inventory.goes_back else _former_package(new_history)
-    run = replace(run, former_package=progress.former_package)
+    if response.progress.former_package is None:
+        former_package = "" if inventory.goes_back else _former_package(new_history)
+        response.progress = replace(response.progress, former_package=former_package)
+    run = replace(run, former_package=response.progress.former_package)
     plan = _plan_for_hosts(request, inventory, run, shipped, response)
     if new_history != history and plan.steps and not inventory.prepare:
         secrets_directory.keep(inventory.secrets, new_history.files())
@@ -348,8 +344,8 @@ def _plan_for_hosts(
         plan = planner.plan(inventory, run, request.facts, secrets, time.time(), shipped)
         run = plan.following
         is_waiting = bool(inventory.rotate or inventory.retire) and not run.is_granted
-        response.progress.granted = run.is_checked and not is_waiting
-        response.progress.chosen = run.chosen
+        granted = run.is_checked and not is_waiting
+        response.progress = replace(response.progress, granted=granted, chosen=run.chosen)
         response.notes += [note for note in plan.notes if note not in response.notes]
         if not planner.is_local(plan.steps):
             return plan
@@ -370,7 +366,7 @@ def _hand_over(request: Request, inventory: Inventory, plan: planner.Plan, respo
     response.verifying = not plan.steps
     response.problems = list(plan.problems)
     if any(isinstance(step, StopEtcd) for step in steps):
-        response.progress.may_fall_back = True
+        response.progress = replace(response.progress, may_fall_back=True)
     if plan.problems:  # the run fails without a summary, but its recovery may still have to be undone
         response.notes += summary.of_recovery(inventory, plan.following, request.facts)
     if not steps:

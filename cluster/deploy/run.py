@@ -12,25 +12,35 @@ SKIPPED = "skipped"
 """In place of a recovery's ID: the one that the run asks for was complete before."""
 
 
-@dataclass(frozen=True)
-class Run:
-    """Each plan gets one, and returns the one for the next plan. It ends with the run.
+@dataclass(frozen=True, kw_only=True)
+class Findings:
+    """What a run works out once, and keeps for its later rounds.
 
     Attributes:
       source: what RESTORE or etcd contains, once it has been read. With SURVIVOR, the configured bucket.
-      consent: CONFIRMED, UNATTENDED, or "" before the question.
       chosen: the ID of the recovery that this run carries out, or SKIPPED. It is "" until the first round has chosen.
-      former_package: the value of PACKAGE that undoes this run's change of package, or "" if that is not known.
+      former_package: the value of PACKAGE that undoes this run's change of package, or "" if that is not known. It is
+        None until it is worked out.
+    """
+
+    source: Source | None = None
+    chosen: str = ""
+    former_package: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Run(Findings):
+    """Each plan gets one, and returns the one for the next plan. It ends with the run.
+
+    Attributes:
+      consent: CONFIRMED, UNATTENDED, or "" before the question.
       is_checked: the checks that precede a recovery or an UNDO are over.
       is_granted: ROTATE and RETIRE have had their turn, which they get only once.
       is_rehearsal: the steps are only predicted.
       falls_back: a move from etcd has failed, so the run goes on as with UNDO.
     """
 
-    source: Source | None = None
     consent: str = ""
-    chosen: str = ""
-    former_package: str = ""
     is_checked: bool = False
     is_granted: bool = False
     is_rehearsal: bool = False

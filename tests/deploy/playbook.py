@@ -80,7 +80,7 @@ class Playbook(World):
                 response = self._respond(request)
                 if response.question:
                     self.questions.append(response.question)
-                    response.progress.answer, response.progress.is_unattended = answer, answer is None
+                    response.progress = replace(response.progress, answer=answer, is_unattended=answer is None)
                 elif not response.steps:
                     self.summary = "\n".join(response.done if check else response.summary)
                     return
