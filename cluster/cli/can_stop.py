@@ -16,9 +16,11 @@ import socket
 import subprocess
 import time
 from collections.abc import Sequence
+from http.client import HTTPException, IncompleteRead
 from urllib.parse import urlsplit
 
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
+from cluster.runtime import metrics_socket
 from cluster.runtime.metrics import metrics_socket_path
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -144,11 +146,13 @@ class _Member:
 
     def _received(self) -> dict[int, float]:
         """The bytes that each active peer has sent so far. One that waits for its admission sends some too."""
-        with socket.socket(socket.AF_UNIX) as port, port.makefile(encoding="utf-8") as file:
-            port.settimeout(METRICS_SECONDS)
-            port.connect(self._metrics_socket)
-            port.sendall(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n")
-            page = file.read()
+        try:
+            _, body = metrics_socket.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
+        except IncompleteRead as cut:
+            body = cut.partial
+        except HTTPException:  # like an error page, it shows no contact
+            return {}
+        page = body.decode()
         active = _ACTIVE.findall(page)
         return {int(id, 16): float(count) for id, count in _RECEIVED.findall(page) if id in active}
 
