@@ -60,8 +60,6 @@ PROVES, MUTATES, RETRIED = lib.EDGE_PROVES, lib.EDGE_MUTATES, lib.EDGE_RETRIED
 
 USER_BYTES_MAX: int = lib.EDGE_USER_BYTES_MAX
 
-BOUNDS_MS: list[int] = list(lib.edge_bounds_ms)
-
 _VERSION_TEXT_BYTES, _METHODS_MAX = 32, 256  # the sizes of the arrays that edge_version_stats fills
 
 _RECORD = struct.Struct("<IBBHQ")

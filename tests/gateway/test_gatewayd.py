@@ -367,7 +367,7 @@ def test_calls_in_json_count_as_grpc_calls(tmp_path: Path) -> None:
 
 
 def test_the_buckets_of_the_edge_are_those_of_the_metrics() -> None:
-    assert [ms / 1000 for ms in edge.BOUNDS_MS] == list(BOUNDS_SECONDS)
+    assert [ms / 1000 for ms in edge.lib.edge_bounds_ms] == list(BOUNDS_SECONDS)
 
 
 def test_malformed_requests_and_unknown_paths_are_refused(world: World) -> None:
