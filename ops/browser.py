@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from ops.preview import BROWSERS
+from ops.panels.preview import BROWSERS
 
 
 def program() -> str | None:

@@ -1,7 +1,7 @@
 """`make dashboards`: Prometheus and the dashboards of ops/grafana/ over the local cluster of `make up`.
 
     three nodes ──every 2 s──▶ Prometheus, with the rules of ops/prometheus/ ──▶ Grafana, if it is installed
-                                                                             └──▶ pictures (ops/preview.py), if not
+                                                                             └──▶ pictures (panels/preview.py), if not
 
     .kvorum/dashboards/     settings, data, logs and pictures
 
@@ -27,8 +27,8 @@ from pathlib import Path
 
 import kvorum
 from cluster.cli import local
-from ops import preview
 from ops import up as local_cluster
+from ops.panels import preview
 
 STATE = Path(".kvorum/dashboards")
 SOURCES = Path("ops/grafana")

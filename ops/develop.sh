@@ -13,7 +13,7 @@
 #   ops/develop.sh integration             also ansible-lint, Go, Prometheus, Chromium, curl, ip, etcdctl 3.4 and
 #                                          systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
-#   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/preview.py
+#   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/panels/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
 #                                          its network plugins, iptables, HAProxy, nginx, nft, Spin and Atheris
 #

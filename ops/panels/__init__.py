@@ -1,1 +1,4 @@
-"""The source of the dashboards in ops/grafana/. `make docs` generates them, so that panels can share long queries."""
+"""The source of the dashboards in ops/grafana/, and their preview.
+
+`make docs` generates the dashboards, so that panels can share long queries. preview.py draws one without Grafana.
+"""

@@ -1,4 +1,4 @@
-"""ops/preview.py draws a small dashboard in a real browser, with the results of a fake Prometheus."""
+"""ops/panels/preview.py draws a small dashboard in a real browser, with the results of a fake Prometheus."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from typing import Any
 
 import pytest
 
-from ops import preview
-from ops.preview import Tile
+from ops.panels import preview
+from ops.panels.preview import Tile
 
 pytestmark = [pytest.mark.soak, pytest.mark.xdist_group("preview")]
 
@@ -94,7 +94,7 @@ def write_dashboard(folder: Path, *panels: dict[str, Any]) -> Path:
 
 
 def run(*arguments: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "ops.preview", *map(str, arguments), "--end", str(END)]
+    command = [sys.executable, "-m", "ops.panels.preview", *map(str, arguments), "--end", str(END)]
     return subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=False)
 
 

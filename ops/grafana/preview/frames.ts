@@ -24,7 +24,7 @@ const THRESHOLDS = {
   ],
 };
 
-/** ops/preview.py has already replaced the variables. */
+/** ops/panels/preview.py has already replaced the variables. */
 export const replaceVariables = (text: string) => text;
 
 /** The panel's field configuration, on top of the defaults of its type. */

@@ -1,4 +1,4 @@
-// Opens page.tsx in a headless browser and takes a screenshot. ops/preview.py runs this:
+// Opens page.tsx in a headless browser and takes a screenshot. ops/panels/preview.py runs this:
 //
 //   node main.js BROWSER OUT.png < dashboard with query results > visible text of each panel
 //

@@ -1,4 +1,4 @@
-// What ops/preview.py and the page exchange.
+// What ops/panels/preview.py and the page exchange.
 
 import type { FieldConfigSource } from "@grafana/data";
 
@@ -34,7 +34,7 @@ export interface Dashboard {
   panels: Panel[];
 }
 
-/** See `Panel` in ops/preview.py. */
+/** See `Panel` in ops/panels/preview.py. */
 export interface Inspection {
   title: string;
   text: string;

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from kvorum.backup_agent.metrics import BackupMetrics, serve
-from ops import preview
 from ops.dashboards import make_calls
+from ops.panels import preview
 from tests import skips
 from tests.monitoring import mixin
 from tests.monitoring.asked import DASHBOARDS, panels

@@ -28,7 +28,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 
-RENDERER = Path(__file__).resolve().parent / "grafana/preview"
+RENDERER = Path(__file__).resolve().parents[1] / "grafana/preview"
 BROWSERS = ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
 PANEL_TYPES = ("row", "stat", "timeseries")
 UNSUPPORTED = ("repeat", "transformations", "timeFrom", "timeShift")
@@ -212,7 +212,7 @@ def _query(prometheus: str, query: str, times: Mapping[str, float]) -> list[dict
 
 def main() -> int:
     parser = argparse.ArgumentParser(
-        prog="python -m ops.preview",
+        prog="python -m ops.panels.preview",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
         allow_abbrev=False,
