@@ -1,6 +1,6 @@
 """Members in different racks or sites: how many round trips a call takes at the leader and at a follower.
 
-A run measures each load once on each system. Repeat the section for a range.
+A run measures each load once on each system, and the rare gets in turns. Repeat the section for a range.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PLANS = {
     SITES_MS: Plan(warmup_seconds=0.3, window_seconds=1.2, keys=64),
     RACKS_MS: Plan(warmup_seconds=0.1, window_seconds=0.5, keys=64),
 }
-RARE_PLAN = Plan(warmup_seconds=0, window_seconds=3.0, keys=64)
+RARE_PLAN = Plan(rounds=3, warmup_seconds=0, window_seconds=3.0, keys=64)
 SETTLE_SECONDS = 2.5
 """The members open all their connections, and measure their distances."""
 LEADER, FOLLOWER, OTHER_FOLLOWER = range(3)
@@ -87,9 +87,16 @@ def _table(count: int, round_trip_ms: int, under: Path) -> Table:
         for cluster in clusters:
             relays.enter_context(_near_majority(cluster, round_trip_ms))
         time.sleep(SETTLE_SECONDS)
-        etcd, kvorum = (_median_ms(RARE_PLAN, RARE_GETS, cluster, [LEADER]) for cluster in clusters)
-        rows.append(Row(RARE_GETS.title, "ms", [etcd], [kvorum], goal=Goal(1) if has_goals else None))
+        rows.append(_rare_gets(clusters, Goal(1) if has_goals else None))
     return Table(name, "", rows)
+
+
+def _rare_gets(clusters: list[Cluster], goal: Goal | None) -> Row:
+    medians: dict[str, list[float]] = {system: [] for system in BOTH}
+    for number in range(RARE_PLAN.rounds):
+        for cluster in in_turn(clusters, number):
+            medians[cluster.system].append(_median_ms(RARE_PLAN, RARE_GETS, cluster, [LEADER]))
+    return Row(RARE_GETS.title, "ms", medians["etcd"], medians["kvorum"], goal=goal)
 
 
 @contextmanager
