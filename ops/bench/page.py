@@ -24,6 +24,7 @@ WIDTH = 120
 _THREE, _ONE = ("throughput", "three members"), ("throughput", "one member")
 _EVERYDAY, _KEYS = ("everyday", "everyday load"), ("keyspace", "many keys")
 _DISK = ("disk", "disk space")
+_SITES = ("sites", "3 members, round trips of 40 ms")
 HEADLINES = {
     "Puts per second, 256 in flight": (*_THREE, "puts/s"),
     "Transactions per second, 256 in flight": (*_THREE, "transactions/s (compare, put, get)"),
@@ -31,6 +32,8 @@ HEADLINES = {
     "Watch events per second to 100 watchers": (*_THREE, "events/s to 100 watchers"),
     "Read-modify-writes per second with TLS, 8 callers": (*_EVERYDAY, "updates/s, 8 callers"),
     "Read-modify-writes per second with TLS, 1 caller": (*_EVERYDAY, "updates/s, 1 caller"),
+    "Latency of a put at a follower, members 40 ms apart": (*_SITES, "put at a follower"),
+    "Latency of 16 callers' gets at a follower, 40 ms apart": (*_SITES, "get at a follower, 16 callers"),
     "CPU time when idle": (*_EVERYDAY, "idle: the three members' share of one CPU"),
     "CPU time of one kvorumctl or etcdctl command": (*_EVERYDAY, "CPU time of one command"),
     "Memory with 100,000 keys": (*_THREE, "memory per member after the run (PSS)"),
