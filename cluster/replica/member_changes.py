@@ -19,6 +19,7 @@ from __future__ import annotations
 from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.core import Raft
 from cluster.raft.membership import Change, ChangeKind, ChangeRefused
+from cluster.raft.message import DropReason
 from cluster.replica.links import Link, Logger
 from cluster.replica.peers import Peers
 
@@ -116,5 +117,5 @@ def propose_change(raft: Raft, request: ChangeRequest, newest: int, applied: int
     try:
         raft.change([] if kind is None else [Change(kind, member)], context)
     except ChangeRefused as refused:
-        return Refusal.NO_SPACE if str(refused) == "no space" else Refusal.BUSY
+        return Refusal.NO_SPACE if str(refused) == DropReason.NO_SPACE.value else Refusal.BUSY
     return None
