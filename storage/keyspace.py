@@ -126,7 +126,9 @@ class Keyspace:
         self.tombstones = RangeTombstones(engine)
         self.tombstones.uncovered = compaction.uncovered(engine, self._sweep)
         self._opened_at = self.state.revision
-        self._unlisted = [one for one in self.tombstones.all if not deleted_keys.is_listed(engine, one)]
+        self._unlisted = [
+            tombstone for tombstone in self.tombstones.all if not deleted_keys.is_listed(engine, tombstone)
+        ]
         self._listing: Iterator[tuple[Batch, bool]] | None = None  # the steps for the first of them
         self.lease_sweeps = int(self.sweeping)
         """Increases whenever a sweep may have processed the range tombstone of a lease."""
@@ -181,7 +183,8 @@ class Keyspace:
         sweep = self._sweep
         if self.tombstones.unclean or self._unlisted:
             return False
-        return self._sweep_goal <= sweep.done == sweep.target < self.state.compacted
+        is_between_sweeps = sweep.done == sweep.target
+        return is_between_sweeps and self._sweep_goal <= sweep.done < self.state.compacted
 
     @property
     def _sweep_goal(self) -> int:
@@ -234,27 +237,31 @@ class Keyspace:
 
     def commit(self, txn: WriteTxn) -> Commit:
         """Write the transaction as one atomic batch, make it visible to reads, and return its effects."""
-        before, auth_before = self.state, self.auth
-        assert txn.index >= before.applied, (txn.index, before.applied)
-        if txn.index > before.applied:
-            state, members = txn.finish(), self.membership
+        state_before = self.state
+        auth_before = self.auth
+        assert txn.index >= state_before.applied, (txn.index, state_before.applied)
+        if txn.index > state_before.applied:
+            state = txn.finish()
+            members = self.membership
             for index, data in txn.memberships:
                 members = membership.after(members, index, data)
                 txn.batch.put(membership.ROW, membership.pack(members))
             self.engine.write(txn.batch)
-            if state.format != before.format:
+            if state.format != state_before.format:
                 self.engine.share_values(state.format)
-            self.state, self.membership = state, members
+            self.state = state
+            self.membership = members
             self._update_memory(txn)
         self._committed = True
-        return Commit(txn, self.state, before, auth_before)
+        return Commit(txn, self.state, state_before, auth_before)
 
     def _update_memory(self, txn: WriteTxn) -> None:
         """Bring the in-memory copies of stored state up to date with a transaction that was written."""
         self.origins.update(txn.origins)
         self.leases.update(txn.leases)
         self.alarms.update(txn.alarms)
-        self.auth, self.journal = txn.auth, txn.journal.state
+        self.auth = txn.auth
+        self.journal = txn.journal.state
         recent = txn.overlay.recent
         if txn.tombstones:
             self.tombstones.add(txn.tombstones)
@@ -280,13 +287,14 @@ class Keyspace:
             if key is not None and not self.tombstones.ending:
                 kv = self.engine.get(b"k" + key)
                 return Result(0, self.state.revision, b"" if kv is None else protobuf.single_kv_response(kv))
-        view, row = self._view(), methods.STORE_METHODS.get(method)
-        if row is None or row.read is None:
+        view = self._view()
+        store_method = methods.STORE_METHODS.get(method)
+        if store_method is None or store_method.read is None:
             return error_result(errors.Unimplemented(), view.revision)
         if in_parts:
             view.meter.parts = []
         try:
-            body = row.read(self, view, methods.parse(method, payload))
+            body = store_method.read(self, view, methods.parse(method, payload))
         except errors.KvorumError as error:
             return error_result(error, view.revision)
         return Result(0, view.revision, body) if isinstance(body, bytes) else self._start_scan(view, body)
@@ -313,7 +321,8 @@ class Keyspace:
 
         def holds(key: bytes) -> bool:
             """Whether the key had the lease when the read began, or has it now if that revision is compacted."""
-            return (past.lease(key) if revision >= self.compacted else self._lease_of(key)) == id
+            lease = past.lease(key) if revision >= self.compacted else self._lease_of(key)
+            return lease == id
 
         return self.read_in_slices(self.leases.attached(id, head, holds))
 
@@ -365,7 +374,8 @@ class Keyspace:
         return revision_changes(self.engine, self.tombstones, revision, self.compacted, prev=prev)
 
     def _require_events(self, revision: int, unswept: bool) -> None:
-        if revision < (self._sweep.target if unswept else self.compacted):
+        oldest = self._sweep.target if unswept else self.compacted
+        if revision < oldest:
             raise errors.Compacted
 
     def save_counts(self) -> None:
@@ -392,17 +402,20 @@ class Keyspace:
         self.swept_changes += len([row for row in batch.rows if row.startswith(row_keys.REVISIONS)])
         compaction.save(batch, step.after, in_order=not self.tombstones.uncovered)
         if step.after.done == step.after.target:
-            deleted_keys.drop_before(self.engine, batch, self.tombstones.all[0] if self.tombstones.all else None)
+            oldest_tombstone = self.tombstones.all[0] if self.tombstones.all else None
+            deleted_keys.drop_before(self.engine, batch, oldest_tombstone)
         state = replace(self.state, size=self.state.size - step.freed)
         batch.put(row_keys.STATE, store_state.pack_state(state))  # the applied index is in every batch
         self.engine.write(batch)
-        self._sweep, self.state = step.after, state
+        self._sweep = step.after
+        self.state = state
         self.tombstones.sweep_target = step.after.target
         if step.after.done == step.after.target:
             self.tombstones.uncovered = {}
         if step.tombstone is not None:
             self.tombstones.remove(step.tombstone)
-            self.lease_sweeps += step.tombstone.lease != 0
+            if step.tombstone.lease:
+                self.lease_sweeps += 1
         return True
 
     def _clean(self, tombstone: RangeTombstone) -> bool:
@@ -410,7 +423,8 @@ class Keyspace:
         by_index = tombstone.lease != 0 and tombstone.main > self._opened_at
         if not by_index and tombstone in self._unlisted:
             return False
-        batch, ending = Batch(), self.tombstones.ending
+        batch = Batch()
+        ending = self.tombstones.ending
         self._cleaning = cleaning.step(self.engine, batch, tombstone, ending, self._cleaning, by_index=by_index)
         self._write_with_state(batch)
         if not self._cleaning:

@@ -84,6 +84,7 @@ from cluster.ipc.message_types import (
     WatchDetach,
 )
 from cluster.ipc.transport import ClientFrame
+from cluster.raft.message import DropReason
 from cluster.runtime.metrics import ApplyMetrics
 from cluster.serving.connection import Sockets
 from cluster.serving.intake import Intake, is_long, slices
@@ -100,6 +101,11 @@ REPORT_BYTES: Final = 1 << 20
 APPLY_SECONDS = 0.008
 """A turn applies entries for about this long, so that reads and events advance beside many writes. It also applies a
 quarter of those that wait, so that the member keeps up with the others."""
+_FINAL_REFUSALS: Final[dict[str, type[errors.KvorumError]]] = {
+    DropReason.NO_SPACE.value: errors.NoSpace,
+    DropReason.TOO_MANY_REQUESTS.value: errors.TooManyRequests,
+}
+"""The callers' error for each reason that rules out another attempt at a proposal."""
 
 
 class Link(Sockets, Protocol):
@@ -156,14 +162,21 @@ class Applyd:
     """The components of the apply process, and the order in which they run."""
 
     def __init__(self, keyspace: Keyspace, link: Link, node: Node, metrics: ApplyMetrics, options: Options) -> None:
-        self.keyspace, self.link, self.node, self.metrics = keyspace, link, node, metrics
-        member, clock = options.member, options.session.clock
-        self._timeout_ticks, self._clock, self._audit = options.session.timeout_ticks, clock, options.calls.audit
+        self.keyspace = keyspace
+        self.link = link
+        self.node = node
+        self.metrics = metrics
+        member = options.member
+        clock = options.session.clock
+        self._timeout_ticks = options.session.timeout_ticks
+        self._clock = clock
+        self._audit = options.calls.audit
         self._cost_clock = options.session.cost_clock
         self._must_resend = False
         self._unreported = 0  # bytes applied since the last report to raft
         self._backlog: list[Committed] = []  # entries that did not fit into the last turn
-        self._apply_until, self._apply_through = 0.0, 0  # the time and the index that end this turn's applying
+        self._apply_until = 0.0  # the time that ends this turn's applying
+        self._apply_through = 0  # the index that this turn applies however late it is
         self.health = health = options.snapshots.health
         link.set_visible_revision(keyspace.revision)
 
@@ -177,8 +190,13 @@ class Applyd:
 
         self.raft = raft = session.raft
         raft.update_epoch()
-        self._calls, self._auth, self._reads, self.space = calls, auth, reads, space
-        self._snapshots, self._catch_up, self._lessor = snapshots, catch_up, lessor
+        self._calls = calls
+        self._auth = auth
+        self._reads = reads
+        self.space = space
+        self._snapshots = snapshots
+        self._catch_up = catch_up
+        self._lessor = lessor
 
         self.feed = WatchFeed(keyspace, link.to_watch, first_session=raft.epoch << 32)
         self._history = DamagedHistory(self.feed, health, link.to_watch, raft.election_ticks)
@@ -189,7 +207,8 @@ class Applyd:
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies, calls.origins)
         audited = self._audit is not None
         self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
-        self._intake, self._batch_bytes_max = Intake(link, calls.scheduler), member.limits.batch_bytes_max
+        self._intake = Intake(link, calls.scheduler)
+        self._batch_bytes_max = member.limits.batch_bytes_max
         request_bytes_max = member.limits.max_request_bytes
         self._maintenance = maintenance = Maintenance(
             session,
@@ -290,15 +309,18 @@ class Applyd:
     def _admit(self, client: ClientFrame) -> None:
         """Admit a short frame at once, and a long one as a job. A gateway's frames are short: they mix many clients,
         and the gateway bounds them."""
-        identity, frame, calls = client.identity, client.frame, self._calls
+        identity = client.identity
+        frame = client.frame
+        calls = self._calls
         is_whole = len(frame) > self._batch_bytes_max or not is_long(frame) or calls.origins.is_local(identity)
         frames = [frame] if is_whole else slices(frame)
         if len(frames) == 1 and identity not in self._intake.inputs:
             self._admission.admit_frame(client)
         else:
-            connection, share = calls.connections.get(identity), calls.clients.get(identity, 0, "").share
+            connection = calls.connections.get(identity)
+            share = calls.clients.get(identity, 0, "").share
             admit = self._admission.admit_frame
-            self._intake.add(connection, share, frames, lambda each: admit(ClientFrame(identity, each)))
+            self._intake.add(connection, share, frames, lambda part: admit(ClientFrame(identity, part)))
 
     @property
     def idle(self) -> bool:
@@ -386,7 +408,7 @@ class Applyd:
         self._membership.resend()
 
     def _rejected(self, number: int, reason: str) -> None:
-        refusal = {"no space": errors.NoSpace, "too many requests": errors.TooManyRequests}.get(reason)
+        refusal = _FINAL_REFUSALS.get(reason)
         callers = self.raft.proposals.rejected(number, self.raft.ticks, final=refusal is not None)
         for caller in callers:
             self._calls.replies.fail(caller, (refusal or errors.NoLeader)())
@@ -405,18 +427,23 @@ class Applyd:
         if self.health.stalled:
             self._backlog = []
             return []
-        raft, before, waiting = self.raft, self.keyspace.state.applied, self._backlog + committed
+        raft = self.raft
+        applied_before = self.keyspace.state.applied
+        waiting = self._backlog + committed
         entries = [entry for message in waiting if message.session == raft.session for entry in message.entries]
-        self._apply_until, self._apply_through = self._clock() + APPLY_SECONDS, before + (len(entries) + 3) // 4
+        self._apply_until = self._clock() + APPLY_SECONDS
+        self._apply_through = applied_before + (len(entries) + 3) // 4
         commit = self._apply_batch(entries, len(committed))
         changes = commit.changes
-        while (done := commit.state.applied - before) < len(entries) and not (commit.full or self.health.stalled):
-            if self._is_late(entries[done]):
+        applied_count = commit.state.applied - applied_before
+        while applied_count < len(entries):
+            if commit.full or self.health.stalled or self._is_late(entries[applied_count]):
                 break
-            commit = self._apply_batch(entries[done:], 0)
+            commit = self._apply_batch(entries[applied_count:], 0)
             changes += commit.changes
-        self._backlog = [Committed(raft.session, entries[done:])] if done < len(entries) else []
-        size = sum(len(entry.data) for entry in entries[:done])
+            applied_count = commit.state.applied - applied_before
+        self._backlog = [Committed(raft.session, entries[applied_count:])] if applied_count < len(entries) else []
+        size = sum(len(entry.data) for entry in entries[:applied_count])
         self.space.flushes.applied(size)
         self._unreported += size
         if self._unreported > REPORT_BYTES and raft.session:
@@ -434,9 +461,10 @@ class Applyd:
     def _apply_batch(self, entries: list[Entry], messages: int) -> Commit:
         """Apply entries in one store batch. The batch ends when it is full, or after a corruption check, which must see
         the store exactly as of its entry. `messages` is the number of raft messages that carried the entries."""
-        proposals, began = self.raft.proposals, self._clock()
+        proposals = self.raft.proposals
+        began = self._clock()
         txn = self.keyspace.begin(prev=self.feed.wants_prev)
-        own: list[tuple[int, Outcome, float, dict[int, int]]] = []
+        own_batches: list[tuple[int, Outcome, float, dict[int, int]]] = []
         for entry in entries:
             if entry is not entries[0] and self._is_late(entry):
                 break
@@ -445,21 +473,22 @@ class Applyd:
                 continue
             number = proposals.number_of(entry.data)
             is_own = number != 0
-            before = self._cost_clock() if is_own else 0.0
+            cost_began = self._cost_clock() if is_own else 0.0
             try:
                 outcome = txn.apply(entry.index, entry.term, entry.data, needs_results=is_own)
-            except StoreDamaged as found:  # the transaction has a part of this entry, so it is discarded
-                self.health.found(found)
+            except StoreDamaged as damage:  # the transaction has a part of this entry, so it is discarded
+                self.health.found(damage)
                 self.health.stalled = True
                 return self._apply_batch(entries[: entry.index - entries[0].index], messages)
             if is_own and not outcome.skipped:
-                own.append((number, outcome, self._cost_clock() - before, txn.costs))
+                own_batches.append((number, outcome, self._cost_clock() - cost_began, txn.costs))
             if txn.checks or txn.full:
                 break
         hit("applyBeforeCommit")
         commit = self.keyspace.commit(txn)
-        self._publish(commit, messages, own[-1][0] if own else 0, began)
-        for number, outcome, seconds, costs in own:
+        last_own = own_batches[-1][0] if own_batches else 0
+        self._publish(commit, messages, last_own, began)
+        for number, outcome, seconds, costs in own_batches:
             self._respond_to_writes(number, outcome, seconds, costs)
         self.raft.update_epoch()
         return commit
@@ -467,8 +496,10 @@ class Applyd:
     def _publish(self, commit: Commit, messages: int, last_own: int, began: float) -> None:
         """Pass a commit to the components that follow the store, before any response reveals it. `last_own` is the
         number of this process's last batch in it, or 0."""
-        state, mark, recovering = commit.state, self.raft.high_water, self._reads.pending.recovering
-        mark.advance(state.applied, state.term, state.revision)
+        state = commit.state
+        high_water = self.raft.high_water
+        recovering = self._reads.pending.recovering
+        high_water.advance(state.applied, state.term, state.revision)
         self.link.set_visible_revision(state.revision)
         seconds = self._clock() - began
         if commit.damage is not None:
@@ -483,17 +514,21 @@ class Applyd:
         self.space.sweeper.on_commit(commit)
         if self._auth.root.is_closed:
             self.feed.suspend()  # before it would tell the watch process that auth is off
-        self.feed.on_commit(commit, mark.term)
+        self.feed.on_commit(commit, high_water.term)
 
     def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
         """Respond to the callers of this process's batch `number`, which was applied in whole or in part. That cost
         `seconds`. `costs`: see WriteTxn."""
-        results, queue, load = outcome.results, self._admission.queue, self.raft.proposals.load_of(number)
+        results = outcome.results
+        queue = self._admission.queue
+        load = self.raft.proposals.load_of(number)
         rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
         returned: list[Write] = []
         if outcome.rest and load.lane == RANGED:  # a caller that was told to resend its write has been replaced
-            returned = [one for at, one in load.writes.items() if at >= len(results) and one.caller is callers[at]]
+            for position, write in load.writes.items():
+                if position >= len(results) and write.caller is callers[position]:
+                    returned.append(write)
             callers = callers[: len(results)]
         if callers and len(callers) != len(results):  # not our batch: another process has used the number
             for caller in callers:
@@ -501,8 +536,8 @@ class Applyd:
             return
         queue.charge(callers, load.writes, seconds, costs)
         queue.put_back(returned)
-        for at, caller in enumerate(callers):
-            result = results[at]
+        for position, caller in enumerate(callers):
+            result = results[position]
             if result.status == 0 and isinstance(caller, AfterSweep):
                 self.space.sweeper.respond_when_swept(caller, result.revision)
             else:

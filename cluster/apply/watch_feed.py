@@ -61,9 +61,11 @@ class WatchFeed:
     """Has at most one session: with the watch process that attached last."""
 
     def __init__(self, keyspace: Keyspace, send: Callable[[Message], None], first_session: int) -> None:
-        self._keyspace, self._send = keyspace, send
+        self._keyspace = keyspace
+        self._send = send
         self._session = first_session
-        self._open = self._prev = False
+        self._open = False
+        self._prev = False
         self._recovering = True
         self._deferred: WatchAttach | None = None  # until the recovery has ended
         self._term = 0  # the highest term sent to the watch process
@@ -86,14 +88,16 @@ class WatchFeed:
             if not isinstance(message, WatchDetach):
                 self._send(WatchLost(message.session))
         elif isinstance(message, WatchDetach):
-            self._open, self._revision = False, None
+            self._open = False
+            self._revision = None
             self._selected.clear()
             self._keyspace.sweep_limits.pop(_READER, None)
         elif isinstance(message, RevisionRequest):
             self._send(self._part(message))
         elif isinstance(message, WatchAck):
             if message.needed:
-                self._keyspace.sweep_limits[_READER], self._silent_ticks = message.needed, 0
+                self._keyspace.sweep_limits[_READER] = message.needed
+                self._silent_ticks = 0
             while self._unacknowledged and self._unacknowledged[0][0] <= message.sequence:
                 self._unacknowledged_bytes -= self._unacknowledged.popleft()[1]
         else:
@@ -104,9 +108,12 @@ class WatchFeed:
         if self._recovering:
             self._deferred = message
             return
-        self._open, self._prev, self._term = True, bool(message.prev), term
+        self._open = True
+        self._prev = bool(message.prev)
+        self._term = term
         self._session += 1
-        self._sequence, self._revision = 0, None
+        self._sequence = 0
+        self._revision = None
         self._unacknowledged.clear()
         self._unacknowledged_bytes = 0
         keyspace = self._keyspace
@@ -150,9 +157,9 @@ class WatchFeed:
 
     def _send_rules(self) -> None:
         """Send the users, roles and permissions."""
-        on = self._keyspace.auth.on
-        if self._open and (on or self._guarded):
-            self._guarded = on
+        auth_enabled = self._keyspace.auth.on
+        if self._open and (auth_enabled or self._guarded):
+            self._guarded = auth_enabled
             rules = auth.packed(self._keyspace.auth)
             if self._count(len(rules)):
                 self._send(Rules(self._session, self._sequence, rules))
@@ -161,7 +168,8 @@ class WatchFeed:
         """Send all changes of a committed store batch, in order."""
         if not changes or not self._open:
             return
-        if self._count(sum(len(change.event) + len(change.prev) for change in changes)):
+        size = sum(len(change.event) + len(change.prev) for change in changes)
+        if self._count(size):
             self._send(Changes(self._session, self._sequence, self._keyspace.revision, changes))
 
     def _count(self, size: int) -> bool:
@@ -194,10 +202,13 @@ class WatchFeed:
             self._send(Progress(self._session, self._sequence, *state))
 
     def _history(self, request: HistoryRequest) -> History:
-        keyspace, first = self._keyspace, request.first
+        keyspace = self._keyspace
+        first = request.first
         head = keyspace.revision
         changes: list[Change] = []
-        covered, size, rows = min(first - 1, head), 0, 0
+        covered = min(first - 1, head)
+        size = 0
+        rows = 0
         bytes_max = min(READ_BYTES, request.bytes_max)
         selected = self._selected.pop((request.selection, first), None)
         while covered < head and size + ROW_BYTES * rows < request.bytes_max:
@@ -205,18 +216,19 @@ class WatchFeed:
                 if selected is None or selected.covered != covered or selected.last == covered:
                     selection = unpack(request.selection)
                     selected = SelectedHistory(keyspace.engine, keyspace.tombstones, selection, covered + 1, head)
-                read = selected.step(bytes_max)
-                covered, rows = selected.covered, rows + selected.overhead
+                step_changes = selected.step(bytes_max)
+                covered = selected.covered
+                rows = rows + selected.overhead
             else:
                 last = keyspace.compacted if request.selection else head
                 try:
-                    read = keyspace.history(covered + 1, last, bytes_max, unswept=True, prev=self._prev)
+                    step_changes = keyspace.history(covered + 1, last, bytes_max, unswept=True, prev=self._prev)
                 except errors.Compacted:
                     break  # only the first read can fail
-                covered = read[-1].revision if read else last
-            changes += read
-            rows += len(read)
-            size += sum([len(change.event) + len(change.prev) for change in read])
+                covered = step_changes[-1].revision if step_changes else last
+            changes += step_changes
+            rows += len(step_changes)
+            size += sum([len(change.event) + len(change.prev) for change in step_changes])
         if selected is not None and covered < selected.last:
             self._selected[request.selection, covered + 1] = selected
             if len(self._selected) > SELECTED_READS_MAX:

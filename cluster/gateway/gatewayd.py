@@ -132,23 +132,31 @@ class Gateway:
         clock: Callable[[], float] = time.monotonic,
         cpu_clock: Callable[[], float] = time.thread_time,
     ) -> None:
-        self.front, self.link, self.metrics = front, link, metrics
+        self.front = front
+        self.link = link
+        self.metrics = metrics
         self._counts_file = counts_file or call_counts.CountsFile(None)
-        self._tls_log, self._limit_log, self._tracer, self._clock = tls_log, limit_log, tracer, clock
+        self._tls_log = tls_log
+        self._limit_log = limit_log
+        self._tracer = tracer
+        self._clock = clock
         self._outgoing = Outgoing(link, clock)
         self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
         self._dropped = self._refused = 0  # by the edge, as far as they are in the metrics
         self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, clock, node_token)
-        self._port, self._election_ticks = ClientPort(election_ticks, link.crashing), election_ticks
+        self._port = ClientPort(election_ticks, link.crashing)
+        self._election_ticks = election_ticks
         self._counter = CallCounter(front, self.dispatcher.json_calls)
         self._json: JsonGateway | None = None
         self._json_settings = message_max, metrics_path, gateways, tick_seconds, access, json_api
         self._status_requested = 0  # tick at which the pending status request was sent, or 0
-        self._tick_seconds, self._hang_ticks = tick_seconds, round(HANG_SECONDS / tick_seconds)
+        self._tick_seconds = tick_seconds
+        self._hang_ticks = round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
         self._ticks = 0
-        self._watch_ticks = self._watch_ticked_at = 0  # its count, and the tick of this process at which that rose
+        self._watch_ticks = 0  # the watch process's count
+        self._watch_ticked_at = 0  # the tick of this process at which that count rose
         self._hanging: set[str] = set()  # processes found hung in this turn
 
     @property
@@ -170,7 +178,9 @@ class Gateway:
     def deferred_ticks(self) -> int:
         """The number of upcoming ticks that have no work and can be processed late. Waking up for every tick would
         account for most of an idle gateway's CPU time."""
-        if not (self._ticks and self._is_settled) or not (self._json is None or self._json.unused):
+        if not (self._ticks and self._is_settled):
+            return 0
+        if self._json is not None and not self._json.unused:
             return 0
         return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
 
@@ -232,17 +242,18 @@ class Gateway:
     # ---- events of the edge
 
     def _on_events(self, batch: Batch) -> None:
-        data, dispatcher = batch.data, self.dispatcher
-        for id, _, at, length, extra, kind, method, status in batch.events:
+        data = batch.data
+        dispatcher = self.dispatcher
+        for id, _, start, length, extra_length, kind, method, status in batch.events:
             if kind == edge.MESSAGE:
-                dispatcher.on_message(id, data[at : at + length])
+                dispatcher.on_message(id, data[start : start + length])
             elif kind == edge.CALL:
-                end = at + length
-                dispatcher.on_call(id, method, data[at:end], status, data[end : end + extra])
+                end = start + length
+                dispatcher.on_call(id, method, data[start:end], status, data[end : end + extra_length])
             elif kind == edge.BEGUN:
-                dispatcher.on_stream(id, method, status, data[at : at + extra])
+                dispatcher.on_stream(id, method, status, data[start : start + extra_length])
             elif kind == edge.BYTES:
-                self.json.event(id, kind, data[at : at + length])
+                self.json.event(id, kind, data[start : start + length])
             elif kind == edge.CANCELLED:
                 dispatcher.on_cancelled(id, method)
                 self._notify_json(id, kind)
@@ -256,28 +267,30 @@ class Gateway:
                 dispatcher.on_blocked(id, kind == edge.BLOCKED)
                 self._notify_json(id, kind)
             elif kind == edge.UNREAD:
-                dispatcher.backlogs.set_in_edge(id, int.from_bytes(data[at : at + length], "little"))
+                dispatcher.backlogs.set_in_edge(id, int.from_bytes(data[start : start + length], "little"))
             elif kind == edge.HALF_CLOSED:
                 dispatcher.on_half_closed(id)
                 self._notify_json(id, kind)
             elif kind == edge.UNKNOWN:
-                path = data[at : at + length].decode("utf-8", "replace")
+                path = data[start : start + length].decode("utf-8", "replace")
                 dispatcher.responses.end(id, Code.UNIMPLEMENTED, unknown(path))
             elif kind == edge.OPENED:
-                end = at + length
-                address, user = ip_address(data[at:end]), data[end : end + extra]
+                end = start + length
+                address = ip_address(data[start:end])
+                user = data[end : end + extra_length]
                 self._outgoing.open_client(id, address)
-                self._jobs.open(id, (b"user " + user if user else address).decode("latin-1"))
+                account = b"user " + user if user else address
+                self._jobs.open(id, account.decode("latin-1"))
                 if status == edge.HTTP1:
                     if method != edge.PLAIN:
                         self.json.event(id, kind, b"")
                 elif method == edge.TLS_USER:
                     dispatcher.certificates.opened(id, user)
             elif kind == edge.REQUEST:
-                end = at + length
-                self.json.request(id, data[end : end + extra].decode("latin-1"), data[at:end])
+                end = start + length
+                self.json.request(id, data[end : end + extra_length].decode("latin-1"), data[start:end])
             elif kind == edge.TRACED and self._tracer is not None:
-                self._tracer.end(method, status, data[at : at + length])
+                self._tracer.end(method, status, data[start : start + length])
 
     def _notify_json(self, id: int, kind: int) -> None:
         if self._json is not None:
@@ -292,7 +305,8 @@ class Gateway:
 
     def _update_port(self) -> None:
         """Raises OSError if another program has taken the port while it was closed."""
-        port, dispatcher = self._port, self.dispatcher
+        port = self._port
+        dispatcher = self.dispatcher
         status, apply_trouble = self.link.reports()
         if port.update(self._ticks, status, apply_trouble, dispatcher.has_apply):
             self.front.set_mode(port.mode)  # first, so that the clients of the ended streams reconnect elsewhere
@@ -351,7 +365,8 @@ class Gateway:
         """Open streams send nothing to a hung watch process, so only its ticks show that they have gone stale."""
         ticks = self.link.watch_ticks()
         if ticks != self._watch_ticks:
-            self._watch_ticks, self._watch_ticked_at = ticks, self._ticks
+            self._watch_ticks = ticks
+            self._watch_ticked_at = self._ticks
         elif (self._ticks - self._watch_ticked_at) * self._tick_seconds >= WATCH_HANG_SECONDS:
             log.warn(f"the watch process has not run for {WATCH_HANG_SECONDS:.0f} s; ending its streams")
             self._watch_ticked_at = self._ticks
@@ -364,7 +379,8 @@ class Gateway:
         self.metrics.clients_dropped.add(stats["dropped"] - self._dropped)
         refused = sum([count for name, count in stats.items() if name.startswith("over_")])
         self.metrics.refused.add(refused - self._refused)
-        self._dropped, self._refused = stats["dropped"], refused
+        self._dropped = stats["dropped"]
+        self._refused = refused
         self.metrics.held_bytes.set(
             stats["outbound"] + self.dispatcher.backlogs.json_bytes + self._outgoing.unsent_bytes
         )
@@ -382,7 +398,8 @@ class Gateway:
 def ip_address(peer: bytes) -> bytes:
     """The IP address in the edge's "address:port", which is empty for a Unix socket. An IPv4-mapped IPv6 address is
     returned as plain IPv4."""
-    return peer.rpartition(b":")[0].strip(b"[]").removeprefix(b"::ffff:") or b"unix"
+    host = peer.rpartition(b":")[0].strip(b"[]")
+    return host.removeprefix(b"::ffff:") or b"unix"
 
 
 def main(argv: Sequence[str]) -> int:
@@ -404,9 +421,10 @@ def main(argv: Sequence[str]) -> int:
         except edge.TlsError as tls_error:  # the files were valid at node startup, so a restart can succeed
             return process.fatal(1, f"TLS: {tls_error}")
     try:
-        first, several = name == config.gateways[0], config.gateway_processes > 1
-        listeners.open_all(front, config.listen_client, first=first, several=several)
-        listeners.open_all(front, config.listen_http, first=first, several=several, http_only=True)
+        is_first = name == config.gateways[0]
+        has_several = config.gateway_processes > 1
+        listeners.open_all(front, config.listen_client, first=is_first, several=has_several)
+        listeners.open_all(front, config.listen_http, first=is_first, several=has_several, http_only=True)
     except OSError as error:
         setting = "listen-client-http-urls" if error.filename in config.listen_http else "listen-client-urls"
         return process.fatal(
@@ -457,6 +475,6 @@ def main(argv: Sequence[str]) -> int:
     front.close()
     if tracer is not None:
         tracer.close()
-    if first:
+    if is_first:
         listeners.close_all(config.listen_gateway)
     return 0

@@ -169,7 +169,8 @@ class Raft(ReadIndexes):
         """The index up to which this member knows by itself that its log agrees with that of the leader of `term`."""
         if self.log.last_term == term:
             return self.log.last_index
-        return max(self.log.committed, self._acknowledged if term == self.term else 0)
+        acknowledged = self._acknowledged if term == self.term else 0
+        return max(self.log.committed, acknowledged)
 
     # Inputs
 
@@ -179,16 +180,15 @@ class Raft(ReadIndexes):
         Check a message from the network with `validation.validate_message` first. An invalid one can fail an assertion
         here.
         """
-        m = message
-        if m.to != self.id or m.sender == self.id:
+        if message.to != self.id or message.sender == self.id:
             return
-        if m.term > self.term:
-            if not self._on_higher_term(m):
+        if message.term > self.term:
+            if not self._on_higher_term(message):
                 return
-        elif m.term < self.term:
-            self._on_lower_term(m)
+        elif message.term < self.term:
+            self._on_lower_term(message)
             return
-        self._handlers[m.type](m)
+        self._handlers[message.type](message)
 
     def tick(self) -> None:
         """Advance the logical clock by one tick."""
@@ -218,7 +218,8 @@ class Raft(ReadIndexes):
         """Tell a leader the round trips to the members that respond. Safety does not depend on them."""
         if self._leading:
             self._leading.set_distances(distances)
-            self._leading.offers.choose({id: distances[id] for id in distances if self._may_commit_alone(id)})
+            candidates = {member: distances[member] for member in distances if self._may_commit_alone(member)}
+            self._leading.offers.choose(candidates)
 
     def propose(self, data: bytes, context: int = 0) -> None:
         """Append `data`, which must not be empty, to the log of the leader.
@@ -317,8 +318,8 @@ class Raft(ReadIndexes):
         the log contains its last entry; the caller then discards it. In both cases the leader is sent this member's
         commit index.
         """
-        taken = self._should_restore(snapshot)
-        if taken:
+        restores = self._should_restore(snapshot)
+        if restores:
             if snapshot.term > self.term or self.role is not Role.FOLLOWER:
                 self._become_follower(max(self.term, snapshot.term))
             self.log.restore(*snapshot)
@@ -326,7 +327,7 @@ class Raft(ReadIndexes):
             self.writes.restore(snapshot)
         if self.leader not in (0, self.id):
             self._hold(Message(MessageType.APPEND_REPLY, self.leader, self.id, self.term, index=self.log.committed))
-        return taken
+        return restores
 
     def announce_log_start(self, to: int) -> None:
         """Tell a member that the entry before this member's log is committed. Without a leader, that member may have
@@ -384,20 +385,20 @@ class Raft(ReadIndexes):
 
     # Terms and roles
 
-    def _on_lower_term(self, m: Message) -> None:
+    def _on_lower_term(self, message: Message) -> None:
         """Respond to a message of a lower term, so that its sender learns the current term or can retry."""
-        if m.type in (MessageType.APPEND, MessageType.HEARTBEAT):
+        if message.type in (MessageType.APPEND, MessageType.HEARTBEAT):
             # This member may be a candidate that the others ignore, because they follow a leader of a lower term. That
             # leader must learn of our term, or this member can never rejoin.
-            self._send(Message(MessageType.APPEND_REPLY, m.sender, self.id, self.term))
-        elif m.type is MessageType.PRE_VOTE:
-            self._send(Message(MessageType.PRE_VOTE_REPLY, m.sender, self.id, self.term, reject=True))
-        elif m.type is MessageType.PROPOSE:
-            self._reject_proposal(m, DropReason.NO_LEADER)
-        elif m.type is MessageType.READ_INDEX:
-            self._reject_read(m)
-        elif m.type is MessageType.COMMITTED:
-            self._on_committed(m)
+            self._send(Message(MessageType.APPEND_REPLY, message.sender, self.id, self.term))
+        elif message.type is MessageType.PRE_VOTE:
+            self._send(Message(MessageType.PRE_VOTE_REPLY, message.sender, self.id, self.term, reject=True))
+        elif message.type is MessageType.PROPOSE:
+            self._reject_proposal(message, DropReason.NO_LEADER)
+        elif message.type is MessageType.READ_INDEX:
+            self._reject_read(message)
+        elif message.type is MessageType.COMMITTED:
+            self._on_committed(message)
 
     def _reset(self, term: int) -> None:
         super()._reset(term)
@@ -426,60 +427,66 @@ class Raft(ReadIndexes):
 
     # Following
 
-    def _follow(self, m: Message) -> None:
+    def _follow(self, message: Message) -> None:
         """Accept the sender as the leader of this term."""
-        assert self.leader in (0, m.sender), f"two leaders in term {self.term}: {self.leader} and {m.sender}"
+        assert self.leader in (0, message.sender), (
+            f"two leaders in term {self.term}: {self.leader} and {message.sender}"
+        )
         if self.role is not Role.FOLLOWER:
             self._become_follower(self.term)
-        self.leader = m.sender
+        self.leader = message.sender
         self._elapsed = 0
 
-    def _on_append(self, m: Message) -> None:
-        self._follow(m)
-        log, entries = self.log, self.writes.entries_that_fit(m.entries)
-        if m.index < log.committed:
+    def _on_append(self, message: Message) -> None:
+        self._follow(message)
+        log = self.log
+        entries = self.writes.entries_that_fit(message.entries)
+        if message.index < log.committed:
             matched: int | None = log.committed  # an old message; committed entries are the same in all logs
         else:
-            matched = log.maybe_append(m.index, m.log_term, entries)
+            matched = log.maybe_append(message.index, message.log_term, entries)
         if matched is not None:
-            self._commit_to(min(m.commit, matched))  # after `matched` the leader's log may be different
-            if len(entries) < len(m.entries) and matched <= self._acknowledged:
+            self._commit_to(min(message.commit, matched))  # after `matched` the leader's log may be different
+            if len(entries) < len(message.entries) and matched <= self._acknowledged:
                 return  # nothing new to acknowledge: the leader sends the rest again with its next heartbeat
             self._acknowledged = matched
-            self._hold(Message(MessageType.APPEND_REPLY, m.sender, self.id, self.term, index=matched))
+            self._hold(Message(MessageType.APPEND_REPLY, message.sender, self.id, self.term, index=matched))
             return
-        hint = log.find_conflict_by_term(m.index, m.log_term)
-        reply = Message(MessageType.APPEND_REPLY, m.sender, self.id, self.term, index=m.index, reject=True)
-        reply.hint, reply.log_term = hint, log.term(hint)
+        hint = log.find_conflict_by_term(message.index, message.log_term)
+        reply = Message(MessageType.APPEND_REPLY, message.sender, self.id, self.term, index=message.index, reject=True)
+        reply.hint = hint
+        reply.log_term = log.term(hint)
         self._send(reply)
 
-    def _on_heartbeat(self, m: Message) -> None:
-        self._on_commit(m)
-        if m.force and not self.writes.is_restoring:
-            self._send(Message(MessageType.REPORT, m.sender, self.id, self.term, self._reported(), context=m.context))
+    def _on_heartbeat(self, message: Message) -> None:
+        self._on_commit(message)
+        leader = message.sender
+        context = message.context
+        if message.force and not self.writes.is_restoring:
+            self._send(Message(MessageType.REPORT, leader, self.id, self.term, self._reported(), context=context))
         else:
-            self._send(Message(MessageType.HEARTBEAT_REPLY, m.sender, self.id, self.term, context=m.context))
+            self._send(Message(MessageType.HEARTBEAT_REPLY, leader, self.id, self.term, context=context))
 
     def _reported(self) -> int:
         """The most that this member can have committed by itself in this term, even before a crash."""
         stable = self.log.stable_index
         return stable if self.log.matches(stable, self.term) else 0
 
-    def _on_offer(self, m: Message) -> None:
-        self._offer = max(self._offer, m.index)
+    def _on_offer(self, message: Message) -> None:
+        self._offer = max(self._offer, message.index)
         self._take_offer()
 
     def _take_offer(self) -> None:
         if self._offer > self.log.committed:
             self.learn_commit(min(self._offer, self.log.stable_index), self.term)
 
-    def _on_commit(self, m: Message) -> None:
-        self._follow(m)
-        assert m.commit <= self.log.last_index, f"acknowledged and lost: {m.commit} > {self.log.last_index}"
-        self._commit_to(m.commit)
+    def _on_commit(self, message: Message) -> None:
+        self._follow(message)
+        assert message.commit <= self.log.last_index, f"acknowledged and lost: {message.commit} > {self.log.last_index}"
+        self._commit_to(message.commit)
 
-    def _on_committed(self, m: Message) -> None:
-        self.learn_commit(m.index, m.log_term)
+    def _on_committed(self, message: Message) -> None:
+        self.learn_commit(message.index, message.log_term)
 
     def learn_commit(self, index: int, term: int) -> None:
         """Commit up to the entry `index`@`term`, which is known to be committed, if the log contains it."""
@@ -498,7 +505,8 @@ class Raft(ReadIndexes):
 
     def _switch_configuration(self) -> None:
         """Use the newest committed configuration from now on."""
-        writes, configurations = self.writes, self.log.configurations
+        writes = self.writes
+        configurations = self.log.configurations
         writes.unproven_change = min(writes.unproven_change, configurations.next)
         self.configuration = configurations.commit(self._effective_up_to())
         self.voters = self._voters()
@@ -532,7 +540,9 @@ class Raft(ReadIndexes):
     def _leave_joint(self) -> None:
         """Append the entry that ends a joint configuration, unless it is in the log already."""
         leading = self._leading
-        if leading and self.configuration.auto_leave and not leading.transferee and self._may_change(leading):
+        if not (leading and self.configuration.auto_leave):
+            return
+        if not leading.transferee and self._may_change(leading):
             self._append_configuration(leading, self._configuration_entry(leave_joint(self.configuration)))
 
     def _configuration_entry(self, configuration: Configuration, context: bytes = b"") -> Entry:
@@ -560,28 +570,31 @@ class Raft(ReadIndexes):
 
     # Leading
 
-    def _on_propose(self, m: Message) -> None:
-        reason = self._leading.propose(m.data) if self._leading else DropReason.NO_LEADER
+    def _on_propose(self, message: Message) -> None:
+        reason = self._leading.propose(message.data) if self._leading else DropReason.NO_LEADER
         if reason is not None:
-            self._reject_proposal(m, reason)
+            self._reject_proposal(message, reason)
 
-    def _reject_proposal(self, m: Message, reason: DropReason) -> None:
-        self._send(Message(MessageType.PROPOSE_REPLY, m.sender, self.id, self.term, context=m.context, reason=reason))
+    def _reject_proposal(self, message: Message, reason: DropReason) -> None:
+        reply = Message(
+            MessageType.PROPOSE_REPLY, message.sender, self.id, self.term, context=message.context, reason=reason
+        )
+        self._send(reply)
 
-    def _on_propose_reply(self, m: Message) -> None:
-        assert m.reason is not None
-        self._out.rejected.append((m.context, m.reason))
+    def _on_propose_reply(self, message: Message) -> None:
+        assert message.reason is not None
+        self._out.rejected.append((message.context, message.reason))
 
-    def _on_append_reply(self, m: Message) -> None:
+    def _on_append_reply(self, message: Message) -> None:
         leading = self._leading
-        if leading and leading.on_append_reply(m):
-            self._on_new_match(leading, m.sender)
+        if leading and leading.on_append_reply(message):
+            self._on_new_match(leading, message.sender)
 
-    def _on_report(self, m: Message) -> None:
+    def _on_report(self, message: Message) -> None:
         leading = self._leading
-        if leading and leading.on_report(m):
-            self._on_new_match(leading, m.sender)
-        self._on_heartbeat_reply(m)
+        if leading and leading.on_report(message):
+            self._on_new_match(leading, message.sender)
+        self._on_heartbeat_reply(message)
 
     def _on_new_match(self, leading: Leadership, member: int) -> None:
         self._advance_commit(leading)
@@ -618,7 +631,7 @@ class Raft(ReadIndexes):
         """Paper 5.4.2: an entry of an earlier term may still be replaced, even if a majority has it (figure 8)."""
         return self.log.term(index) == self.term
 
-    def _on_heartbeat_reply(self, m: Message) -> None:
+    def _on_heartbeat_reply(self, message: Message) -> None:
         if self._leading:
-            self._leading.on_heartbeat_reply(m, self._reads.round)
+            self._leading.on_heartbeat_reply(message, self._reads.round)
             self._confirm_reads(self._leading)

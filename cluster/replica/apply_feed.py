@@ -23,7 +23,8 @@ SLICE_BYTES: Final = 1 << 20
 
 class ApplyFeed:
     def __init__(self, core: Raft, link: Link) -> None:
-        self._core, self._link = core, link
+        self._core = core
+        self._link = link
         self._session = 0  # 0: no apply process has attached
         self._fed = 0  # the last entry that was sent in this session
         self._slices: deque[tuple[int, int]] = deque()  # (last index, bytes) of those that are not applied yet
@@ -33,7 +34,9 @@ class ApplyFeed:
 
     def begin(self, session: int, applied: int) -> None:
         """Start a session with a store whose applied index is `applied`."""
-        self._session, self._fed, self._announced = session, applied, 0
+        self._session = session
+        self._fed = applied
+        self._announced = 0
         self._slices.clear()
         self._bytes = 0
 
@@ -74,7 +77,9 @@ class ApplyFeed:
             self._announced_term = self._core.term
             self._announced = 0
         first = max(self._fed, self._announced) + 1
-        if self._session and first <= last and self._bytes < SIZES.entry_window and not self.store_has_gap:
+        if not self._session or first > last:
+            return
+        if self._bytes < SIZES.entry_window and not self.store_has_gap:
             entries = self._core.log.slice(first, last, SLICE_BYTES)
             self._announced = entries[-1].index
             self._link.to_apply(Upcoming(self._session, entries))

@@ -157,7 +157,9 @@ class MembersFound(Exception):
 
 def _first_to(member: int, messages: Sequence[peer.Message]) -> list[peer.Message]:
     """The messages to this member, then the others. Each member gets its own in the same order as before."""
-    return [m for m in messages if m.to == member] + [m for m in messages if m.to != member]
+    first = [message for message in messages if message.to == member]
+    others = [message for message in messages if message.to != member]
+    return first + others
 
 
 class Raftd:
@@ -189,7 +191,10 @@ class Raftd:
         lookout: Lookout | None = None,
         tokens: ClusterTokens | None = None,
     ) -> None:
-        self.core, self.wal, self.link, self.metrics = core, wal, link, metrics
+        self.core = core
+        self.wal = wal
+        self.link = link
+        self.metrics = metrics
         self._peers = Peers(core.config.id, *membership, reach_ticks=REACH_TICKS)
         # The store lacks entries that precede the log, so its membership may be outdated. This member must not lead.
         self._members_unknown = members_unknown
@@ -310,26 +315,26 @@ class Raftd:
                     self.link.to_apply(Rejected(self._session, number, reason))
             self._send_status()
 
-    def _step(self, m: peer.Message) -> None:
+    def _step(self, message: peer.Message) -> None:
         """Pass a peer's message to the core, unless it is invalid (cluster/raft/validation.py)."""
-        wrong = validate_message(self.core, m)
-        if wrong:
+        problem = validate_message(self.core, message)
+        if problem:
             self.metrics.implausible_messages.add()
-            self._implausible.warn(f"dropped a {m.type.name} message of peer {m.sender:x}: {wrong}")
-            has_commit = m.type in (peer.MessageType.HEARTBEAT, peer.MessageType.COMMIT)
-            if not has_commit or validate_message(self.core, sign_of_life(m)):
+            self._implausible.warn(f"dropped a {message.type.name} message of peer {message.sender:x}: {problem}")
+            has_commit = message.type in (peer.MessageType.HEARTBEAT, peer.MessageType.COMMIT)
+            if not has_commit or validate_message(self.core, sign_of_life(message)):
                 return
             # Only the commit index is impossible, so this member may have lost entries.
-        m = self._lost_entries.screen(m)
-        if m.type is peer.MessageType.PROPOSE:
-            self._proposer = m.sender
-        elif m.type is peer.MessageType.HEARTBEAT_REPLY or m.type is peer.MessageType.REPORT:
-            self._distances.on_response(m.sender, m.context)
-        elif m.type is peer.MessageType.TIMEOUT_NOW:
-            self._handover.on_handed_over(m.sender)
-        self._crashes.on_message(m)
-        self.core.step(m)
-        self._contact.on_message(m)
+        message = self._lost_entries.screen(message)
+        if message.type is peer.MessageType.PROPOSE:
+            self._proposer = message.sender
+        elif message.type is peer.MessageType.HEARTBEAT_REPLY or message.type is peer.MessageType.REPORT:
+            self._distances.on_response(message.sender, message.context)
+        elif message.type is peer.MessageType.TIMEOUT_NOW:
+            self._handover.on_handed_over(message.sender)
+        self._crashes.on_message(message)
+        self.core.step(message)
+        self._contact.on_message(message)
 
     def _collect_syncs(self) -> None:
         if not self._syncing and not self.link.wal_readable:
@@ -337,7 +342,7 @@ class Raftd:
         durable = self.wal.durable()
         while self._syncing and self._syncing[0][0] <= durable:
             hit("raftBeforeAcknowledge")
-            append = self._syncing.popleft()[2]
+            _, _, append = self._syncing.popleft()
             self.core.appended(append)
             self._snapshots.durable(append)
 
@@ -355,7 +360,8 @@ class Raftd:
                     self.core.read_index(self._ids.id_of(context))
             case Applied(session, index, durable, has_old_members, is_upgraded, is_impaired):
                 if self._check_session(session):
-                    self._has_old_members, self._is_store_impaired = bool(has_old_members), bool(is_impaired)
+                    self._has_old_members = bool(has_old_members)
+                    self._is_store_impaired = bool(is_impaired)
                     if is_upgraded:
                         self.link.require_sessions()
                     self._applied(index, durable)
@@ -429,7 +435,8 @@ class Raftd:
                     self.link.send_request(self.core.leader, number, body)
             case RelayRequest(session, number, body):
                 if self._check_session(session):
-                    for relay in [id for id in self.active_peers() if id != self.core.leader][:RELAYS]:
+                    relays = [active for active in self.active_peers() if active != self.core.leader]
+                    for relay in relays[:RELAYS]:
                         self.link.send_request(relay, number, body)
             case ForwardResponse(session, member, number, body):
                 if self._check_session(session) and member in self._peers.urls:
@@ -493,7 +500,9 @@ class Raftd:
         self._session += 1
         if epoch != self._epoch:
             self._ids = RequestIds(epoch, self._nonce)
-        self._epoch, self._attached, self._silent_ticks = epoch, True, 0
+        self._epoch = epoch
+        self._attached = True
+        self._silent_ticks = 0
         self._feed.begin(self._session, applied)
         self._handover.is_stopping = False
         self._snapshots.attached()
@@ -512,10 +521,13 @@ class Raftd:
         is this member alone, the cluster may have grown since and have a snapshot for it, so the member listens for
         others before it gives up. If the store is damaged, it waits for them: apply exits if that store had no other
         members."""
-        log, listening = self.core.log, self._listening
+        log = self.core.log
+        listening = self._listening
         listens = self._has_damaged_store or (listening is not None and not listening.is_over(self._ticks, 0))
-        alone = self._peers.newest.voters == {self.core.id} and not (self._members_unknown and listens)
-        check_log(log.first_index, log.last_index, self._store_indexes[0], self._store_indexes[1], alone=alone)
+        awaits_others = self._members_unknown and listens
+        alone = self._peers.newest.voters == {self.core.id} and not awaits_others
+        applied, snapshot = self._store_indexes
+        check_log(log.first_index, log.last_index, applied, snapshot, alone=alone)
 
     @property
     def session(self) -> int:
@@ -529,7 +541,7 @@ class Raftd:
 
     def active_peers(self) -> list[int]:
         """The other members that were recently active, those with the highest durable index first."""
-        active = [id for id in self._peers.urls if self._peers.reachable(id, self._ticks)]
+        active = [member for member in self._peers.urls if self._peers.reachable(member, self._ticks)]
         return sorted(active, key=self._retention.durable, reverse=True)
 
     # ---- membership
@@ -542,7 +554,8 @@ class Raftd:
 
     def _on_members(self, sender: int, base: int, data: bytes) -> None:
         """Handle the newest membership that a peer has sent. Raises LogLost."""
-        core, peers = self.core, self._peers
+        core = self.core
+        peers = self._peers
         if self._tokens is not None:
             data = self._tokens.learn(data)
         if base > 0:
@@ -582,8 +595,9 @@ class Raftd:
         """Apply repeats a batch that takes long. A leader ignores it while its log has that batch or a later one
         uncommitted: the copy could never be applied (cluster/apply/proposer/proposals.py), and would slow the link."""
         core = self.core
-        term, session, newest, index = self._appended
-        if number <= newest and term == core.term and session == self._session and index > core.commit:
+        term, session, last_number, index = self._appended
+        is_repeat = number <= last_number and term == core.term and session == self._session
+        if is_repeat and index > core.commit:
             return
         self._proposer = 0
         try:
@@ -638,8 +652,8 @@ class Raftd:
             self.core.campaign()
         successor = self._handover.transfer_if_due()
         if successor and self._handover.problem:
-            why = self._handover.problem
-            self._handover_log.warn(f"this member hands the leadership over to member {successor:x}: {why}")
+            problem = self._handover.problem
+            self._handover_log.warn(f"this member hands the leadership over to member {successor:x}: {problem}")
         self._participation.tick()
         if self._participation.participates and self._ticks % DURABLE_INDEX_TICKS == 0:
             self._participation.introduce()
@@ -682,11 +696,12 @@ class Raftd:
         self.link.send_durable_index(self._retention.durable(self.core.config.id), not self._handover.problem)
 
     def _send_status(self, always: bool = False) -> None:
-        core, before = self.core, self._status
-        if core.leader != before.leader:
+        core = self.core
+        previous = self._status
+        if core.leader != previous.leader:
             self._reporter.leader()
             self._contact.check_election()
-        if always or core.term != before.term or core.leader != before.leader:
+        if always or core.term != previous.term or core.leader != previous.leader:
             self._status = self._health.status(self._vitals(), session=self._session, age=self._ticks)
             self.link.share_status(self._status)
             if self._attached:

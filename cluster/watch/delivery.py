@@ -66,8 +66,12 @@ class Delivery:
         publish: Callable[[bytes], None],
         response_bytes_max: int,
     ) -> None:
-        self.node, self.metrics, self.clients, self.groups = node, metrics, clients, groups
-        self.publish, self.response_bytes_max = publish, response_bytes_max
+        self.node = node
+        self.metrics = metrics
+        self.clients = clients
+        self.groups = groups
+        self.publish = publish
+        self.response_bytes_max = response_bytes_max
         self.head = 0  # every change up to here has arrived in this session
         self.compacted = 0
         self.term = 0
@@ -84,24 +88,25 @@ class Delivery:
     def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> Scan | None:
         """Begin a new session with apply, which sends the changes after `head`. Returns the scan of the previous
         session if it must catch up."""
-        left: Scan | None = None
+        previous: Scan | None = None
         if self.head != head:
             self.groups.restart(self.head + 1, head)
-            left, self.synced = self.synced, Scan(head)
+            previous, self.synced = self.synced, Scan(head)
         if self.head != head or not keep_ring:
             self.ring.restart(head)
-        self.head, self.compacted, self.term = head, compacted, term
+        self.head = head
+        self.compacted = compacted
+        self.term = term
         self.large.restart()
-        return left if left is not None and left.bundles else None
+        return previous if previous is not None and previous.bundles else None
 
     # ---- the positions of watchers
 
     def place(self, watcher: Watcher) -> None:
         """Put the watcher where it gets the changes from its `next` on."""
         if watcher.next > self.head:
-            self.clients.set_state(
-                watcher, WatcherState.SYNCED, self.synced.bundle(watcher.stream.client, watcher.spec)
-            )
+            bundle = self.synced.bundle(watcher.stream.client, watcher.spec)
+            self.clients.set_state(watcher, WatcherState.SYNCED, bundle)
         else:
             self.clients.set_state(watcher, WatcherState.CATCHING_UP)
             self.fall_behind(watcher)
@@ -155,7 +160,8 @@ class Delivery:
 
     def oldest_needed(self) -> int:
         """The first revision that a current watcher, or a subscriber who is repairing a gap, has not been sent."""
-        clients, needed = self.clients, [self.head + 1, *self.groups.gaps()]
+        clients = self.clients
+        needed = [self.head + 1, *self.groups.gaps()]
         needed += [task.first for client in clients.with_tasks for task in client.tasks if task.first]
         for watcher in list(clients.current):
             bundle = watcher.bundle
@@ -177,7 +183,8 @@ class Delivery:
         self.ring.add(parsed, revision, tombstones)
         hit("watchBeforeSend")
         if self.groups.exist:
-            header, changes = self.node.header(revision, self.term), self.without_compacted_prev(parsed)
+            header = self.node.header(revision, self.term)
+            changes = self.without_compacted_prev(parsed)
             for frame in self.groups.publications(changes, revision, header, now, tombstones):
                 self.publish(frame)
         self.fan_out = self.match(self.synced, parsed, tombstones, revision) - len(parsed)
@@ -187,15 +194,17 @@ class Delivery:
     ) -> int:
         """Advance the scan to `covered`, with all changes and range tombstones after its position. Returns the number
         of bundles that they concern."""
-        found: dict[Interval[Bundle], list[ParsedChange]] = {}
+        by_interval: dict[Interval[Bundle], list[ParsedChange]] = {}
         if tombstones:
-            found = {interval: [] for interval in scan.ranges.all() if _in_any(interval, tombstones)}
+            by_interval = {interval: [] for interval in scan.ranges.all() if _in_any(interval, tombstones)}
         for change in self.without_compacted_prev(changes):
             for interval in scan.ranges.containing(change.key):
-                found.setdefault(interval, []).append(change)
-        header, matched = self.node.header(self.head, self.term) if found else b"", 0
-        is_new, is_idle = scan is self.synced, not self.clients.with_tasks
-        for interval, matching in found.items():
+                by_interval.setdefault(interval, []).append(change)
+        header = self.node.header(self.head, self.term) if by_interval else b""
+        matched = 0
+        is_new = scan is self.synced
+        is_idle = not self.clients.with_tasks
+        for interval, matching in by_interval.items():
             parcels: dict[WatchSpec, Parcel] = {}
             joined: dict[Parcel, Parcel] = {}
             bundles = list(interval.values)
@@ -205,8 +214,11 @@ class Delivery:
                 if parcel is None:
                     parcel = parcels[spec] = _parcel(spec, matching, scan.position + 1, covered, header)
                     if tombstones:
-                        parcel.large = [one.main for one in tombstones if affects(one, spec)]
-                if (parcel.changes or parcel.large) and not (is_new and self._send_directly(bundle, parcel, is_idle)):
+                        parcel.large = [tombstone.main for tombstone in tombstones if affects(tombstone, spec)]
+                if not (parcel.changes or parcel.large):
+                    continue
+                is_sent = is_new and self._send_directly(bundle, parcel, is_idle)
+                if not is_sent:
                     self._queue(bundle, parcel, len(bundles), scan.is_synced, joined)
             matched += len(bundles)
         scan.position = covered
@@ -224,14 +236,16 @@ class Delivery:
             return False
         (watcher,) = bundle.watchers
         stream = watcher.stream
-        self.direct_work += (1 if stream.accepts_shared else 4) + parcel.size // WORK_BYTES
+        response_work = 1 if stream.accepts_shared else 4
+        self.direct_work += response_work + parcel.size // WORK_BYTES
         return not stream.closed and self._is_whole(watcher, parcel) and self._send_whole(watcher, parcel)
 
     def _queue(
         self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
     ) -> None:
         """`joined`: for earlier parcels, what they have become by joining this one."""
-        client, held = bundle.client, parcel.size // sharers
+        client = bundle.client
+        held_bytes = parcel.size // sharers
         if client.parcels and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.budget.has_room(client.holder)):
             self.metrics.dropped_batches.add()
             self._leave(bundle, self.place, None)
@@ -240,14 +254,16 @@ class Delivery:
         earlier = None if task is None else task.parcel
         if task is None or earlier is None or earlier.large or parcel.large or earlier.size > JOINED_BYTES:
             task = Task(bundle.watchers, self._sender(parcel), bundle)
-            task.parcel, task.first = parcel, parcel.first if is_synced else 0
-            self.clients.add_task(client, task, parcel.size, held)
+            task.parcel = parcel
+            task.first = parcel.first if is_synced else 0
+            self.clients.add_task(client, task, parcel.size, held_bytes)
         else:
-            both = joined.get(earlier)
-            if both is None:
-                both = joined[earlier] = earlier.joined(parcel)
-            task.parcel, task.action = both, self._sender(both)
-            self.clients.charge(client, task, parcel.size, held)
+            combined = joined.get(earlier)
+            if combined is None:
+                combined = joined[earlier] = earlier.joined(parcel)
+            task.parcel = combined
+            task.action = self._sender(combined)
+            self.clients.charge(client, task, parcel.size, held_bytes)
 
     def _sender(self, parcel: Parcel) -> Callable[[Watcher], bool]:
         return lambda watcher: self.send(watcher, parcel)
@@ -258,7 +274,7 @@ class Delivery:
         another watcher."""
         if not changes or changes[0].revision > self.compacted:
             return changes
-        return [replace(one, prev=b"") if one.revision <= self.compacted else one for one in changes]
+        return [replace(change, prev=b"") if change.revision <= self.compacted else change for change in changes]
 
     # ---- sending
 
@@ -291,7 +307,8 @@ class Delivery:
         large = min([revision for revision in parcel.large if revision >= watcher.next], default=0)
         covered = large - 1 if large else parcel.covered
         self.clients.work += len(parcel.changes) // 16
-        return [one for one in parcel.changes if watcher.next <= one.revision <= covered], covered, large
+        lacking = [change for change in parcel.changes if watcher.next <= change.revision <= covered]
+        return lacking, covered, large
 
     def _send_in_parts(self, watcher: Watcher, parcel: Parcel) -> bool:
         matching, covered, large = self._lacking(watcher, parcel)
@@ -301,7 +318,7 @@ class Delivery:
             if messages:
                 if not self.clients.send(watcher.stream, messages):
                     return self._on_parcel_refused(watcher, parcel)
-                self._count(watcher, sum([watcher.next <= one.revision <= last for one in matching]))
+                self._count(watcher, sum([watcher.next <= change.revision <= last for change in matching]))
             watcher.next = max(watcher.next, last + 1)
         if large:
             self.clients.set_state(watcher, WatcherState.AWAITING_REVISION)
@@ -316,7 +333,9 @@ class Delivery:
     def _on_parcel_refused(self, watcher: Watcher, parcel: Parcel) -> bool:
         """Like `_on_refused`. If a watcher that catches up lost the rest of its slice at each stall, it would advance
         by one response for each pass, however fast its client reads."""
-        clients, stream, is_behind = self.clients, watcher.stream, watcher.state is WatcherState.CATCHING_UP
+        clients = self.clients
+        stream = watcher.stream
+        is_behind = watcher.state is WatcherState.CATCHING_UP
         if not self._on_refused(watcher):
             return False
         if is_behind and stream.has_resumed and clients.budget.has_room(stream.client.holder):
@@ -347,16 +366,16 @@ class Delivery:
         """Does nothing if the watcher has ended meanwhile: its id might have been reused."""
         if watcher.state is not WatcherState.CLOSED:
             self.clients.remove(watcher)
-            response.watch_id, response.canceled = watcher.id, True
+            response.watch_id = watcher.id
+            response.canceled = True
             self.clients.respond(watcher.stream, response)
 
     # ---- revisions that delete very many keys
 
     def on_revision_part(self, item: RevisionPart) -> None:
         """Handle the next changes of the large revision that is being fetched."""
-        for watcher, reason in self.large.add_changes(
-            self.without_compacted_prev(parse_changes(item.changes)), self.response_bytes_max
-        ):
+        changes = self.without_compacted_prev(parse_changes(item.changes))
+        for watcher, reason in self.large.add_changes(changes, self.response_bytes_max):
             self.cancel(watcher, pb.WatchResponse(header=self.header(), cancel_reason=reason))
         if item.more:
             return
@@ -402,11 +421,12 @@ class Delivery:
 
     def notify_progress(self, watcher: Watcher) -> None:
         """Send an empty response after the queued events, unless the watcher is behind or its stream is not ready."""
-        revision, header = self.head, self.node.header(self.head, self.term)
+        revision = self.head
+        header = self.node.header(self.head, self.term)
 
-        def action(one: Watcher) -> bool:
-            if self.is_at(one, revision):
-                self.clients.send(one.stream, [encode_response(header, one.id, [])])
+        def action(recipient: Watcher) -> bool:
+            if self.is_at(recipient, revision):
+                self.clients.send(recipient.stream, [encode_response(header, recipient.id, [])])
             return True
 
         self.clients.add_task(watcher.stream.client, Task({watcher: None}, action))
@@ -415,7 +435,8 @@ class Delivery:
         """Respond to a progress request after the queued events, if all watchers of the stream are then up to date. The
         stream's later requests wait, so that it gets no new watcher meanwhile. With `all_streams`, the response also
         covers the connection's other streams, or names them."""
-        revision, response = self.head, pb.WatchResponse(header=self.header(), watch_id=-1)
+        revision = self.head
+        response = pb.WatchResponse(header=self.header(), watch_id=-1)
 
         def done() -> None:
             self.clients.work += len(stream.watchers) // 16
@@ -433,23 +454,23 @@ class Delivery:
     def _streams_not_at(self, client: Client, revision: int) -> list[int]:
         """The streams of the client's connection that may not have been sent everything up to `revision`. The caller
         is a task of `client`, which is ordered with the events of that client only."""
-        found = []
+        behind = []
         for stream in client.connection.streams.values():
             is_behind = stream.client is not client or bool(stream.unsent)
             for watcher in stream.watchers.values():
                 is_behind = is_behind or not self.is_at(watcher, revision)
             if is_behind:
-                found.append(stream.id)
+                behind.append(stream.id)
         self.clients.work += len(client.connection.streams) // 16
-        return found
+        return behind
 
     def progress_of(self, stream: Stream) -> list[Response]:
         """A progress notification for each watcher of the stream that has been sent everything up to `head`."""
         header = self.node.header(self.head, self.term)
         return [
-            encode_response(header, one.id, [])
-            for one in stream.watchers.values()
-            if one.bundle is not None and not one.bundle.queued_bytes and self.is_at(one, self.head)
+            encode_response(header, watcher.id, [])
+            for watcher in stream.watchers.values()
+            if watcher.bundle is not None and not watcher.bundle.queued_bytes and self.is_at(watcher, self.head)
         ]
 
     def header(self, revision: int | None = None) -> pb.ResponseHeader:
@@ -459,7 +480,7 @@ class Delivery:
 
 
 def _parcel(spec: WatchSpec, changes: list[ParsedChange], first: int, covered: int, header: bytes) -> Parcel:
-    wanted = [one for one in changes if one.kind not in spec.filters] if spec.filters else changes
+    wanted = [change for change in changes if change.kind not in spec.filters] if spec.filters else changes
     size = 0
     for change in wanted:
         size += len(change.event) + len(change.prev)

@@ -100,8 +100,9 @@ if TYPE_CHECKING:
     from cluster.audit import Audit
 
 STEP_NOTIFICATIONS: Final = 64
-BUNDLES_PER_TURN, HELD_TURNS_MAX = 200, 8
+BUNDLES_PER_TURN = 200
 """While jobs are ready, new changes are collected for a turn for each BUNDLES_PER_TURN of Delivery.fan_out."""
+HELD_TURNS_MAX = 8
 DETACH_TICKS = 50
 """The session with apply ends after this many ticks without watch streams and subscribers."""
 
@@ -160,12 +161,14 @@ class Watchd:
         audit: Audit | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.link, self.metrics = link, metrics
-        self._progress_ticks, self._clock = progress_ticks, clock
+        self.link = link
+        self.metrics = metrics
+        self._progress_ticks = progress_ticks
+        self._clock = clock
         self.scheduler = scheduler = Scheduler(work_clock)
         self.budget = budget = Budget(scheduler, metrics.clients_dropped.add)
         self._origins = origins = Origins(link.address)
-        self._clients = WatchClients(link, scheduler, budget, origins, lambda gone: self._guard.forget_client(gone))
+        self._clients = WatchClients(link, scheduler, budget, origins, lambda client: self._guard.forget_client(client))
         self._groups = Groups(new_topic)
         self._delivery = Delivery(node, metrics, self._clients, self._groups, link.publish, response_bytes_max)
         self._catch_up = CatchUp(self._delivery)
@@ -185,16 +188,21 @@ class Watchd:
         )
         self._dismissal = Dismissal(self._delivery, election_ticks)
         self._progress_job = Share(self.scheduler.root, self._notify_progress)
-        self._visible_revision = self._held_turns = 0
+        self._visible_revision = 0
+        self._held_turns = 0
         self._idle_ticks = 0
         self._ticks = 0
 
     def turn(self) -> int:
         """Returns how many changes were delivered."""
-        session, clients = self._session, self._clients
-        self._visible_revision, clients.now = self.link.visible_revision(), self._clock()
-        clients.oldest_task = self._requests.oldest_request = inf
-        delivered = self._delivery.direct_work = 0
+        session = self._session
+        clients = self._clients
+        self._visible_revision = self.link.visible_revision()
+        clients.now = self._clock()
+        clients.oldest_task = inf
+        self._requests.oldest_request = inf
+        self._delivery.direct_work = 0
+        delivered = 0
         for item in self.link.receive(self._groups.topics):
             if isinstance(item, Changes):
                 if item.session == session.id:
@@ -225,8 +233,11 @@ class Watchd:
         return min(self._delivery.fan_out // BUNDLES_PER_TURN, HELD_TURNS_MAX)
 
     def _measure_turn(self) -> None:
-        clients, requests, metrics = self._clients, self._requests, self.metrics
-        now, events = self._clock(), self._delivery.events
+        clients = self._clients
+        requests = self._requests
+        metrics = self.metrics
+        now = self._clock()
+        events = self._delivery.events
         if events:
             self._delivery.events = 0
             metrics.events.add(events)
@@ -259,11 +270,14 @@ class Watchd:
     @property
     def unused(self) -> bool:
         """Whether there are no watchers, and no session or group is left from earlier ones."""
-        return self._idle_ticks > 0 and not (self._session.id or self._clients.streams or self._groups.exist)
+        if not self._idle_ticks:
+            return False
+        return not (self._session.id or self._clients.streams or self._groups.exist)
 
     def _dispatch(self, item: Tick | ClientFrame | Subscription | Exposed | Message) -> None:
         """Handle any input but Changes. Unless it is a client's frame, all earlier changes have been delivered."""
-        session, requests = self._session, self._requests
+        session = self._session
+        requests = self._requests
         match item:
             case ClientFrame(identity, frame):
                 self._receiver.on_frame(identity, frame, self._visible_revision)
@@ -345,7 +359,10 @@ class Watchd:
     def _tick(self) -> None:
         session = self._session
         self._ticks += 1
-        self._idle_ticks = 0 if self._clients.streams or self._groups.subscribed else self._idle_ticks + 1
+        if self._clients.streams or self._groups.subscribed:
+            self._idle_ticks = 0
+        else:
+            self._idle_ticks += 1
         if session.id and self._idle_ticks > DETACH_TICKS:
             session.detach()
             self._groups.clear()  # none has a subscriber, and the next session might lack the prev_kv that they need
@@ -354,14 +371,15 @@ class Watchd:
         session.tick()
         if session.id:
             self._publish(self._groups.tick(self._delivery.head, self._ticks))
-        clients, metrics = self._clients, self.metrics
+        clients = self._clients
+        metrics = self.metrics
         clients.tick(self._ticks)
         self._origins.tick()
         self._dismissal.tick(*self.link.reports())
         if clients.quiet:
             self.scheduler.wake(self._progress_job)
         ready = self._delivery.large.ready.values()
-        metrics.pending_events.set(clients.unsent_events + sum([one.events for one in ready]))
+        metrics.pending_events.set(clients.unsent_events + sum([revision.events for revision in ready]))
         metrics.streams.set(len(clients.streams))
         metrics.watchers.set(clients.watcher_count)
         metrics.slow_watchers.set(clients.behind_count)
@@ -369,7 +387,9 @@ class Watchd:
 
     def _notify_progress(self) -> bool:
         """Queue notifications for some of the watchers that have had no response for `progress_ticks`."""
-        quiet, began, count = self._clients.quiet, self._clock(), 0
+        quiet = self._clients.quiet
+        began = self._clock()
+        count = 0
         while quiet and count < STEP_NOTIFICATIONS:
             watcher, since = next(iter(quiet.items()))
             if self._ticks - since < self._progress_ticks:

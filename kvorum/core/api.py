@@ -79,7 +79,10 @@ T = TypeVar("T")
 Existed_co = TypeVar("Existed_co", covariant=True)
 Response_co = TypeVar("Response_co", covariant=True)
 
-_RANGE, _PUT, _DELETE, _TXN = Method.RANGE, Method.PUT, Method.DELETE_RANGE, Method.TXN
+_RANGE = Method.RANGE
+_PUT = Method.PUT
+_DELETE = Method.DELETE_RANGE
+_TXN = Method.TXN
 
 
 class Request(NamedTuple, Generic[T]):
@@ -118,8 +121,8 @@ def _range(key: Key, end: Key | None, options: Options, read: Callable[[bytes], 
 
 
 def _first(reply: bytes) -> tuple[bytes | None, KVMetadata | None]:
-    answer = pb.RangeResponse.FromString(reply)
-    return results.pair(answer.kvs[0], answer.header) if answer.kvs else (None, None)
+    response = pb.RangeResponse.FromString(reply)
+    return results.pair(response.kvs[0], response.header) if response.kvs else (None, None)
 
 
 def _pairs(reply: bytes) -> list[tuple[bytes, KVMetadata]]:
@@ -328,8 +331,8 @@ def transaction(
 
 
 def _txn_read(reply: bytes) -> TxnResult:
-    answer = pb.TxnResponse.FromString(reply)
-    return TxnResult(answer.succeeded, results.txn_answers(answer))
+    response = pb.TxnResponse.FromString(reply)
+    return TxnResult(response.succeeded, results.txn_answers(response))
 
 
 def lease_grant(
@@ -367,8 +370,8 @@ def get_lease_info(
 ) -> Request[pb.LeaseTimeToLiveResponse]:
     """The remaining seconds of a lease (TTL; -1 if it does not exist), its grantedTTL and its keys."""
     request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
-    reply = pb.LeaseTimeToLiveResponse.FromString
-    return Request(Method.LEASE_TIME_TO_LIVE, request.SerializeToString(), reply, True, timeout)
+    decode = pb.LeaseTimeToLiveResponse.FromString
+    return Request(Method.LEASE_TIME_TO_LIVE, request.SerializeToString(), decode, True, timeout)
 
 
 def leases(*, timeout: float | None = None) -> Request[list[int]]:
@@ -402,18 +405,18 @@ def status(*, timeout: float | None = None) -> Request[Status]:
 
 
 def _status(reply: bytes) -> Status:
-    s = pb.StatusResponse.FromString(reply)
+    response = pb.StatusResponse.FromString(reply)
     return Status(
-        version=s.version,
-        db_size=s.dbSize,
-        leader=s.leader,
-        raft_index=s.raftIndex,
-        raft_term=s.raftTerm,
-        raft_applied_index=s.raftAppliedIndex,
-        db_size_in_use=s.dbSizeInUse,
-        is_learner=s.isLearner,
-        errors=tuple(s.errors),
-        header=s.header,
+        version=response.version,
+        db_size=response.dbSize,
+        leader=response.leader,
+        raft_index=response.raftIndex,
+        raft_term=response.raftTerm,
+        raft_applied_index=response.raftAppliedIndex,
+        db_size_in_use=response.dbSizeInUse,
+        is_learner=response.isLearner,
+        errors=tuple(response.errors),
+        header=response.header,
     )
 
 
@@ -435,11 +438,11 @@ def members(*, linearizable: bool = True, timeout: float | None = None) -> Reque
 
 
 def _members(reply: bytes) -> list[Member]:
-    return [_member(m) for m in pb.MemberListResponse.FromString(reply).members]
+    return [_member(member) for member in pb.MemberListResponse.FromString(reply).members]
 
 
-def _member(m: pb.Member) -> Member:
-    return Member(m.ID, m.name, tuple(m.peerURLs), tuple(m.clientURLs), m.isLearner)
+def _member(member: pb.Member) -> Member:
+    return Member(member.ID, member.name, tuple(member.peerURLs), tuple(member.clientURLs), member.isLearner)
 
 
 def add_member_response(
@@ -521,9 +524,9 @@ def alarm_response(
 
 def _alarms(request: Request[pb.AlarmResponse], member_id: int = 0) -> Request[list[Alarm]]:
     def read(reply: bytes) -> list[Alarm]:
-        found = pb.AlarmResponse.FromString(reply).alarms
+        entries = pb.AlarmResponse.FromString(reply).alarms
         names = dict(zip(pb.AlarmType.values(), pb.AlarmType.keys(), strict=True))
-        alarms = [Alarm(names.get(one.alarm, str(one.alarm)), one.memberID) for one in found]
+        alarms = [Alarm(names.get(entry.alarm, str(entry.alarm)), entry.memberID) for entry in entries]
         return [alarm for alarm in alarms if member_id in (0, alarm.member_id)]
 
     return request._replace(read=read)  # type: ignore[arg-type,return-value]

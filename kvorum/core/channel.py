@@ -66,11 +66,14 @@ __all__ = ["DIAL_SECONDS"]
 DIAL_SECONDS = 2.0
 """The default time limit for connecting, the ZeroMQ handshake and Hello together (etcdctl's --dial-timeout). When it
 expires, the next endpoint is tried."""
-SUSPECT_SECONDS, SUSPECT_CALLS = 1.0, 3
-"""A node is suspected when a call has waited for it this long without a response, or when this many calls in a row have
-timed out. Cancelled reads count only if there were this many in a row, and over this long a time."""
+SUSPECT_SECONDS = 1.0
+"""A node is suspected when a call has waited for it this long without a response."""
+SUSPECT_CALLS = 3
+"""A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
+many in a row, over SUSPECT_SECONDS."""
 
-_REPLY, _RECORDED_ERROR = int(Kind.REPLY), int(Kind.RECORDED_ERROR)
+_REPLY = int(Kind.REPLY)
+_RECORDED_ERROR = int(Kind.RECORDED_ERROR)
 
 
 class Channel:
@@ -133,7 +136,9 @@ class Channel:
         """Forget all connections, and go on with these calls (kvorum.core.recovery). The caller closes the sockets."""
         for streams in (self._streams, *(remainder.streams for remainder in self._remainders.values())):
             for stream in streams.all_open():
-                stream.error, stream.over, stream.id = ended_early(INTERRUPTED), True, 0
+                stream.error = ended_early(INTERRUPTED)
+                stream.over = True
+                stream.id = 0
         self._clear(self._sender)
         if self.login is not None:
             self.login.lost()
@@ -192,7 +197,8 @@ class Channel:
                 self.outbox.append(call)
         elif stream.parts or stream.over:
             remainder = self._remainder_of(stream)
-            (remainder.parts if remainder else self._parts).finish_part(call, stream)
+            parts = remainder.parts if remainder else self._parts
+            parts.finish_part(call, stream)
             return
         else:
             remainder = self._remainder_of(stream)
@@ -230,7 +236,9 @@ class Channel:
     def address(self) -> str:
         """Like `via`, but the node's request port if the endpoint is another of its ports."""
         current = self.current
-        return self.via if current is None else current.found or current.endpoint
+        if current is None:
+            return self.via
+        return current.found or current.endpoint
 
     def avoid(self, member_id: int) -> None:
         """A watch has found this member without a leader: leave it before the next call. Any thread may call this."""
@@ -306,11 +314,13 @@ class Channel:
     def _probe(self, connection: Connection, now: float) -> None:
         """Ask for the node's Status if the oldest call that could move has waited too long."""
         oldest = next(filter(movable, connection.pending.values()), None)
-        since = min((call.submitted_at for call in (oldest, *self._backlog.held[:1]) if call), default=NEVER)
-        if since + PROBE_SECONDS > now:
-            connection.probe_at = since + PROBE_SECONDS
+        waiting = (oldest, *self._backlog.held[:1])
+        waiting_since = min((call.submitted_at for call in waiting if call), default=NEVER)
+        if waiting_since + PROBE_SECONDS > now:
+            connection.probe_at = waiting_since + PROBE_SECONDS
         else:
-            connection.probe_at, connection.probe_due = now + PROBE_SECONDS, not connection.probe_id
+            connection.probe_at = now + PROBE_SECONDS
+            connection.probe_due = not connection.probe_id
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -334,7 +344,8 @@ class Channel:
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
             self._suspect(self.current, now, "does not answer")
         for connection in self._connections():
-            expired = waited_long = False
+            expired = False
+            waited_long = False
             reads_ahead = connection.reads_ahead
             for id, call in list(connection.pending.items()):
                 if call.deadline <= now:
@@ -342,7 +353,8 @@ class Channel:
                     self._finish(call, errors.DeadlineExceeded())
                     expired = True
                     is_behind_chunks = reads_ahead and call.method != Method.SNAPSHOT
-                    waited_long |= now - call.submitted_at >= SUSPECT_SECONDS and not is_behind_chunks
+                    if now - call.submitted_at >= SUSPECT_SECONDS and not is_behind_chunks:
+                        waited_long = True
                 else:
                     earliest = min(earliest, call.deadline)
             if (expired and connection.timeouts >= SUSPECT_CALLS) or waited_long:
@@ -372,7 +384,8 @@ class Channel:
 
     def cancelling(self, now: float) -> list[Connection]:
         """The connections that have `cancellations` to send. Unlike calls, these also go to a draining connection."""
-        if not (self._cancelled or self._draining or (self.current is not None and self.current.cancellations)):
+        has_cancellations = self.current is not None and self.current.cancellations
+        if not (self._cancelled or self._draining or has_cancellations):
             return []
         while self._cancelled:
             call = self._cancelled.popleft()
@@ -411,18 +424,22 @@ class Channel:
         An empty batch is the node's liveness probe. A response without a call is dropped: the call's
         deadline has passed. Anything but a batch of replies ends the connection.
         """
-        pending, unpack, size, at = connection.pending, HEADER.unpack_from, len(batch), 0
-        finished, self._now = self.finished, now
+        pending = connection.pending
+        unpack = HEADER.unpack_from
+        size = len(batch)
+        offset = 0
+        finished = self.finished
+        self._now = now
         try:
-            while at < size:
-                length, method, kind, status, id = unpack(batch, at)
-                at += 16
-                end = at + length
+            while offset < size:
+                length, method, kind, status, id = unpack(batch, offset)
+                offset += 16
+                end = offset + length
                 if end > size:
                     raise struct.error
                 if kind != _REPLY and not (kind == _RECORDED_ERROR and status):
-                    self._stream_record(connection, (method, kind, status, id), batch[at:end], now)
-                    at = end
+                    self._stream_record(connection, (method, kind, status, id), batch[offset:end], now)
+                    offset = end
                     continue
                 call = pending.pop(id, None)
                 if call is not None:
@@ -433,22 +450,23 @@ class Channel:
                     if call.finished:
                         pass
                     elif status == 0:
-                        call.reply = batch[at:end]
+                        call.reply = batch[offset:end]
                         call.error = None  # clear the error of an earlier attempt
                         call.finished = True
                         finished.append(call)
                     elif status == UNPROCESSED:
-                        self._unprocessed(connection, call, batch[at:end], now)
+                        self._unprocessed(connection, call, batch[offset:end], now)
                     else:
-                        self._call_failed(connection, call, _error(status, batch[at:end]), now, kind != _REPLY)
+                        error = _error(status, batch[offset:end])
+                        self._call_failed(connection, call, error, now, recorded=kind != _REPLY)
                 elif id == 0 and status == GOING_AWAY:
-                    self._going_away(connection, batch[at:end], now)
+                    self._going_away(connection, batch[offset:end], now)
                 elif id == 0 and status:  # the node could not decode our batch
-                    self.lost(connection, now, batch[at:end].decode("utf-8", "replace"))
+                    self.lost(connection, now, batch[offset:end].decode("utf-8", "replace"))
                     return
                 else:
-                    self._other_reply(connection, id, status, batch[at:end], now)
-                at = end
+                    self._other_reply(connection, id, status, batch[offset:end], now)
+                offset = end
         except (struct.error, DecodeError):
             self.lost(connection, now, "sent something that is not a batch of replies")
             return
@@ -467,7 +485,8 @@ class Channel:
         if failed is None:
             return
         call, error = failed
-        if head[2] == UNPROCESSED:
+        _, _, status, _ = head
+        if status == UNPROCESSED:
             self._unprocessed(connection, call, payload, now)
         else:
             self._call_failed(connection, call, error, now)
@@ -529,14 +548,17 @@ class Channel:
             self._fail_if_refused_everywhere()
             self._set_wake()
             return
-        connection.phase, connection.sessions, connection.cancels = Phase.READY, hello.sessions, hello.cancellation
+        connection.phase = Phase.READY
+        connection.sessions = hello.sessions
+        connection.cancels = hello.cancellation
         connection.direct = is_direct(connection.found or connection.endpoint, hello)
-        self.cluster, connection.member_id = hello.header.cluster_id or self.cluster, hello.header.member_id
+        self.cluster = hello.header.cluster_id or self.cluster
+        connection.member_id = hello.header.member_id
         connection.may_be_etcd = not (hello.name or hello.version or hello.sessions)
         overhead = 3 * HEADER.size + SESSION_BYTES_MAX if hello.sessions else HEADER.size
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
-        own = (member.native for member in hello.members if member.member_id == connection.member_id)
-        connection.advertised = usable(own, connection.endpoint)
+        own_addresses = (member.native for member in hello.members if member.member_id == connection.member_id)
+        connection.advertised = usable(own_addresses, connection.endpoint)
         self.endpoints.succeeded(connection.endpoint)
         self._learn(connection, hello)
         self._set_wake()
@@ -659,7 +681,8 @@ class Channel:
         """Queue calls whose last attempt has no known outcome."""
         for call in calls:
             if call.session:
-                call.in_doubt, call.renewed = True, False
+                call.in_doubt = True
+                call.renewed = False
         self.outbox.extendleft(reversed(calls))
 
     def _leave_current(self) -> None:

@@ -189,7 +189,8 @@ class WatchChannel:
         """Forget all watches and connections, after an exception has left them in an unknown state."""
         for watch in self._watches:
             watch.state = State.OVER
-        self._watches, self.doubts = {}, {}
+        self._watches = {}
+        self.doubts = {}
         self._leave(self.current or Connection("", NEVER))
         self.opening.clear()
         self.closing.clear()
@@ -266,9 +267,10 @@ class WatchChannel:
             waiting = any(watch.state is State.WAITING for watch in self._watches)
             self.wake_at = self.endpoints.usable_at() if waiting else NEVER
         else:
-            idle = NEVER if self._watches else self._idle_since + IDLE_SECONDS
-            silent = min((topic.published_at for topic in self._topics.values()), default=NEVER) + SILENCE_SECONDS
-            self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle, silent)
+            idle_at = NEVER if self._watches else self._idle_since + IDLE_SECONDS
+            oldest_publication = min((topic.published_at for topic in self._topics.values()), default=NEVER)
+            silent_at = oldest_publication + SILENCE_SECONDS
+            self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle_at, silent_at)
 
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
@@ -336,7 +338,8 @@ class WatchChannel:
         return True
 
     def _ready(self, connection: Connection, now: float) -> None:
-        connection.phase, connection.progress_at = Phase.READY, now + PROGRESS_SECONDS
+        connection.phase = Phase.READY
+        connection.progress_at = now + PROGRESS_SECONDS
         self._refusals = Refusals()
         if self._token:
             self._outbox.append(token_record(self._token))
@@ -352,7 +355,9 @@ class WatchChannel:
     def next_batch(self) -> bytes:
         parts: list[bytes] = []
         size = 0
-        while self._outbox and (not parts or size + len(self._outbox[0]) <= BATCH_BYTES_MAX):
+        while self._outbox:
+            if parts and size + len(self._outbox[0]) > BATCH_BYTES_MAX:
+                break
             parts.append(self._outbox.popleft())
             size += len(parts[-1])
         return b"".join(parts)
@@ -364,26 +369,28 @@ class WatchChannel:
         """Process a received batch. An empty one is the node's liveness probe."""
         if connection is not self.current:
             return
-        at, size = 0, len(batch)
+        offset = 0
+        size = len(batch)
         try:
             if connection.phase is Phase.HELLO_SENT:
                 if batch:
                     self._hello_answered(connection, batch, now)
                 return
-            connection.probe_at, connection.give_up_at = now + PROBE_AFTER_SECONDS, NEVER
-            while at < size and connection is self.current:
-                length, method, kind, status, id = HEADER.unpack_from(batch, at)
-                at += 16
-                end = at + length
+            connection.probe_at = now + PROBE_AFTER_SECONDS
+            connection.give_up_at = NEVER
+            while offset < size and connection is self.current:
+                length, method, kind, status, id = HEADER.unpack_from(batch, offset)
+                offset += 16
+                end = offset + length
                 if end > size or method != Method.WATCH:
                     raise struct.error
                 if kind == Kind.STREAM_MESSAGE:
-                    self._message(connection, id, batch[at:end], now)
+                    self._message(connection, id, batch[offset:end], now)
                 elif kind == Kind.STREAM_CLOSE:
-                    self._closed(connection, id, status, batch[at:end], now)
+                    self._closed(connection, id, status, batch[offset:end], now)
                 else:
                     raise struct.error
-                at = end
+                offset = end
         except (struct.error, DecodeError):
             self.lost(connection, now, "sent something that is not a watch response")
             return
@@ -426,7 +433,8 @@ class WatchChannel:
             if len(fresh):
                 self._deliver(watch, fresh, size)
                 self._pause_if_slow(watch)
-        watch.next, watch.seen = last + 1, max(watch.seen, last)
+        watch.next = last + 1
+        watch.seen = max(watch.seen, last)
         if watch.progress_requested:
             watch.progress_requested = False
             header = pb.ResponseHeader()
@@ -461,7 +469,7 @@ class WatchChannel:
 
     def _leave_silent_topics(self, now: float) -> None:
         """The watches of silent topics return to streams, which name the topics again."""
-        self._leave_topics([one for one in self._topics.values() if now >= one.published_at + SILENCE_SECONDS])
+        self._leave_topics([topic for topic in self._topics.values() if now >= topic.published_at + SILENCE_SECONDS])
 
     def _leave_topics(self, topics: Iterable[Topic]) -> None:
         for topic in topics:
@@ -480,18 +488,19 @@ class WatchChannel:
             return
         response = pb.WatchResponse.FromString(payload)
         if response.canceled:
-            why = cancel_error(response)
+            error = cancel_error(response)
             if response.header.cluster_id and not self._is_of_cluster(connection, response.header, now):
                 return
-            if not self._wait_for_token(watch, why):
-                self._fail(watch, why)
+            if not self._wait_for_token(watch, error):
+                self._fail(watch, error)
         elif response.created:
             if not self._is_of_cluster(connection, response.header, now):
                 return
             if response.header.revision < watch.seen:
                 self.doubts[watch] = watch.seen
             watch.seen = max(watch.seen, response.header.revision)
-            watch.state, watch.renewed = State.LIVE, False
+            watch.state = State.LIVE
+            watch.renewed = False
             watch.next = watch.next or response.header.revision + 1
             self._header = response.header
             self._cluster = self._cluster or response.header.cluster_id  # etcd tells its IDs only to a user
@@ -511,18 +520,23 @@ class WatchChannel:
             if taken is None:
                 return
             whole, size = taken
-            if len(whole) or watch.progress_requested or (watch.request.progress_notify and response.watch_id != -1):
-                watch.progress_requested &= bool(len(whole))
+            has_events = len(whole) > 0
+            is_periodic_progress = not has_events and watch.request.progress_notify and response.watch_id != -1
+            if has_events or watch.progress_requested or is_periodic_progress:
+                if not has_events:
+                    watch.progress_requested = False
                 self._deliver(watch, whole, size)
                 self._pause_if_slow(watch)
 
     def _probe_answered(self, connection: Connection, response: pb.WatchResponse, now: float) -> None:
         if not (self._is_of_cluster(connection, response.header, now) and connection.probes):
             return
-        streams, revision = connection.probes.popleft(), response.header.revision
+        streams = connection.probes.popleft()
+        revision = response.header.revision
         left_out = set(response.all_streams.except_streams if response.HasField("all_streams") else streams)
         for stream in streams:
-            if (watch := self._streams.get(stream)) is None:
+            watch = self._streams.get(stream)
+            if watch is None:
                 continue
             if stream in left_out or watch.progress_requested:
                 self._request_progress(stream)
@@ -554,10 +568,11 @@ class WatchChannel:
         self._open(watch)
         return True
 
-    def _deliver(self, watch: Watch, what: WatchResponse | KvorumError | None, size: int = 0) -> None:
-        size += RESPONSE_BYTES if size else 0
+    def _deliver(self, watch: Watch, content: WatchResponse | KvorumError | None, size: int = 0) -> None:
+        if size:
+            size += RESPONSE_BYTES
         watch.delivered_bytes += size
-        self.deliveries.append(Delivery(watch, what, size))
+        self.deliveries.append(Delivery(watch, content, size))
 
     def _pause_if_slow(self, watch: Watch) -> None:
         """Pause the watch if its reader is too far behind.

@@ -69,11 +69,12 @@ _free_bytes: Final = lib.wal_room
 def node_segment_bytes() -> int:
     """SEGMENT_BYTES, unless TEST_VARIABLE is set. Raises ValueError."""
     text = os.environ.get(TEST_VARIABLE, "")
-    if text and not (
-        text.isdecimal() and lib.WAL_SEGMENT_BYTES_MIN <= int(text) <= SEGMENT_BYTES and int(text) % 8 == 0
-    ):
+    if not text:
+        return SEGMENT_BYTES
+    is_in_range = text.isdecimal() and lib.WAL_SEGMENT_BYTES_MIN <= int(text) <= SEGMENT_BYTES
+    if not is_in_range or int(text) % 8:
         raise ValueError(f"{TEST_VARIABLE}={text}: expected a multiple of 8 from 4096 to {SEGMENT_BYTES}")
-    return int(text or SEGMENT_BYTES)
+    return int(text)
 
 
 class Recovered(NamedTuple):
@@ -139,7 +140,8 @@ class WriteAheadLog:
         self._files: dict[int, int] = {}  # sequence -> descriptor, of segments that were read from
         self._undurable: deque[tuple[int, int]] = deque()  # (position, first index) not known to be durable
         self._hard = ffi.new("struct wal_hard *")
-        self._rows, self._rows_max = ffi.new("struct wal_entry[]", _ROWS), _ROWS
+        self._rows = ffi.new("struct wal_entry[]", _ROWS)
+        self._rows_max = _ROWS
         self._stats = ffi.new("struct wal_stats *")
         self._position = ffi.new("uint64_t *")
         self._record = ffi.new("struct wal_record *")
@@ -180,9 +182,9 @@ class WriteAheadLog:
         lock = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             _acquire_lock(lock, directory)
-            wal, found = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev, log_id)
+            wal, recovered = cls._open_locked(directory, lock, cluster_id, member_id, segment_bytes, prev, log_id)
             wal._scaled_down = is_default and segment_bytes < SEGMENT_BYTES
-            return wal, found
+            return wal, recovered
         except BaseException:
             os.close(lock)
             raise
@@ -202,9 +204,12 @@ class WriteAheadLog:
         last, positions = _load(directory, (cluster_id, member_id), prev)
         spares = _usable_spares(directory, names.spares, segment_bytes)
         start = ffi.new("struct wal_start *")
-        start.cluster_id, start.member_id, start.capacity = cluster_id, member_id, segment_bytes
+        start.cluster_id = cluster_id
+        start.member_id = member_id
+        start.capacity = segment_bytes
         disk = disk_sizes(directory)
-        start.reserve, start.postpone_until = disk.reserve_bytes, POSTPONED_SPARE_BYTES if disk.is_small else 0
+        start.reserve = disk.reserve_bytes
+        start.postpone_until = POSTPONED_SPARE_BYTES if disk.is_small else 0
         start.log_id = int.from_bytes(os.urandom(8), "little") if log_id is None else log_id
         start.next_spare = names.spares[-1] + 1 if names.spares else 1
         hard = HardState()
@@ -213,24 +218,33 @@ class WriteAheadLog:
             start.last_index, start.last_term = prev
             hard = HardState(term=prev[1], commit=prev[0])
         else:
-            header, hard = last.header, HardState(*last.hard)
-            start.log_id, start.sequence, start.last_capacity = header.log_id, header.sequence, header.capacity
-            start.end, start.dirty, start.base, start.chain = last.end, last.dirty, last.base, last.chain
-            start.oldest, (start.last_index, start.last_term) = last.oldest, last.last
+            header = last.header
+            hard = HardState(*last.hard)
+            start.log_id = header.log_id
+            start.sequence = header.sequence
+            start.last_capacity = header.capacity
+            start.end = last.end
+            start.dirty = last.dirty
+            start.base = last.base
+            start.chain = last.chain
+            start.oldest = last.oldest
+            start.last_index, start.last_term = last.last
         start.hard.term, start.hard.vote, start.hard.commit = hard
         error = ffi.new("int *")
         with ffi.new("uint64_t[]", spares) as numbers:  # keeps the memory until the call has ended
-            start.spares, start.spare_count = numbers, len(spares)
+            start.spares = numbers
+            start.spare_count = len(spares)
             writer = lib.wal_open(lock, start, error)
         if writer == ffi.NULL:
-            kind = NoSpace if error[0] in (errno.ENOSPC, errno.EDQUOT) else WalFailed
-            raise kind(error[0], os.strerror(error[0]), str(directory))
+            error_class = NoSpace if error[0] in (errno.ENOSPC, errno.EDQUOT) else WalFailed
+            raise error_class(error[0], os.strerror(error[0]), str(directory))
         try:
             _remove_leftovers(directory, names.segments, start.oldest)
         except OSError:
             lib.wal_close(writer)
             raise
-        wal = cls(directory, lock, writer, positions, start.log_id, last.oldest if last else 1, segment_bytes)
+        oldest = last.oldest if last else 1
+        wal = cls(directory, lock, writer, positions, start.log_id, oldest, segment_bytes)
         return wal, Recovered(hard, positions.prev, positions.terms, positions.last_index)
 
     def append(self, hard_state: HardState | None, entries: Sequence[Entry]) -> int:
@@ -246,10 +260,12 @@ class WriteAheadLog:
           ValueError: the entries are not consecutive, begin below the first kept one, or don't fit into a segment.
         """
         hit("journalBeforeAppend")
-        writer, positions = self._open_writer(), self._positions
+        writer = self._open_writer()
+        positions = self._positions
         count = len(entries)
         if count > self._rows_max:
-            self._rows, self._rows_max = ffi.new("struct wal_entry[]", count), count
+            self._rows = ffi.new("struct wal_entry[]", count)
+            self._rows_max = count
         rows = self._rows
         prev_term = 0
         if count:
@@ -257,8 +273,14 @@ class WriteAheadLog:
             if not positions.prev[0] < first <= positions.last_index + 1:
                 raise ValueError(f"entry {first} is not in {positions.prev[0] + 1}..{positions.last_index + 1}")
             prev_term = positions.term(first - 1)
-            for i, entry in enumerate(entries):
-                rows[i] = entry.term, entry.index, _from_buffer(_BYTES, entry.data), len(entry.data), entry.kind
+            for row_number, entry in enumerate(entries):
+                rows[row_number] = (
+                    entry.term,
+                    entry.index,
+                    _from_buffer(_BYTES, entry.data),
+                    len(entry.data),
+                    entry.kind,
+                )
         hard = ffi.NULL
         if hard_state is not None:
             hard = self._hard
@@ -270,8 +292,8 @@ class WriteAheadLog:
         if count:
             if first <= positions.last_index:
                 positions.cut(first - 1, prev_term)
-            for i, entry in enumerate(entries):
-                row = rows[i]
+            for row_number, entry in enumerate(entries):
+                row = rows[row_number]
                 offset: int = row.offset
                 end = (offset + _DATA_AT + len(entry.data) + 7) & ~7
                 positions.add(entry.index, entry.term, row.sequence, offset, end)
@@ -311,44 +333,49 @@ class WriteAheadLog:
         """
         writer = self._open_writer()
         self._drop_durable(_durable(writer))
-        stable = min((index for _, index in self._undurable), default=self._positions.last_index + 1) - 1
+        first_undurable = min((index for _, index in self._undurable), default=self._positions.last_index + 1)
+        stable = first_undurable - 1
         if not self._positions.prev[0] < first <= stable:
             raise Released(first)
         entries: list[Entry] = []
-        index, last, left = first, min(last, stable), max_bytes
-        while index <= last and (left > 0 or not entries):
-            batch = self._read_some(self._positions.find(index), index, last, left, need_one=not entries)
+        index = first
+        last = min(last, stable)
+        bytes_left = max_bytes
+        while index <= last and (bytes_left > 0 or not entries):
+            batch = self._read_some(self._positions.find(index), index, last, bytes_left, need_one=not entries)
             if not batch:
                 break
             entries += batch
             index += len(batch)
-            left -= sum(len(entry.data) for entry in batch)
+            bytes_left -= sum(len(entry.data) for entry in batch)
         return entries
 
     def _read_some(self, extent: Extent, first: int, last: int, max_bytes: int, *, need_one: bool) -> list[Entry]:
         """Read entries of one extent with one read of the file, of a little more than `max_bytes`."""
-        offsets, at = extent.offsets, first - extent.first
-        start, count = offsets[at], min(last, extent.last) - first + 1
-        until = bisect_right(offsets, start + max_bytes + ENTRY_OVERHEAD_BYTES, at + 1, at + count)
-        end = offsets[until] if until < len(offsets) else extent.end
+        offsets = extent.offsets
+        first_slot = first - extent.first
+        start = offsets[first_slot]
+        count = min(last, extent.last) - first + 1
+        end_slot = bisect_right(offsets, start + max_bytes + ENTRY_OVERHEAD_BYTES, first_slot + 1, first_slot + count)
+        end = offsets[end_slot] if end_slot < len(offsets) else extent.end
         content = self._read_bytes(extent.sequence, start, end - start)
         entries: list[Entry] = []
-        for place in offsets[at:until]:
-            entry = self._decode(content, place - start, extent.sequence, place, first + len(entries))
+        for offset in offsets[first_slot:end_slot]:
+            entry = self._decode(content, offset - start, extent.sequence, offset, first + len(entries))
             max_bytes -= len(entry.data)
             if max_bytes < 0 and (entries or not need_one):
                 break
             entries.append(entry)
         return entries
 
-    def _decode(self, content: bytes, at: int, sequence: int, offset: int, index: int) -> Entry:
+    def _decode(self, content: bytes, start: int, sequence: int, offset: int, index: int) -> Entry:
         verdict = lib.wal_record_read(
-            _from_buffer(content) + at, len(content) - at, self._log_id, sequence, offset, self._record
+            _from_buffer(content) + start, len(content) - start, self._log_id, sequence, offset, self._record
         )
         if verdict == lib.WAL_RECORD_OK and self._record.type == lib.WAL_ENTRY:
-            term, found, length, kind = HEAD.unpack_from(content, at + lib.WAL_RECORD_BYTES)
-            if found == index:
-                return Entry(term, index, kind, content[at + _DATA_AT : at + _DATA_AT + length])
+            term, stored_index, length, kind = HEAD.unpack_from(content, start + lib.WAL_RECORD_BYTES)
+            if stored_index == index:
+                return Entry(term, index, kind, content[start + _DATA_AT : start + _DATA_AT + length])
         path = self._directory / segments.segment_name(sequence)
         raise Damaged(path, offset, f"entry {index} can no longer be read, though it was written here")
 
@@ -395,7 +422,8 @@ class WriteAheadLog:
         may stay readable. The caller must have made the effect of these entries durable elsewhere. Raises
         WalFailed.
         """
-        writer, positions = self._open_writer(), self._positions
+        writer = self._open_writer()
+        positions = self._positions
         needed = positions.needed_from(index)
         if needed is None:
             needed = lib.wal_newest(writer)
@@ -512,15 +540,15 @@ def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple
         if last is None:
             positions = Positions(segment.header.prev)
         for run in segment.runs:
-            below = run.first - 1
+            prev_index = run.first - 1
             if run.after_snapshot:
-                positions = Positions((below, run.prev_term))
-            if below >= positions.prev[0] and positions.term(below) != run.prev_term:
+                positions = Positions((prev_index, run.prev_term))
+            if prev_index >= positions.prev[0] and positions.term(prev_index) != run.prev_term:
                 raise Damaged(
-                    segment.path, 0, f"it records term {run.prev_term} for entry {below}, which has another term"
+                    segment.path, 0, f"it records term {run.prev_term} for entry {prev_index}, which has another term"
                 )
-            if below < positions.last_index:
-                positions.cut(below, run.prev_term)
+            if prev_index < positions.last_index:
+                positions.cut(prev_index, run.prev_term)
             if run.offsets:
                 positions.add_many(run.first, run.term, segment.header.sequence, run.offsets, segment.end)
         last = segment
@@ -554,7 +582,8 @@ def _usable_spares(directory: Path, numbers: list[int], segment_bytes: int) -> l
     for number in numbers:
         path = directory / segments.spare_name(number)
         stat = path.stat()
-        if stat.st_size == segment_bytes and stat.st_blocks * 512 >= segment_bytes and len(usable) < lib.WAL_SPARES_MAX:
+        is_allocated = stat.st_size == segment_bytes and stat.st_blocks * 512 >= segment_bytes
+        if is_allocated and len(usable) < lib.WAL_SPARES_MAX:
             usable.append(number)
         else:
             path.unlink()

@@ -93,7 +93,8 @@ class Changes:
         journal: JournalState,
         with_prev: bool,
     ) -> None:
-        self._engine, self._stored = engine, stored
+        self._engine = engine
+        self._stored = stored
         self.cache = cache
         self.with_prev = with_prev
         self.prev_dropped = False
@@ -102,8 +103,11 @@ class Changes:
         """A damaged value that was not needed after all. The caller must report it."""
         self._prev_bytes = 0
         self._base = applied.revision
-        self.index, self.term, self.revision = applied.applied, applied.term, applied.revision
-        self.compacted, self.size = applied.compacted, applied.size
+        self.index = applied.applied
+        self.term = applied.term
+        self.revision = applied.revision
+        self.compacted = applied.compacted
+        self.size = applied.size
         self.batch = Batch()
         self.leases = LeaseChanges(leases, self.batch)
         self.alarms = AlarmChanges(alarms, self.batch)
@@ -112,7 +116,8 @@ class Changes:
         self.visits: list[row_keys.Visit] = []
         """The current entry's changes that delete a key or replace its value."""
         self.tombstones: list[RangeTombstone] = []
-        self.auth, self.sessions = auth, sessions
+        self.auth = auth
+        self.sessions = sessions
         self.principal: pb.ActFor | None = None
         """The user of the entry's next records."""
         self.tokens: list[Token] = []
@@ -133,7 +138,8 @@ class Changes:
         self.level = 0
         """The feature level of the current entry (storage.proposal_format)."""
         self.overlay = Overlay(engine, stored.ending, key_counts)
-        self._recent_key, self._recent_meta = b"", _ABSENT  # the last call of `meta`; any change resets the key
+        self._recent_key = b""  # of the last call of `meta`; any change resets it
+        self._recent_meta = _ABSENT
         self._sub = 0  # changes that the current record has made
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
         self._first: dict[bytes, bytes] = {}  # each changed key's KeyValue before the record, b"" if it was absent
@@ -157,7 +163,8 @@ class Changes:
 
     def own_session(self, name: bytes) -> ClientSession:
         """A client session of the current user. Raises like `user`, or SessionNotFound."""
-        user, session = self.user(), self.sessions.by_name.get(name)
+        user = self.user()
+        session = self.sessions.by_name.get(name)
         if session is None or session.owner != user:
             raise errors.SessionNotFound
         return session
@@ -197,13 +204,15 @@ class Changes:
         """What the handler of the current request returns for this response."""
         if isinstance(body, list):
             return b"".join(body)
-        meter, self._meter = self.meter, None
+        meter = self.meter
+        self._meter = None
         return deferred(body, meter)
 
     def meta(self, key: bytes) -> KeyMeta:
         """The metadata of a key in the latest state. A request usually asks for the same key several times in a row."""
         if key != self._recent_key:
-            self._recent_key, self._recent_meta = key, self.cache.get(key) or self.load_meta(key)
+            self._recent_meta = self.cache.get(key) or self.load_meta(key)
+            self._recent_key = key  # last, because load_meta can raise
         return self._recent_meta
 
     def load_meta(self, key: bytes) -> KeyMeta:
@@ -233,10 +242,10 @@ class Changes:
 
     def _indexed_meta(self, key: bytes) -> tuple[KeyMeta, int]:
         """From a stored key's `h` row: its metadata without `version` and `create`, and its sub-revision."""
-        found = HistoricalState(self._engine, self._stored, self._base).find(key)
-        if found is None:
+        revision_key = HistoricalState(self._engine, self._stored, self._base).find(key)
+        if revision_key is None:
             return _ABSENT, 0
-        main, sub = row_keys.revision_position(found)
+        main, sub = row_keys.revision_position(revision_key)
         change = row_keys.history_key(key, main, sub)
         head = self._engine.get(change) or b""
         if any(tombstone.ended(change, head) for tombstone in self.tombstones):
@@ -259,7 +268,7 @@ class Changes:
 
     def changed_keys(self, start: bytes, end: bytes | None) -> Iterator[int]:
         """Like `versions`, but once for each key."""
-        own = {
+        uncommitted = {
             protobuf.event_key(change.event)
             for change in self.changes
             if change.revision > self.compacted and not protobuf.is_range_tombstone(change.event)
@@ -268,10 +277,10 @@ class Changes:
         rows = self._engine.rows(row_keys.history_start(start), upper)
         for row, _ in rows:
             key = row_keys.history_user_key(row)
-            if row_keys.history_position(row)[0] > self.compacted and key not in own:
+            if row_keys.history_position(row)[0] > self.compacted and key not in uncommitted:
                 yield len(key)
             rows.seek(row_keys.older_end(row))
-        for key in own:
+        for key in uncommitted:
             if start <= key and (end is None or key < end):
                 yield len(key)
 
@@ -282,18 +291,22 @@ class Changes:
 
     def _replayed(self, revision: int) -> Overlay:
         """The keys at the revision of the last commit, or at a later one."""
-        then = Overlay(self._engine, self._stored.ending)
+        overlay = Overlay(self._engine, self._stored.ending)
         for change in self.changes:
-            if change.revision <= revision and protobuf.is_range_tombstone(change.event):
+            if change.revision > revision:
+                continue
+            if protobuf.is_range_tombstone(change.event):
                 tombstone = range_tombstones.tombstone_of(change.event, 0)
                 if tombstone.lease:
-                    then.end_lease(tombstone.lease, tombstone.main)
+                    overlay.end_lease(tombstone.lease, tombstone.main)
                 else:
-                    then.clear(tombstone.start, tombstone.end)
-            elif change.revision <= revision:
+                    overlay.clear(tombstone.start, tombstone.end)
+            else:
                 event = change.event
-                then.set(protobuf.event_key(event), None if protobuf.is_deletion(event) else protobuf.event_kv(event))
-        return then
+                key = protobuf.event_key(event)
+                kv = None if protobuf.is_deletion(event) else protobuf.event_kv(event)
+                overlay.set(key, kv)
+        return overlay
 
     def recount(self, request: pb.DeleteRangeRequest, revision: int) -> Steps[bytes]:
         """The response of a deletion without prev_kv that was applied at `revision`, after the compaction revision."""
@@ -310,35 +323,44 @@ class Changes:
 
     def put(self, request: Put) -> bytes:
         """Returns the PutResponse without its header. storage.state.txn.check_put must have passed."""
-        key, was, returned = request.key, self.meta(request.key), request.prev_kv and self.responds
-        old = self.overlay.get(key) if was.size and (returned or self.with_prev or request.ignore_value) else None
-        value = protobuf.value_of(old) if request.ignore_value and old is not None else request.value
-        lease = was.lease if request.ignore_lease else request.lease
+        key = request.key
+        previous = self.meta(key)
+        returns_previous = request.prev_kv and self.responds
+        needs_previous = returns_previous or self.with_prev or request.ignore_value
+        previous_kv = self.overlay.get(key) if previous.size and needs_previous else None
+        value = request.value
+        if request.ignore_value and previous_kv is not None:
+            value = protobuf.value_of(previous_kv)
+        lease = previous.lease if request.ignore_lease else request.lease
         self.operations.put(len(key) + len(value))
         if request.prev_kv or request.ignore_value or request.ignore_lease:
             self.operations.range()
-        prev = self._first.get(key)
-        if prev is None and self.with_prev:
-            prev = self._first[key] = self.keep_prev(old or self._before_deletion(key))
-        if lease != was.lease:
-            if was.lease:
-                self.leases.detach(was.lease, key)
+        before_record = self._first.get(key)
+        if before_record is None and self.with_prev:
+            before_record = self._first[key] = self.keep_prev(previous_kv or self._before_deletion(key))
+        if lease != previous.lease:
+            if previous.lease:
+                self.leases.detach(previous.lease, key)
             if lease:
                 self.leases.attach(lease, key)
-        self._store(key, value, lease, was, prev or b"")
-        return protobuf.field(tags.PUT_RESPONSE_PREV_KV, old) if returned and old is not None else b""
+        self._store(key, value, lease, previous, before_record or b"")
+        if returns_previous and previous_kv is not None:
+            return protobuf.field(tags.PUT_RESPONSE_PREV_KV, previous_kv)
+        return b""
 
     def keep_prev(self, kv: bytes) -> bytes:
         """Count a previous value against SIZES.previous_values, and return it."""
         self._prev_bytes += len(kv)
         if self._prev_bytes > SIZES.previous_values:
-            self.with_prev, self.prev_dropped = False, True
+            self.with_prev = False
+            self.prev_dropped = True
         return kv
 
-    def _store(self, key: bytes, value: bytes, lease: int, was: KeyMeta, prev: bytes) -> None:
-        """Write the rows of a put. `was` describes the key now, and `prev` is its KeyValue before this record."""
+    def _store(self, key: bytes, value: bytes, lease: int, previous: KeyMeta, before_record: bytes) -> None:
+        """Write a put's rows. `previous` describes the key now; `before_record` is its KeyValue before this record."""
         main = self.revision + 1
-        create, version = was.create if was.size else main, was.version + 1
+        create = previous.create if previous.size else main
+        version = previous.version + 1
         latest, history, head, kv, event = put_rows(key, value, lease, version, create, main, self._sub)
         self.cache.set(key, version, create, main, lease, len(kv))
         self._recent_key = b""
@@ -346,95 +368,111 @@ class Changes:
         self.batch.put(history, row_keys.history_head(head, lease))
         self.size += len(kv)
         if version > 1:
-            self.visits.append((history, min(main - was.mod, row_keys.AGE_MAX)))
+            self.visits.append((history, min(main - previous.mod, row_keys.AGE_MAX)))
         else:
             self.overlay.recent.created.add(key, main)
         self.overlay.set(key, kv)
         self._sub += 1
-        self.changes.append(Change(main, event, prev))
+        self.changes.append(Change(main, event, before_record))
 
     def delete(self, request: Delete) -> Pieces | Steps[Pieces]:
         """Returns the DeleteRangeResponse without its header."""
-        listed = request.prev_kv and self.responds
+        returns_previous = request.prev_kv and self.responds
         self.operations.delete()
         if request.prev_kv:
             self.operations.range()
         if not request.range_end:
-            return [self._delete_key(request.key, listed)]
-        key, end = request.key, row_keys.exclusive_end(request.key, request.range_end)
-        found, keys_left = _Deleted(), max(range_tombstones.KEYS_MAX - self._sub, 0)
+            return [self._delete_key(request.key, returns_previous)]
+        key = request.key
+        end = row_keys.exclusive_end(request.key, request.range_end)
+        deleted = _Deleted()
+        keys_left = max(range_tombstones.KEYS_MAX - self._sub, 0)
         for row, kv in _existing(self.overlay.entries(key, end, brief=True)):
             size = key_values.size_of(kv)
             self.cost.total += _removal_cost(row) + size
             self._deleted_bytes += size
-            if self._needs_tombstone(len(found.keys) == keys_left, self._deleted_bytes):
-                return self._delete_range(key, end, listed)
-            self._collect(found, row[1:], kv, listed)
-        if not found.keys:
+            if self._needs_tombstone(len(deleted.keys) == keys_left, self._deleted_bytes):
+                return self._delete_range(key, end, returns_previous)
+            self._collect(deleted, row[1:], kv, returns_previous)
+        if not deleted.keys:
             return []
-        for lease, gone in found.leased:
-            self.leases.detach(lease, gone)
+        for lease, deleted_key in deleted.leased:
+            self.leases.detach(lease, deleted_key)
         prevs = None
         if self.with_prev:
-            prevs = [self._first.setdefault(gone, kv) for gone, kv in zip(found.keys, found.prevs, strict=True)]
-        self._remove_all(found.keys, prevs, found.mods)
-        return [_deleted(len(found.keys)), *found.listed]
+            prevs = [
+                self._first.setdefault(deleted_key, kv)
+                for deleted_key, kv in zip(deleted.keys, deleted.prevs, strict=True)
+            ]
+        self._remove_all(deleted.keys, prevs, deleted.mods)
+        return [_deleted(len(deleted.keys)), *deleted.listed]
 
-    def _delete_key(self, key: bytes, listed: bool) -> bytes:
-        was = self.meta_to_delete(key)
-        if not was.size:
+    def _delete_key(self, key: bytes, returns_previous: bool) -> bytes:
+        previous = self.meta_to_delete(key)
+        if not previous.size:
             return b""
-        if was.lease:
-            self.leases.detach(was.lease, key)
-        kv = (self.overlay.get(key) or b"") if listed or self.with_prev else b""
+        if previous.lease:
+            self.leases.detach(previous.lease, key)
+        kv = b""
+        if returns_previous or self.with_prev:
+            kv = self.overlay.get(key) or b""
         prevs = [self._first.setdefault(key, self.keep_prev(kv))] if self.with_prev else None
-        self._remove_all([key], prevs, [was.mod])
-        return ONE_DELETED + protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, kv) if listed else ONE_DELETED
+        self._remove_all([key], prevs, [previous.mod])
+        if returns_previous:
+            return ONE_DELETED + protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, kv)
+        return ONE_DELETED
 
     def _needs_tombstone(self, too_many: bool, size: int) -> bool:
         """Whether a deletion that has found `size` bytes so far must become a range tombstone."""
-        return not self._one_by_one and (too_many or (self._limited and size > limits.DELETION_BYTES))
+        if self._one_by_one:
+            return False
+        return too_many or (self._limited and size > limits.DELETION_BYTES)
 
-    def _collect(self, found: _Deleted, key: bytes, kv: bytes, listed: bool) -> None:
-        found.keys.append(key)
-        found.mods.append(key_values.numbers_of(kv)[1])
+    def _collect(self, deleted: _Deleted, key: bytes, kv: bytes, returns_previous: bool) -> None:
+        deleted.keys.append(key)
+        deleted.mods.append(key_values.numbers_of(kv)[1])
         lease = protobuf.lease_of(kv)
         if lease:
-            found.leased.append((lease, key))
-        if self.with_prev or listed:
+            deleted.leased.append((lease, key))
+        if self.with_prev or returns_previous:
             kv = self.overlay.load_one(kv, False)
         if self.with_prev:
-            found.prevs.append(self.keep_prev(kv))
-        if listed:
-            found.listed.append(protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, kv))
+            deleted.prevs.append(self.keep_prev(kv))
+        if returns_previous:
+            deleted.listed.append(protobuf.field(tags.DELETE_RANGE_RESPONSE_PREV_KVS, kv))
 
     def _remove_all(self, keys: list[bytes], prevs: list[bytes] | None, mods: list[int] | None) -> None:
         """Delete distinct, existing keys that are already detached from their leases. `prevs` are their KeyValues
         before this record, or None if they are not needed. `mods` are their mod revisions, if every member knows
         them."""
-        main, batch, changes = self.revision + 1, self.batch, self.changes
-        at = 0
+        main = self.revision + 1
+        batch = self.batch
+        changes = self.changes
+        count = 0
         for history, event in row_keys.deletions(keys, main, self._sub):
-            batch.delete(b"k" + keys[at])
+            batch.delete(b"k" + keys[count])
             batch.put(history, b"")
-            self.overlay.recent.deleted.add(keys[at], main)
-            self.visits.append((history, 0 if mods is None else max(mods[at] - main, -row_keys.AGE_MAX)))
-            changes.append(Change(main, event, b"" if prevs is None else prevs[at]))
-            at += 1
-        if at == 1:  # locks and leader keys are soon created again
+            self.overlay.recent.deleted.add(keys[count], main)
+            negated_age = 0 if mods is None else max(mods[count] - main, -row_keys.AGE_MAX)
+            self.visits.append((history, negated_age))
+            prev = b"" if prevs is None else prevs[count]
+            changes.append(Change(main, event, prev))
+            count += 1
+        if count == 1:  # locks and leader keys are soon created again
             self.cache.set(keys[0], 0, 0, 0)
             self.overlay.set(keys[0], None)
         else:
             self.cache.drop(keys)
             self.overlay.delete(keys)
         self._recent_key = b""
-        self._sub += at
+        self._sub += count
 
     def _delete_range(self, key: bytes, end: bytes | None, prev_kv: bool) -> Pieces | Steps[Pieces]:
         """Delete a range with one range tombstone."""
         response: Pieces | Steps[Pieces] = []
         if self.responds:
-            overlay, meter = self.overlay, self.meter
+            overlay = self.overlay
+            meter = self.meter
             if prev_kv:
                 steps = _listed(overlay.lasting_entries(key, end, False), meter)
             else:
@@ -468,7 +506,8 @@ class Changes:
 
     def end_lease(self, id: int) -> None:
         """Delete a lease and its keys, in key order at one revision."""
-        existing, size = self._lease_keys(id), 0
+        existing = self._lease_keys(id)
+        size = 0
         keys: list[bytes] = []
         for key in existing:
             keys.append(key)
@@ -482,7 +521,7 @@ class Changes:
                 self.leases.end(id)
                 return
         if keys:
-            self.cost.total += sum([_removal_cost(each) for each in keys])
+            self.cost.total += sum([_removal_cost(leased_key) for leased_key in keys])
             self.leases.detach_all(id, keys)  # only these: storage.state.cleaning needs the other entries of the index
             self._remove_all(keys, self._previous_values(keys), None)
         self.leases.end(id)
@@ -511,8 +550,8 @@ class Changes:
                 low = bisect_left(keys, tombstone.start)
                 high = len(keys) if tombstone.end is None else bisect_left(keys, tombstone.end)
                 if high - low > range_tombstones.KEYS_MAX:  # nearly all are deleted, so a scan is shorter
-                    there = _existing(self.overlay.entries(keys[low], keys[high - 1] + b"\0", brief=True))
-                    keys[low:high] = [entry[0][1:] for entry in there if protobuf.lease_of(entry[1]) == id]
+                    remaining = _existing(self.overlay.entries(keys[low], keys[high - 1] + b"\0", brief=True))
+                    keys[low:high] = [row[1:] for row, kv in remaining if protobuf.lease_of(kv) == id]
                 else:
                     keys[low:high] = self._held(id, keys[low:high])
         return keys
@@ -527,20 +566,21 @@ class Changes:
         if not self.with_prev:
             return None
         self.overlay.fetch(keys, brief=False)
-        found = []
+        values = []
         for key in keys:
             kv = self.overlay.get(key)
             assert kv is not None, "a lease holds a key that does not exist"
-            found.append(self.keep_prev(kv))
+            values.append(self.keep_prev(kv))
             if self.prev_dropped:
                 return None
-        return found
+        return values
 
     def end_revision(self) -> None:
         """End the current revision, if anything was changed at it."""
         if self._sub:
             self.revision += 1
-            self._sub = self._deleted_bytes = 0
+            self._sub = 0
+            self._deleted_bytes = 0
             self._first.clear()
             self._before = None
 

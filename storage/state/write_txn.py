@@ -91,7 +91,8 @@ class WriteTxn(Changes):
         super().__init__(
             engine, applied, cache, leases, alarms, tombstones, key_counts, auth, sessions, journal, with_prev
         )
-        self._fast, self._permissions = fast, permissions
+        self._fast = fast
+        self._permissions = permissions
         self.memberships: list[tuple[int, bytes]] = []
         self.origins: dict[int, tuple[int, int]] = {}
         self._origins_before = origins
@@ -127,8 +128,8 @@ class WriteTxn(Changes):
         except ValueError:
             return Outcome(False, [])  # not a proposal, so every member ignores it
         number = (proposal.epoch, proposal.number)
-        last = self.origins.get(proposal.origin) or self._origins_before.get(proposal.origin)
-        if last is not None and number <= last:
+        last_applied = self.origins.get(proposal.origin) or self._origins_before.get(proposal.origin)
+        if last_applied is not None and number <= last_applied:
             return Outcome(True, [])
         self.origins[proposal.origin] = number
         self.proposer = (proposal.origin, proposal.epoch)
@@ -144,7 +145,8 @@ class WriteTxn(Changes):
         if self._one_by_one:
             batch = batch[len(ONE_BY_ONE) :]
         elif self._limited:
-            batch = batch[len(limits.MARK) + (proposal_format.TIME_BYTES if time_ms else 0) :]
+            time_bytes = proposal_format.TIME_BYTES if time_ms else 0
+            batch = batch[len(limits.MARK) + time_bytes :]
         self._entry_end = self.spent + limits.ENTRY_BYTES if self._limited else fast_path.UNLIMITED
         self.returned = 0
         first_change = len(self.changes)
@@ -185,7 +187,8 @@ class WriteTxn(Changes):
             self.batch.put(row_keys.origin_key(member), store_state.pack_origin(epoch, number))
         self.sessions.write(self.batch)
         self.journal.finish()
-        format = max(self._format, formats.STORE_SHARED if self.sessions.period > 0 else 0)
+        sessions_format = formats.STORE_SHARED if self.sessions.period > 0 else 0
+        format = max(self._format, sessions_format)
         state = store_state.State(self.index, self.term, self.revision, self.compacted, self.size, format)
         self.batch.put(row_keys.STATE, store_state.pack_state(state))
         return state
@@ -197,55 +200,60 @@ class WriteTxn(Changes):
     def _advance(self, index: int, term: int) -> None:
         if index != self.index + 1:
             raise RuntimeError(f"entry {index} cannot follow entry {self.index}")
-        self.index, self.term = index, term
+        self.index = index
+        self.term = term
 
     def _write_visits(self) -> None:
         """Add the entry's `c` rows to the batch."""
         visits, self.visits = self.visits, []
-        for at in range(0, len(visits), row_keys.VISITS_MAX):
-            row, changes = row_keys.visits_row(visits[at : at + row_keys.VISITS_MAX])
+        for start in range(0, len(visits), row_keys.VISITS_MAX):
+            row, changes = row_keys.visits_row(visits[start : start + row_keys.VISITS_MAX])
             self.batch.put(row, changes)
 
     # ---- the records of an entry
 
     def _apply_batch(self, batch: bytes) -> Outcome:
-        """Apply runs of plain puts in C, and the other records one at a time. `at` indexes the scanner's array."""
+        """Apply runs of plain puts in C, and the other records one at a time. `cursor` indexes the scanner's array."""
         results: list[Result] = []
         scanned = self._fast.scanner
         if not scanned.load(batch):
             return Outcome(False, results)  # not a sequence of records, so every member ignores it
         others = self._prefetch(batch)
-        at = self._permitted_end = 0
-        while at < scanned.count:
+        cursor = 0
+        self._permitted_end = 0
+        while cursor < scanned.count:
             if self.spent >= self._entry_end:
-                start = scanned.numbers()[at + offsets.RECORD_PAYLOAD] - _HEADER_BYTES
+                start = scanned.numbers()[cursor + offsets.RECORD_PAYLOAD] - _HEADER_BYTES
                 return Outcome(False, results, self._rest(batch, start))
-            request = others.get(at)
+            request = others.get(cursor)
             if request is None:
-                following = self._apply_puts(batch, at, results)
-                if following != at:
-                    at = following
+                following = self._apply_puts(batch, cursor, results)
+                if following != cursor:
+                    cursor = following
                     continue
-                request = _parse_at(batch, scanned.numbers(), at)
+                request = _parse_at(batch, scanned.numbers(), cursor)
             if not self._set_context(request):
-                spent = self.spent
-                results.append(self._apply_record(scanned.numbers()[at + offsets.RECORD_ID], request))
-                if self.spent - spent >= limits.SCAN_BYTES:
-                    self.costs[len(results) - 1] = self.spent - spent
-            at += offsets.RECORD_NUMBERS
+                spent_before = self.spent
+                record_id = scanned.numbers()[cursor + offsets.RECORD_ID]
+                results.append(self._apply_record(record_id, request))
+                if self.spent - spent_before >= limits.SCAN_BYTES:
+                    self.costs[len(results) - 1] = self.spent - spent_before
+            cursor += offsets.RECORD_NUMBERS
         return Outcome(False, results)
 
-    def _apply_puts(self, batch: bytes, at: int, results: list[Result]) -> int:
-        """Like fast_writes.apply, for the plain puts from `at` on that no alarm, permission or session can reject."""
+    def _apply_puts(self, batch: bytes, cursor: int, results: list[Result]) -> int:
+        """Like fast_writes.apply, for the plain puts from `cursor` that no alarm, permission or session can reject."""
         if self.alarms.restricts:
-            return at
-        fast, session_writes, before = self._fast, self._session_writes, len(results)
-        until = self._permitted_until(batch, at) if self.auth.on else fast.scanner.count
+            return cursor
+        fast = self._fast
+        session_writes = self._session_writes
+        first_result = len(results)
+        until = self._permitted_until(batch, cursor) if self.auth.on else fast.scanner.count
         if session_writes.current is not None:
-            until = min(until, session_writes.new_until(self, fast.scanner.numbers(), at))
-        following = fast_writes.apply(self, fast, batch, at, until, self._entry_end - self.spent, results)
-        if session_writes.current is not None and following != at:
-            session_writes.collect(fast.scanner.numbers(), at, following, results[before:])
+            until = min(until, session_writes.new_until(self, fast.scanner.numbers(), cursor))
+        following = fast_writes.apply(self, fast, batch, cursor, until, self._entry_end - self.spent, results)
+        if session_writes.current is not None and following != cursor:
+            session_writes.collect(fast.scanner.numbers(), cursor, following, results[first_result:])
         return following
 
     def _set_context(self, request: Any) -> bool:
@@ -268,9 +276,9 @@ class WriteTxn(Changes):
         keys = self._fast.keys(batch, changed=self.with_prev)
         if self._fast.scanner.others:
             numbers = self._fast.scanner.numbers()
-            for at in range(0, len(numbers), offsets.RECORD_NUMBERS):
-                if numbers[at + offsets.RECORD_KIND] == scanner.OTHER:
-                    request = others[at] = _parse_at(batch, numbers, at)
+            for cursor in range(0, len(numbers), offsets.RECORD_NUMBERS):
+                if numbers[cursor + offsets.RECORD_KIND] == scanner.OTHER:
+                    request = others[cursor] = _parse_at(batch, numbers, cursor)
                     if isinstance(request, Op):
                         self._add_likely_keys(request, keys)
         if keys:
@@ -292,11 +300,13 @@ class WriteTxn(Changes):
             keys.append(request.key)
 
     def _reads_old(self, key: bytes, prev_kv: bool) -> bool:
-        return self.with_prev or (prev_kv and self.needs_results) or key not in self.cache
+        returns_previous = prev_kv and self.needs_results
+        return self.with_prev or returns_previous or key not in self.cache
 
     def _rest(self, batch: bytes, start: int) -> bytes:
         """The records from byte `start` on, as a batch that runs as the same users and in the same sessions."""
-        context, current = b"", self._session_writes.current
+        context = b""
+        current = self._session_writes.current
         if self.principal is not None:
             context += wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, self.principal.SerializeToString())
         if current is not None:
@@ -312,7 +322,8 @@ class WriteTxn(Changes):
 
     def _apply_request(self, request: object) -> Result:
         # An entry with limits ends before its responses can contain too much stored data.
-        cost = self.cost = Cost(self._limited, self._limited or self.returned < limits.ENTRY_BYTES)
+        may_return = self._limited or self.returned < limits.ENTRY_BYTES
+        cost = self.cost = Cost(self._limited, may_return)
         self._recent_key = b""  # the fast path may have changed it
         try:
             body = self._dispatch(request)
@@ -327,25 +338,27 @@ class WriteTxn(Changes):
         if cost.response_lost:
             return error_result(errors.ResponseLost(), self.revision)
         self.returned += cost.returned
-        return Result(0, self.revision, body) if isinstance(body, bytes) else Result(0, self.revision, b"", body)
+        if isinstance(body, bytes):
+            return Result(0, self.revision, body)
+        return Result(0, self.revision, b"", body)
 
     def _dispatch(self, request: object) -> ResponseBody:
         """Check alarms and permissions, then run the request's handler. `request` can be an error from `_parse_at`."""
-        row = methods.BY_REQUEST_TYPE.get(type(request))
-        if row is None or row.write is None:
+        store_method = methods.BY_REQUEST_TYPE.get(type(request))
+        if store_method is None or store_method.write is None:
             assert isinstance(request, errors.KvorumError)
             raise request
         if self.alarms.restricts:
-            self._check_alarms(row, request)
+            self._check_alarms(store_method, request)
         if self.auth.on:
-            self._check_permissions(row, request)
-        return row.write(self, request)
+            self._check_permissions(store_method, request)
+        return store_method.write(self, request)
 
-    def _check_alarms(self, row: StoreMethod, request: object) -> None:
+    def _check_alarms(self, store_method: StoreMethod, request: object) -> None:
         """Raise Corrupt or NoSpace, in etcd's order, if an active alarm rejects the request."""
-        if self.alarms.corrupt and row.modifies_data and row.path(request) is Path.WRITE:
+        if self.alarms.corrupt and store_method.modifies_data and store_method.path(request) is Path.WRITE:
             raise errors.Corrupt
-        if self.alarms.no_space and row.growth is not None and row.growth(request, len) > 0:
+        if self.alarms.no_space and store_method.growth is not None and store_method.growth(request, len) > 0:
             raise errors.NoSpace
 
     def _count(self, request: object, succeeded: bool) -> None:
@@ -355,36 +368,39 @@ class WriteTxn(Changes):
 
     # ---- permissions
 
-    def _check_permissions(self, row: StoreMethod, request: object) -> None:
+    def _check_permissions(self, store_method: StoreMethod, request: object) -> None:
         """Raise the client's error if the current user may not make the request."""
-        if row.access is Access.MEMBER or row.access is Access.ANYONE:
+        if store_method.access is Access.MEMBER or store_method.access is Access.ANYONE:
             return
         rights = self._rights()
-        if rights is not None and row.access is not Access.USER:
+        if rights is not None and store_method.access is not Access.USER:
             check(rights, request, partial(self._keys_to_check, set()))
 
-    def _permitted_until(self, batch: bytes, at: int) -> int:
-        """The end of the run of plain puts from index `at` whose keys the current user may write."""
-        if at < self._permitted_end:
+    def _permitted_until(self, batch: bytes, cursor: int) -> int:
+        """The end of the run of plain puts from index `cursor` whose keys the current user may write."""
+        if cursor < self._permitted_end:
             return self._permitted_end
         try:
             rights = self._rights()
         except errors.KvorumError:  # the general path rejects each record
-            return at
+            return cursor
         if rights is None or rights.root:
             return self._fast.scanner.count
         numbers = self._fast.scanner.numbers()
-        while at < len(numbers) and numbers[at + offsets.RECORD_KIND] == scanner.PUT:
-            if not rights.write.has(batch[numbers[at + offsets.RECORD_KEY] : numbers[at + offsets.RECORD_KEY_END]]):
+        while cursor < len(numbers) and numbers[cursor + offsets.RECORD_KIND] == scanner.PUT:
+            key = batch[numbers[cursor + offsets.RECORD_KEY] : numbers[cursor + offsets.RECORD_KEY_END]]
+            if not rights.write.has(key):
                 break
-            at += offsets.RECORD_NUMBERS
-        self._permitted_end = at
-        return at
+            cursor += offsets.RECORD_NUMBERS
+        self._permitted_end = cursor
+        return cursor
 
     def _rights(self) -> Rights | None:
         """The current user's rights, or None for a member, which is unrestricted. Raises the client's error."""
         user = self.user()
-        return None if self.principal is not None and self.principal.node else self._permissions.of(self.auth, user)
+        if self.principal is not None and self.principal.node:
+            return None
+        return self._permissions.of(self.auth, user)
 
     def _keys_to_check(self, checked: set[int], lease: int) -> Iterator[bytes]:
         """Yield a lease's keys for a permission check, the same on every member. Skips leases already in `checked`."""
@@ -396,12 +412,13 @@ class WriteTxn(Changes):
             yield key
 
 
-def _parse_at(batch: bytes, numbers: list[int], at: int) -> Any:
-    """Return the parsed request of the scanned record at index `at`, or the error that becomes its result."""
-    start = numbers[at + offsets.RECORD_PAYLOAD]
-    method, payload = batch[start - _METHOD_BEFORE_PAYLOAD], batch[start : numbers[at + offsets.RECORD_PAYLOAD_END]]
-    row = methods.STORE_METHODS.get(method)
-    if row is not None and row.write is None and row.read is not None:
+def _parse_at(batch: bytes, numbers: list[int], cursor: int) -> Any:
+    """Return the parsed request of the scanned record at index `cursor`, or the error that becomes its result."""
+    start = numbers[cursor + offsets.RECORD_PAYLOAD]
+    method = batch[start - _METHOD_BEFORE_PAYLOAD]
+    payload = batch[start : numbers[cursor + offsets.RECORD_PAYLOAD_END]]
+    store_method = methods.STORE_METHODS.get(method)
+    if store_method is not None and store_method.write is None and store_method.read is not None:
         return errors.Unimplemented()  # reads are in the log only inside transactions
     try:
         return methods.parse(method, payload)

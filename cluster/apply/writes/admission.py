@@ -92,11 +92,22 @@ class Admission:
         limits: Limits,
         audited: bool,
     ) -> None:
-        self._metrics, self._raft, self._clock = session.metrics, session.raft, session.clock
-        self._routes, self._replies, self._origins = calls.routes, calls.replies, calls.origins
-        self._logins, self._guard, self._reader, self._recovery = auth.logins, auth.guard, reads.reader, reads.recovery
-        self._quota, self._limits, self._audited, self._root = quota, limits, audited, auth.root
-        self._client_sessions, self._clients = client_sessions, calls.clients
+        self._metrics = session.metrics
+        self._raft = session.raft
+        self._clock = session.clock
+        self._routes = calls.routes
+        self._replies = calls.replies
+        self._origins = calls.origins
+        self._logins = auth.logins
+        self._guard = auth.guard
+        self._reader = reads.reader
+        self._recovery = reads.recovery
+        self._quota = quota
+        self._limits = limits
+        self._audited = audited
+        self._root = auth.root
+        self._client_sessions = client_sessions
+        self._clients = calls.clients
         self._outbox = calls.outbox
         self._deferred: dict[bytes, _Deferred] = {}
         self._deferred_bytes = 0
@@ -119,11 +130,12 @@ class Admission:
         """Admit the deferred frames that are ready. At least one token of each client is checked."""
         self._logins.checked = 0
         if self._deferred:
-            now, full = self._clock(), self._deferred_bytes > DEFERRED_BYTES_MAX
+            now = self._clock()
+            is_full = self._deferred_bytes > DEFERRED_BYTES_MAX
             self.now = now
             for identity, deferred in list(self._deferred.items()):
                 is_ready = self._raft.features.known() if deferred.index == _PUBLICATION else deferred.index <= applied
-                if is_ready or deferred.until <= now or full:
+                if is_ready or deferred.until <= now or is_full:
                     del self._deferred[identity]
                     self._deferred_bytes -= sum(map(len, deferred.frames))
                     first, *others = deferred.frames
@@ -142,8 +154,8 @@ class Admission:
                 raise errors.UserEmpty  # auth was enabled after the request arrived
             if self._may_propose(caller, payload, None):
                 method = method or caller.method
-                plain = normalize(STORE_METHODS[method].request, payload)
-                record = wire.encode(method, Kind.CALL, 0, caller.id, plain)
+                normalized = normalize(STORE_METHODS[method].request, payload)
+                record = wire.encode(method, Kind.CALL, 0, caller.id, normalized)
                 context = b"" if caller.principal is None else act_for(caller.principal)
                 self.queue.add_batch(context + record, [caller])
         except errors.KvorumError as error:
@@ -152,19 +164,23 @@ class Admission:
     def _admit_plain_puts(self, client: ClientFrame) -> bool:
         """Admit a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
         False if the records must be checked one by one."""
-        identity, frame, context = client.identity, client.frame, b""
+        identity = client.identity
+        frame = client.frame
+        context = b""
         resendable = frame.startswith(_SESSION_HEAD)
         if resendable:
             name = frame[_NAME_START:_NAME_END]
             if len(frame) > self._batch_bytes_max or not self._client_sessions.accepts(name):
                 return False
-            context, frame = in_session(name, int.from_bytes(frame[8:_NAME_START], "little")), frame[_NAME_END:]
+            acknowledged = int.from_bytes(frame[8:_NAME_START], "little")
+            context = in_session(name, acknowledged)
+            frame = frame[_NAME_END:]
         if len(frame) > self._batch_bytes_max or not self._scanner.load(frame) or self._scanner.others:
             return False
         numbers = self._scanner.numbers()
         callers = [
-            Caller(identity, numbers[at + offsets.RECORD_ID], _PUT, arrived=self.now, resendable=resendable)
-            for at in range(0, len(numbers), offsets.RECORD_NUMBERS)
+            Caller(identity, numbers[offset + offsets.RECORD_ID], _PUT, arrived=self.now, resendable=resendable)
+            for offset in range(0, len(numbers), offsets.RECORD_NUMBERS)
         ]
         if len(callers) + int(resendable) > wire.BATCH_RECORDS_MAX or self._raft.overloaded:
             return False
@@ -182,22 +198,26 @@ class Admission:
                 caller.principal = principal
         if self._audited:
             for number, caller in enumerate(callers):
-                at = number * offsets.RECORD_NUMBERS
+                offset = number * offsets.RECORD_NUMBERS
                 caller.origin = self._origins.of(identity, caller.id)
-                caller.payload = frame[numbers[at + offsets.RECORD_PAYLOAD] : numbers[at + offsets.RECORD_PAYLOAD_END]]
+                start = numbers[offset + offsets.RECORD_PAYLOAD]
+                end = numbers[offset + offsets.RECORD_PAYLOAD_END]
+                caller.payload = frame[start:end]
         self.queue.add_batch(context + frame if context else frame, callers)
         return True
 
     def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
         """Admit the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
-        identity, frame = client.identity, client.frame
+        identity = client.identity
+        frame = client.frame
         try:
             records = wire.decode(frame, wire.BATCH_RECORDS_MAX, self._batch_bytes_max)
         except wire.MalformedBatch as malformed:
             self._replies.fail(Caller(identity, 0, 0), errors.Malformed(f"kvorum: {malformed}"))
             return
         session: wire.Record | None = None
-        auth_enabled, is_closed = self._logins.on, self._root.is_closed
+        auth_enabled = self._logins.on
+        is_closed = self._root.is_closed
         users: dict[int, Principal] = {}  # by slot
         for number, record in enumerate(records):
             if record.kind == Kind.TOKEN:
@@ -221,7 +241,8 @@ class Admission:
                 continue
             caller = Caller(identity, record.id, record.method)
             if self._audited:
-                caller.origin, caller.payload = self._origins.of(identity, record.id), record.payload
+                caller.origin = self._origins.of(identity, record.id)
+                caller.payload = record.payload
             try:
                 route = self._routes.get(record.method)
                 if self.refusal and route is not None:
@@ -256,9 +277,9 @@ class Admission:
 
     def _defer_records(self, identity: bytes, records: list[wire.Record], session: wire.Record | None) -> None:
         """Defer the rest of a batch. Each of its frames repeats the session record that is in effect."""
-        for at in range(0, len(records), DEFERRED_RECORDS):
-            part = records[at : at + DEFERRED_RECORDS]
-            frame = [wire.encode(*each) for each in part]
+        for start in range(0, len(records), DEFERRED_RECORDS):
+            part = records[start : start + DEFERRED_RECORDS]
+            frame = [wire.encode(*deferred) for deferred in part]
             if session is not None:  # a longer name is as invalid as its beginning
                 frame.insert(0, wire.encode(0, Kind.SESSION, 0, session.id, session.payload[: NAME_BYTES + 1]))
             self._defer(ClientFrame(identity, b"".join(frame)))
@@ -269,7 +290,8 @@ class Admission:
     def _start_deferring(self, identity: bytes, record: wire.Record) -> bool:
         """Start deferring the client if its token needs a later entry or a later turn. Returns whether it does."""
         index = self._logins.pending_index(record.payload) if len(record.payload) <= TOKEN_BYTES_MAX else 0
-        if not (index or self._logins.exhausted) or self._deferred_bytes > DEFERRED_BYTES_MAX:
+        must_wait = index != 0 or self._logins.exhausted
+        if not must_wait or self._deferred_bytes > DEFERRED_BYTES_MAX:
             return False
         self._deferred[identity] = _Deferred(index, self._clock() + DEFER_SECONDS, [])
         return True
@@ -326,7 +348,8 @@ class Admission:
         self, caller: Caller, route: Route | None, kind: int, payload: bytes, session: wire.Record | None
     ) -> None:
         """Pass a request to its handler. Raises the caller's error."""
-        if route is not None and (stream := route.stream) is not None:
+        stream = None if route is None else route.stream
+        if stream is not None:
             if len(payload) > self._limits.max_request_bytes:
                 raise errors.RequestTooLarge
             stream(caller, kind, payload)
@@ -366,10 +389,12 @@ class Admission:
         if path is Path.WRITE:
             name = None
             if session is not None and DEFINITIONS[caller.method].in_session:
-                name, caller.resendable = session.payload, True
+                name = session.payload
+                caller.resendable = True
                 self._client_sessions.check(name)
             if self._may_propose(caller, payload, name):
-                payload = payload if route.prepare is None else route.prepare(payload)
+                if route.prepare is not None:
+                    payload = route.prepare(payload)
                 if caller.method == _COMPACT and parsed(pb.CompactionRequest, payload).physical:
                     caller = AfterSweep(
                         caller.identity, caller.id, _COMPACT, caller.principal, caller.origin, caller.payload, self.now

@@ -40,17 +40,24 @@ class _Queue(Share):
 
     def __init__(self, parent: Share, client: Client, lane: int) -> None:
         super().__init__(parent)
-        self.client, self.lane = client, lane
+        self.client = client
+        self.lane = lane
         self.writes: deque[Write] = deque()
         self.operation_cost = 0.0  # of the last ones that were applied
-        self.is_measured = self.has_proposed = False
+        self.is_measured = False
+        self.has_proposed = False
 
 
 class WriteQueue:
     def __init__(self, session: Session, calls: Calls) -> None:
-        self._keyspace, self._raft, self._metrics = session.keyspace, session.raft, session.metrics
-        self._timeout_ticks, self._clock = session.timeout_ticks, session.clock
-        self._budget, self._clients, self._replies = calls.budget, calls.clients, calls.replies
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._metrics = session.metrics
+        self._timeout_ticks = session.timeout_ticks
+        self._clock = session.clock
+        self._budget = calls.budget
+        self._clients = calls.clients
+        self._replies = calls.replies
         self._entries = Entries(session.raft)
         self._orders = [Scheduler(session.clock) for _ in (SHORT, LONG, RANGED)]
         self._queues: dict[Client, dict[int, _Queue]] = {}  # by shape
@@ -72,8 +79,11 @@ class WriteQueue:
     def add(self, write: Write) -> None:
         """Propose a write, or let it wait. Raises TooManyRequests."""
         queue = self._queue(write)
-        holder, order, write.tick = queue.client.holder, self._orders[write.lane], self._raft.ticks
-        if not (queue.writes or order.busy) and self._budget.keeps_up(holder) and self._entries.has_room(write.lane):
+        holder = queue.client.holder
+        order = self._orders[write.lane]
+        write.tick = self._raft.ticks
+        none_waits = not (queue.writes or order.busy)
+        if none_waits and self._budget.keeps_up(holder) and self._entries.has_room(write.lane):
             self._propose(queue, write)
         elif self._budget.admits_request(holder):
             queue.writes.append(write)
@@ -89,7 +99,9 @@ class WriteQueue:
             queues = self._queues[client] = {}
         queue = queues.get(write.shape)
         if queue is None:
-            parents = [each.parent for each in queues.values() if each.lane == write.lane and each.parent is not None]
+            parents = [
+                other.parent for other in queues.values() if other.lane == write.lane and other.parent is not None
+            ]
             parent = parents[0] if parents else self._orders[write.lane].connect(client.account)
             queue = queues[write.shape] = _Queue(parent, client, write.lane)
         return queue
@@ -110,7 +122,8 @@ class WriteQueue:
 
     def _release(self, lane: int) -> float:
         """Returns when the oldest of the released writes arrived. A client that does not read waits for a tick."""
-        order, arrived = self._orders[lane], float("inf")
+        order = self._orders[lane]
+        arrived = float("inf")
         while order.busy and self._entries.has_room(lane):
             queue = order.pop()
             assert isinstance(queue, _Queue)
@@ -120,7 +133,8 @@ class WriteQueue:
             write = queue.writes.popleft()
             arrived = min(arrived, write.caller.arrived)
             self._count(queue, write, -1)
-            order.charge(queue, self._propose(queue, write), bool(queue.writes))
+            cost = self._propose(queue, write)
+            order.charge(queue, cost, bool(queue.writes))
         return arrived
 
     def _propose(self, queue: _Queue, write: Write) -> int:
@@ -130,7 +144,8 @@ class WriteQueue:
             return 0
         expected = write.operations * queue.operation_cost
         if write.lane == RANGED and not queue.is_measured:
-            expected = self._first_cost if self._first_cost and not queue.has_proposed else entries.WINDOW / 2
+            uses_first_cost = self._first_cost != 0 and not queue.has_proposed
+            expected = self._first_cost if uses_first_cost else entries.WINDOW / 2
         cost = max(write.operations + len(write.payload) // COST_BYTES, int(expected))
         queue.has_proposed = True
         self._entries.add(write, cost)
@@ -142,18 +157,22 @@ class WriteQueue:
         """Divide the time that these callers' records took, by their operations and by the store's `costs`. Like
         `writes`, those are by the index of the caller."""
         weight = limits.KEY_BYTES * (len(callers) - len(writes)) + sum(costs.values())
-        for index, one in writes.items():
-            weight += limits.KEY_BYTES * (one.operations if index < len(callers) else 1)
-        each = seconds / max(weight, 1)
-        for at, caller in enumerate(callers):
+        for index, known_write in writes.items():
+            operations = known_write.operations if index < len(callers) else 1
+            weight += limits.KEY_BYTES * operations
+        seconds_per_weight = seconds / max(weight, 1)
+        for position, caller in enumerate(callers):
             if not caller.identity:
                 continue
-            write, stored = writes.get(at), costs.get(at, 0)
-            taken = each * (stored + limits.KEY_BYTES * (1 if write is None else write.operations))
-            self._clients.of(caller).share.seconds += taken
+            write = writes.get(position)
+            store_cost = costs.get(position, 0)
+            operations = 1 if write is None else write.operations
+            write_seconds = seconds_per_weight * (store_cost + limits.KEY_BYTES * operations)
+            self._clients.of(caller).share.seconds += write_seconds
             if write is not None:
-                # The last term keeps an entry below the cost at which the store would end it.
-                self._learn(write, max(1.0, taken / COST_SECONDS, entries.ENTRY_COST * stored / limits.ENTRY_BYTES))
+                # This keeps an entry below the cost at which the store would end it.
+                cost_min = entries.ENTRY_COST * store_cost / limits.ENTRY_BYTES
+                self._learn(write, max(1.0, write_seconds / COST_SECONDS, cost_min))
 
     def _learn(self, write: Write, cost: float) -> None:
         """An expected cost rises at once, and falls by half with each write."""
@@ -161,7 +180,8 @@ class WriteQueue:
         if write.lane == RANGED and not queue.is_measured:
             self._first_cost = max(cost, (self._first_cost + cost) / 2)
         cost /= write.operations
-        queue.operation_cost, queue.is_measured = max(cost, (queue.operation_cost + cost) / 2), True
+        queue.operation_cost = max(cost, (queue.operation_cost + cost) / 2)
+        queue.is_measured = True
 
     def put_back(self, writes: list[Write]) -> None:
         """Their entry has ended before them."""
@@ -181,7 +201,8 @@ class WriteQueue:
             return
         limit = self._raft.ticks - self._timeout_ticks
         error = errors.TooManyRequests if self._raft.status.leader else errors.NoLeader
-        for queue in [queue for queues in self._queues.values() for queue in queues.values() if queue.writes]:
+        waiting = [queue for queues in self._queues.values() for queue in queues.values() if queue.writes]
+        for queue in waiting:
             self._orders[queue.lane].wake(queue)
             if cut_off or queue.writes[0].tick <= limit:
                 writes, queue.writes = queue.writes, deque()
