@@ -173,6 +173,7 @@ MODULES = {
         "cluster.replica.lost_entries",
         "cluster.replica.overwritten_entries",
         "cluster.replica.log_retention",
+        "cluster.replica.member_exchange",
         "cluster.replica.request_ids",
         "cluster.replica.snapshots",
         "cluster.raft.writes",

@@ -25,7 +25,8 @@ exits only when terms and votes have used up the space reserved for them (Exit.N
 **The log keeps entries for members that are behind**, up to a limit (cluster/replica/log_retention.py). A member that
 lacks more gets a snapshot of the store (cluster/replica/snapshots.py).
 
-Whether this member can lead, and the status that it reports, are decided in cluster/replica/health.py.
+Whether this member can lead, and the status that it reports, are decided in cluster/replica/health.py. It
+learns of the other members in cluster/replica/member_exchange.py.
 """
 
 from __future__ import annotations
@@ -97,7 +98,6 @@ from cluster.replica.cluster_log import ClusterLog
 from cluster.replica.cluster_tokens import ClusterTokens
 from cluster.replica.crash_detector import CrashDetector
 from cluster.replica.distances import Distances
-from cluster.replica.divergence import is_foreign, proves_lost_log
 from cluster.replica.handover import Handover
 from cluster.replica.health import Health, Vitals
 from cluster.replica.leader_contact import LeaderContact
@@ -107,15 +107,15 @@ from cluster.replica.log_retention import LogRetention
 from cluster.replica.lookout import Lookout
 from cluster.replica.lost_entries import LostEntries, sign_of_life
 from cluster.replica.member_changes import MemberChanges
-from cluster.replica.participation import Participation, PeerLogIds, already_bootstrapped, check_log
-from cluster.replica.peers import Peers, read_membership
+from cluster.replica.member_exchange import MemberExchange
+from cluster.replica.participation import Participation, PeerLogIds, check_log
+from cluster.replica.peers import Peers
 from cluster.replica.reporter import RaftReporter
 from cluster.replica.request_ids import RequestIds
 from cluster.replica.second_cluster import SecondCluster
 from cluster.replica.snapshots import Snapshots
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
-from kvorum import etcd_pb2 as pb
 from storage.failpoint import hit
 from storage.log.configuration import decode
 from storage.log.entry import Entry, HardState
@@ -200,7 +200,6 @@ class Raftd:
         self._members_unknown = members_unknown
         self._has_damaged_store = has_damaged_store
         self._listening = listening
-        self._tokens = tokens
         self._store_indexes = (0, 0)  # the applied index and the ready snapshot of the last Attach
         self._syncing: deque[tuple[int, int, Append]] = deque()  # position, tick, and what is being written
         # Session numbers must differ from all earlier ones, also from those of earlier processes. So the first one,
@@ -248,6 +247,18 @@ class Raftd:
         self._handover_log = logger.RateLimited()
         self._ticks = 0
         self._implausible = logger.RateLimited()
+        self._exchange = MemberExchange(
+            core,
+            link,
+            metrics,
+            peers=self._peers,
+            participation=self._participation,
+            changes=self._changes,
+            second_cluster=self._second_cluster,
+            tokens=tokens,
+            implausible=self._implausible,
+            members_unknown=members_unknown,
+        )
         cluster_log = ClusterLog(core.config.id, REACH_TICKS, tick_seconds)
         self._reporter = RaftReporter(
             core, wal, metrics, self._peers, self._participation, self._handover, self._retention, cluster_log
@@ -387,7 +398,7 @@ class Raftd:
                 if log_id == self.wal.log_id:  # otherwise the response is about an earlier log of this member
                     self._participation.on_introduced(sender, verdict, held)
             case Members(sender, base, data):
-                self._on_members(sender, base, data)
+                self._exchange.on_members(sender, base, data)
             case FromOutsider(sender):
                 self._participation.on_outsider(sender)
             case Sighting():
@@ -399,8 +410,7 @@ class Raftd:
                     self.core.learn_commit(index, term)
             case MembershipApplied(session, base, data):
                 if self._check_session(session):
-                    self._peers.applied(base, data)
-                    self._use_members()
+                    self._exchange.on_applied(base, data)
             case ChangeMembership(session, number, request):
                 if self._check_session(session):
                     refusal = self._changes.submit(self._ids.id_of(number), unpack(request))
@@ -421,10 +431,11 @@ class Raftd:
                 self._changes.on_forced_out(sender)
                 self._second_cluster.on_forced_out(self._peers, sender, age_ms)
             case FromRemoved(sender):
-                self._notify_removed(sender)
+                self._exchange.notify_removed(sender)
             case JoinRequest(identity):
                 if self.has_begun and self._peers.newest.voters:  # a new member may not know them yet
-                    self.link.send_join_response(identity, self._membership_to_send() + self._second_cluster.times())
+                    members = self._exchange.membership_to_send()
+                    self.link.send_join_response(identity, members + self._second_cluster.times())
             case ApplicationRequest(identity, data):
                 application = unpack_application(data)
                 if application is not None and self.has_begun:
@@ -511,8 +522,7 @@ class Raftd:
         self._lost_entries.attached(applied)
         self.link.reply(Attached(self._session))
         self._status = Status(self._session, 0, 0, 0)
-        self._peers.applied(base, data)
-        self._use_members()
+        self._exchange.on_applied(base, data)
         self._participation.on_log_checked()
         self.core.eligible = self._participation.participates and not self.store_has_gap
 
@@ -544,52 +554,7 @@ class Raftd:
         active = [member for member in self._peers.urls if self._peers.reachable(member, self._ticks)]
         return sorted(active, key=self._retention.durable, reverse=True)
 
-    # ---- membership
-
-    def _membership_to_send(self) -> bytes:
-        data = self._peers.newest.data
-        if not self.has_begun:
-            data += pb.Membership(is_founding=True).SerializeToString()
-        return data if self._tokens is None else data + self._tokens.field
-
-    def _on_members(self, sender: int, base: int, data: bytes) -> None:
-        """Handle the newest membership that a peer has sent. Raises LogLost."""
-        core = self.core
-        peers = self._peers
-        if self._tokens is not None:
-            data = self._tokens.learn(data)
-        if base > 0:
-            self._participation.on_contact()
-        applicant = self._participation.applicant
-        if applicant is not None and applicant.is_founder:
-            applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
-            return
-        if base == peers.newest.base and data == peers.newest.data:
-            return
-        received = read_membership(base, data)
-        if self._members_unknown or not is_foreign(core, peers.store, received):
-            if peers.learn(received):
-                self._use_members()
-        elif proves_lost_log(core, peers.store, received):
-            evidence = f"member {sender:x} has it in a cluster with members that this log has never had"
-            raise already_bootstrapped(core.id, evidence, has_served=self._participation.participates)
-        else:
-            self._implausible.warn(f"ignored member {sender:x}: its membership of entry {base} is of another history")
-
-    def _notify_removed(self, member: int) -> None:
-        peers = self._peers
-        if peers.up_to_date and not peers.was_removed:
-            if member in peers.newest.forced_ms:
-                self.link.send_forced_out(member, self._second_cluster.on_lost_member(peers, member))
-            self.link.send_removed(member, peers.newest.base)
-
-    def _use_members(self) -> None:
-        """Connect to the currently known members."""
-        peers = self._peers
-        self._participation.members_changed()
-        self.metrics.keep(peers.urls)
-        self.link.connect(peers.urls, peers.removed)
-        self._changes.changed()
+    # ---- the log
 
     def _propose(self, number: int, data: bytes) -> None:
         """Apply repeats a batch that takes long. A leader ignores it while its log has that batch or a later one
@@ -630,6 +595,8 @@ class Raftd:
             self.core.release(up_to)
             self.wal.release(up_to)
 
+    # ---- time
+
     def _tick(self) -> None:
         self._ticks += 1
         self._silent_ticks += 1
@@ -658,7 +625,7 @@ class Raftd:
         if self._participation.participates and self._ticks % DURABLE_INDEX_TICKS == 0:
             self._participation.introduce()
             self._send_durable_index()
-            self.link.send_members(self._peers.newest.base, self._membership_to_send())
+            self.link.send_members(self._peers.newest.base, self._exchange.membership_to_send())
             self._release()
             self._sponsor.promote_self()
         self._snapshots.tick()
