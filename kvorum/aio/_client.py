@@ -12,12 +12,12 @@ import functools
 import io
 import os
 from collections import deque
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable
+from contextlib import aclosing, asynccontextmanager
 from random import Random
 from typing import IO, TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
 
-from kvorum import _deprecation, results
+from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
 from kvorum._connections.etcd3 import endpoints_of, port_hint, rule_of, with_hint
 from kvorum._connections.fallback import FallbackTransport
@@ -33,8 +33,10 @@ from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
-from kvorum.core.connection import Connection
+from kvorum.core.client_urls import ClientUrl
+from kvorum.core.connection import Connection, Identity
 from kvorum.core.ending import ClientClosed
+from kvorum.core.hello import identity_of
 from kvorum.core.login import NEVER, Login
 from kvorum.core.prefix_watch import set_prefix
 from kvorum.core.protocols import DEFAULT_ENDPOINT
@@ -44,7 +46,8 @@ from kvorum.core.snapshot import PREPARE_SECONDS, SnapshotReader
 from kvorum.core.watch import Watch, WatchOptions
 from kvorum.keys import Keyring
 from kvorum.results import KVMetadata
-from kvorum.sync.client import renewer_client
+from kvorum.sync.client import Client as SyncClient
+from kvorum.sync.client import second_client
 from kvorum.txn import Key, Transactions, Txn
 
 if TYPE_CHECKING:
@@ -131,15 +134,15 @@ class Client(BrowseMethods):
             login=Login.of(user, password),
             exactly_once=exactly_once,
         )
-        keys = Keyring(curve_server_key, curve_client_key)
+        keys = self._keys = Keyring(curve_server_key, curve_client_key)
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._run_callbacks, self._restart, keys, FallbackTransport
         )
         self._calls: dict[Call, None] = {}  # those that a task waits for
         self._watcher = Watcher(self, self._channel, discover, keys)
-        self._keeper = LeaseKeeper(
-            self.call, renewer_client(self._channel, keys, discover, dial_timeout, user, password)
-        )
+        self._keeper = LeaseKeeper(self.call, second_client(SyncClient, self._channel, keys, discover, user, password))
+        self._new_second = second_client(Client, self._channel, keys, discover, user, password)
+        self._second_clients: set[Client] = set()  # those of running snapshots
         self._closed = False
         self._port_hint = port_hint(endpoints, port, rule)
 
@@ -355,8 +358,50 @@ class Client(BrowseMethods):
         After an error the file is incomplete. `progress(written, total)` is called after each chunk, with byte counts.
         """
         reader = SnapshotReader(self.timeout, positive(prepare_timeout))
+        async with self._snapshot_client() as source:
+            await source._write_snapshot(reader, file, progress, is_shared=source is self)
+        return reader.bytes
+
+    @asynccontextmanager
+    async def _snapshot_client(self) -> AsyncIterator[Client]:
+        """A second client at the same node, or else this one (kvorum.core.read_ahead)."""
+        node = identity_of(await self.hello())
+        if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
+            yield self
+            return
+        second = self._new_second()
+        second.timeout = self.timeout
         try:
-            async with aclosing(self._download(reader)) as chunks:
+            self._second_clients.add(second)
+            if await second._reaches(node) and not self._closed:
+                endpoint = second.via
+                try:
+                    yield second
+                finally:
+                    if second._channel.endpoints.has_failed(endpoint):
+                        self._channel.avoid(node.member_id)
+                return
+        finally:
+            self._second_clients.discard(second)
+            await second.close()
+        yield self
+
+    async def _reaches(self, node: Identity) -> bool:
+        try:
+            return identity_of(await self.hello(timeout=min(self.timeout, self._channel.dial_seconds))) == node
+        except errors.KvorumError:
+            return False
+
+    async def _write_snapshot(
+        self,
+        reader: SnapshotReader,
+        file: IO[bytes] | io.BufferedIOBase,
+        progress: Callable[[int, int], object] | None,
+        *,
+        is_shared: bool,
+    ) -> None:
+        try:
+            async with aclosing(self._download(reader, is_shared)) as chunks:
                 async for chunk in chunks:
                     file.write(chunk)
                     if progress is not None:
@@ -368,11 +413,10 @@ class Client(BrowseMethods):
                 self._channel.submit(Call(cancel.method, cancel.payload, now + self.timeout), now)
                 self._driver.schedule()
             raise
-        return reader.bytes
 
-    async def _download(self, reader: SnapshotReader) -> AsyncGenerator[bytes, None]:
+    async def _download(self, reader: SnapshotReader, is_shared: bool) -> AsyncGenerator[bytes, None]:
         """Yield the chunks of a snapshot, which can be empty (kvorum.core.read_ahead)."""
-        ahead = ReadAhead(reader)
+        ahead = ReadAhead(reader, is_shared=is_shared)
         calls: deque[tuple[Call, asyncio.Future[None]]] = deque()
         loop = asyncio.get_running_loop()
         try:
@@ -458,6 +502,8 @@ class Client(BrowseMethods):
         self._channel.end(asyncio.get_running_loop().time(), "the client was closed")
         self._run_callbacks()
         self._driver.close()
+        for second in list(self._second_clients):
+            await second.close()
         await self._keeper.closed()
 
     async def __aenter__(self) -> Self:

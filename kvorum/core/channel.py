@@ -241,7 +241,7 @@ class Channel:
         return current.found or current.endpoint
 
     def avoid(self, member_id: int) -> None:
-        """A watch has found this member without a leader: leave it before the next call. Any thread may call this."""
+        """This member has failed a watch or a snapshot: leave it before the next call. Any thread may call this."""
         self._avoided = member_id or self._avoided
 
     def cancel(self, call: Call, error: KvorumError | None = None) -> None:
@@ -344,20 +344,16 @@ class Channel:
         if expired_held and self.current is not None and now - self.current.open_sent_at >= SUSPECT_SECONDS:
             self._suspect(self.current, now, "does not answer")
         for connection in self._connections():
-            expired = False
-            waited_long = False
-            reads_ahead = connection.reads_ahead
+            suspect = False
             for id, call in list(connection.pending.items()):
                 if call.deadline <= now:
                     connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
-                    expired = True
-                    is_behind_chunks = reads_ahead and call.method != Method.SNAPSHOT
-                    if now - call.submitted_at >= SUSPECT_SECONDS and not is_behind_chunks:
-                        waited_long = True
+                    if now - call.submitted_at >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS:
+                        suspect = True
                 else:
                     earliest = min(earliest, call.deadline)
-            if (expired and connection.timeouts >= SUSPECT_CALLS) or waited_long:
+            if suspect:
                 self._suspect(connection, now, "does not answer")
             self._close_if_done(connection)
         self._sweep_at = earliest

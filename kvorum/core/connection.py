@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from kvorum.core.call import Call
-from kvorum.wire import Kind, Method, encode
+from kvorum.wire import Kind, encode
 
 UNPROCESSED = 0x100
 """The status of a reply from kvorum._connections.grpc: the server has not seen the request. No gRPC code is as high."""
@@ -98,11 +98,6 @@ class Connection:
         self.timeouts = 0  # calls that were given up since the last response
         self.silent_since = 0.0  # when the first of them was submitted
         self.token: bytes | None = b""  # the token last sent on this connection; None if unknown
-
-    @property
-    def reads_ahead(self) -> bool:
-        """Whether responses may wait behind chunks of a snapshot (kvorum.core.read_ahead), however fast the node is."""
-        return any(call.method == Method.SNAPSHOT and call.deadline == float("inf") for call in self.pending.values())
 
     def give_up(self, id: int) -> None:
         """Stop waiting for a pending call. The node is told to drop a read; a stream is closed by its reader."""

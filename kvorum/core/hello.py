@@ -38,6 +38,10 @@ def require_cluster(cluster: int, header: pb.ResponseHeader) -> None:
         raise errors.Refused(f"kvorum: the node belongs to cluster {header.cluster_id:x}, not {cluster:x}")
 
 
+def identity_of(hello: pb.HelloResponse) -> Identity:
+    return Identity(hello.header.member_id, hello.header.cluster_id, hello.instance_id)
+
+
 def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
     """The instance ID matters because two clusters with equal settings have equal cluster and member IDs."""
     if expected is None:

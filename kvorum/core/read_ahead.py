@@ -4,6 +4,9 @@
 
 A node announces how many requests it accepts at a time. If it does not, as over gRPC, nothing is requested ahead.
 
+If the link slows down, a whole window delays every response behind it. So a client reads ahead only on a second
+connection to its node. If it gets none, as can happen behind a balancer, it shares the first, one chunk at a time.
+
 The node assigns chunks to requests as they arrive, and a request whose token has expired is sent again after later
 ones. So `remaining_bytes` gives a chunk its position. The checksum has none, and is not requested ahead.
 
@@ -37,8 +40,9 @@ class _Sent(NamedTuple):
 class ReadAhead:
     """Feeds `reader`. While no request is in flight, the client calls `reader.next_request()` instead."""
 
-    def __init__(self, reader: SnapshotReader) -> None:
+    def __init__(self, reader: SnapshotReader, *, is_shared: bool = False) -> None:
         self._reader = reader
+        self._is_shared = is_shared  # the connection also carries other calls
         self._window: Window | None = None
         self._in_flight: deque[_Sent] = deque()
         self._early: dict[int, pb.SnapshotResponse] = {}  # by the bytes that remain before them
@@ -70,7 +74,7 @@ class ReadAhead:
         """Process the response to the oldest request, for which the client has waited `since` then. Yields the next
         chunks, which can be empty. Raises what SnapshotReader.read() raises."""
         sent = self._in_flight.popleft() if self._in_flight else None
-        if self._window is None and response.window > 1:
+        if self._window is None and response.window > 1 and not self._is_shared:
             self._window = Window(min(response.window, WINDOW_MAX), now - since)
         self._chunk_bytes = self._chunk_bytes or len(response.blob)
         if sent is None or self._window is None or not response.blob:

@@ -27,6 +27,7 @@ from kvorum.backup import daily_record, snapshot_file
 from kvorum.backup.directory import if_supported
 from kvorum.backup_agent.rotation import Rotation
 from kvorum.backup_agent.space import MemberSpace
+from kvorum.core.snapshot import SnapshotReader
 from kvorum.ctl.connections import asking
 from kvorum.ctl.errors import Exit, Failure, warn
 from kvorum.ctl.options import Command, Group, Settings, with_settings
@@ -179,7 +180,7 @@ def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callabl
 
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                client.snapshot(file, progress=advance)
+                client._write_snapshot(SnapshotReader(client.timeout), file, advance, is_shared=False)
                 return
             except (errors.ConnectionLost, errors.DeadlineExceeded) as error:
                 never_began = isinstance(error, errors.DeadlineExceeded) and not file.tell()

@@ -7,10 +7,10 @@ import itertools
 import os
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from random import Random
 from time import monotonic
-from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Self, TypeVar, Unpack, cast
+from typing import IO, TYPE_CHECKING, Concatenate, ParamSpec, Protocol, Self, TypeVar, Unpack, cast
 
 from kvorum import _deprecation, errors, results
 from kvorum import etcd_pb2 as pb
@@ -22,7 +22,10 @@ from kvorum.core.api import Request
 from kvorum.core.call import TIMEOUT_SECONDS, Call, positive
 from kvorum.core.callers import busiest_callers
 from kvorum.core.channel import DIAL_SECONDS, Channel
+from kvorum.core.client_urls import ClientUrl
+from kvorum.core.connection import Identity
 from kvorum.core.ending import ClientClosed
+from kvorum.core.hello import identity_of
 from kvorum.core.login import Login
 from kvorum.core.protocols import DEFAULT_ENDPOINT
 from kvorum.core.range_stream import Stream
@@ -49,6 +52,7 @@ __all__ = ["SUBMITTED_MAX", "Client", "client"]
 
 P = ParamSpec("P")
 T = TypeVar("T")
+C = TypeVar("C", bound="_AnyClient")
 
 CANCEL_SECONDS = 0.2
 """How long a failed snapshot() waits for the node to confirm that it has stopped."""
@@ -170,9 +174,9 @@ class Client(WatchMethods, BrowseMethods):
         self._discover = discover
         self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
-        self._keeper = LeaseKeeper(
-            self, renewer_client(self._channel, self._keys, discover, dial_timeout, user, password)
-        )
+        self._new_second = second_client(Client, self._channel, self._keys, discover, user, password)
+        self._second_clients: set[Client] = set()  # those of running snapshots
+        self._keeper = LeaseKeeper(self, self._new_second)
         self._callbacks: dict[int, Watch] = {}
         self._watch_ids = itertools.count(1)
 
@@ -378,8 +382,50 @@ class Client(WatchMethods, BrowseMethods):
         After an error the file is incomplete. `progress(written, total)` is called after each chunk, with byte counts.
         """
         reader = SnapshotReader(self.timeout, positive(prepare_timeout))
+        with self._snapshot_client() as source:
+            source._write_snapshot(reader, file, progress, is_shared=source is self)
+        return reader.bytes
+
+    @contextmanager
+    def _snapshot_client(self) -> Iterator[Client]:
+        """A second client at the same node, or else this one (kvorum.core.read_ahead)."""
+        node = identity_of(self.hello())
+        if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
+            yield self
+            return
+        second = self._new_second()
+        second.timeout = self.timeout
         try:
-            with closing(download(reader, self.call, self._engine, self.timeout)) as chunks:
+            self._second_clients.add(second)
+            if second._reaches(node) and not self._closed:
+                endpoint = second.via
+                try:
+                    yield second
+                finally:
+                    if second._channel.endpoints.has_failed(endpoint):
+                        self._channel.avoid(node.member_id)
+                return
+        finally:
+            self._second_clients.discard(second)
+            second.close()
+        yield self
+
+    def _reaches(self, node: Identity) -> bool:
+        try:
+            return identity_of(self.hello(timeout=min(self.timeout, self._channel.dial_seconds))) == node
+        except errors.KvorumError:
+            return False
+
+    def _write_snapshot(
+        self,
+        reader: SnapshotReader,
+        file: IO[bytes] | io.BufferedIOBase,
+        progress: Callable[[int, int], object] | None,
+        *,
+        is_shared: bool,
+    ) -> None:
+        try:
+            with closing(download(reader, self.call, self._engine, self.timeout, is_shared=is_shared)) as chunks:
                 for chunk in chunks:
                     file.write(chunk)
                     if progress is not None:
@@ -390,7 +436,6 @@ class Client(WatchMethods, BrowseMethods):
                 self.submit(cancel.method, cancel.payload)
                 self.drive(CANCEL_SECONDS)
             raise
-        return reader.bytes
 
     # ---- many calls from one thread
 
@@ -464,6 +509,8 @@ class Client(WatchMethods, BrowseMethods):
         self._closed = True  # before the holders learn of their loss, so that none begins a call that is then cut off
         if is_own:
             self._keeper.close()
+            for second in list(self._second_clients):
+                second.close()
         self._engine.close()
 
     def __enter__(self) -> Self:
@@ -498,18 +545,23 @@ class Client(WatchMethods, BrowseMethods):
         return hello, channel.address, login.token if login is not None else b""
 
 
-def renewer_client(
-    channel: Channel, keys: Keyring, discover: bool, dial_timeout: float, user: str | None, password: str | None
-) -> Callable[[], Client]:
+class _AnyClient(Protocol):
+    _channel: Channel
+    _keys: Keyring
+
+
+def second_client(
+    kind: Callable[..., C], channel: Channel, keys: Keyring, discover: bool, user: str | None, password: str | None
+) -> Callable[[], C]:
     """A function that creates a second client, which starts with the member, the keys and the token of the first."""
 
-    def connect() -> Client:
-        second = Client(
+    def connect() -> C:
+        second = kind(
             [channel.address, *channel.endpoints.proven()],
             timeout=CALL_SECONDS,
             discover=discover,
             spread=False,
-            dial_timeout=dial_timeout,
+            dial_timeout=channel.dial_seconds,
             user=user,
             password=password,
             exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them

@@ -25,10 +25,12 @@ def download(
     exchange: Callable[[api.Request[pb.SnapshotResponse]], pb.SnapshotResponse],
     engine: Engine,
     timeout: float,
+    *,
+    is_shared: bool = False,
 ) -> Generator[bytes, None, None]:
     """Yield the chunks, which can be empty. `exchange` is the call() of the client that has `engine`."""
     engine = engine.available()
-    ahead = ReadAhead(reader)
+    ahead = ReadAhead(reader, is_shared=is_shared)
     calls: deque[Call] = deque()
     try:
         while not reader.done:

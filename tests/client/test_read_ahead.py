@@ -15,21 +15,18 @@ from unittest.mock import Mock
 import pytest
 
 import kvorum.aio
-from kvorum import errors
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum._shared import window
 from kvorum.backup_agent import source
-from kvorum.core.call import Call
-from kvorum.core.channel import SUSPECT_CALLS, Channel
-from kvorum.core.connection import Connection, Phase
-from kvorum.core.endpoints import Endpoints, parse
-from kvorum.core.login import NEVER
+from kvorum.core.ending import ClientClosed
 from kvorum.core.read_ahead import ReadAhead
 from kvorum.core.snapshot import SnapshotReader
-from kvorum.wire import Method
-from tests.client.fake import FakeNode
+from kvorum.wire import PROTOCOL, Method
+from tests.client.fake import CLUSTER, FakeNode
 
 PIECE_BYTES, ROUND_TRIP = 64, 0.2
+PATIENT = {"timeout": 60, "dial_timeout": 60}
 
 
 class Export:
@@ -114,27 +111,6 @@ def test_a_repeated_piece_is_an_error() -> None:
         Link(128).transfer(lambda responses: responses[:1] * len(responses))
 
 
-@pytest.mark.parametrize(
-    ("method", "calls", "phase"),
-    [
-        (Method.RANGE, 1, Phase.READY),
-        (Method.RANGE, SUSPECT_CALLS, Phase.DRAINING),
-        (Method.SNAPSHOT, 1, Phase.DRAINING),
-    ],
-)
-def test_one_call_that_times_out_behind_chunks_leaves_the_snapshot_its_connection(method, calls, phase) -> None:
-    rng = random.Random(1)
-    channel = Channel(Endpoints(parse(["a:1", "b:1"]), rng), rng)
-    connection = channel.current = Connection(channel.via, 0, 1)
-    connection.phase = Phase.READY
-    channel.submit(Call(Method.SNAPSHOT, b"", NEVER), 0)
-    for _ in range(calls):
-        channel.submit(Call(method, b"", 10), 0)
-    channel.next_batch()
-    channel.tick(10)
-    assert (len(channel.finished), connection.phase) == (calls, phase)
-
-
 def save_sync(address: str, **options) -> bytes:
     with kvorum.client(address, **options) as client:
         client.snapshot(file := io.BytesIO())
@@ -158,11 +134,17 @@ def back_up(address: str, **options) -> bytes:
         return b"".join(member.snapshot())
 
 
+@pytest.fixture
+def growing_window(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The window also grows on a busy machine."""
+    for name in "QUEUE_SECONDS_MIN", "QUEUE_SECONDS_MAX":
+        monkeypatch.setattr(window, name, 60)
+
+
+@pytest.mark.usefixtures("growing_window")
 @pytest.mark.parametrize("save", [save_sync, save_async, back_up])
 def test_a_token_may_expire_with_requests_in_flight(save, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source, "SnapshotScan", Mock())
-    for name in "QUEUE_SECONDS_MIN", "QUEUE_SECONDS_MAX":  # the window also grows on a busy machine
-        monkeypatch.setattr(window, name, 60)
     export = Export(16)
 
     def respond(record) -> bytes:
@@ -172,7 +154,7 @@ def test_a_token_may_expire_with_requests_in_flight(save, monkeypatch: pytest.Mo
 
     with FakeNode(respond) as node:
         node.users["root"] = "secret"
-        assert save(node.address, user="root", password="secret") == export.whole
+        assert save(node.address, user="root", password="secret", **PATIENT) == export.whole
         assert node.logins >= 4
         assert max(map(len, node.batches)) > 2
 
@@ -186,3 +168,82 @@ def test_a_request_that_was_sent_ahead_times_out(save) -> None:
 
     with FakeNode(respond) as node, pytest.raises((errors.DeadlineExceeded, errors.Unreachable)):
         save(node.address, timeout=0.3)
+
+
+class ExportingNode(FakeNode):
+    """`later_hello` is its response to Hello on all connections but the first."""
+
+    def __init__(self, later_hello=None) -> None:
+        self.export = Export(16)
+        self.later_hello = later_hello
+        self.methods: dict[bytes, set[int]] = {}  # by connection
+        super().__init__(lambda record: self.export.respond(record.payload).SerializeToString())
+
+    def _calls(self, peer: bytes, frame: bytes) -> None:
+        self.methods.setdefault(peer, set()).update(record.method for record in wire.decode(frame))
+        is_first = peer == next(iter(self.methods))
+        self.hello = None if is_first or self.later_hello is None else lambda _: self.later_hello
+        super()._calls(peer, frame)
+
+
+@pytest.mark.usefixtures("growing_window")
+@pytest.mark.parametrize("save", [save_sync, save_async])
+def test_pieces_are_requested_ahead_on_a_second_connection(save) -> None:
+    with ExportingNode() as node:
+        node.users["root"] = "secret"
+        assert save(node.address, user="root", password="secret", **PATIENT) == node.export.whole
+    first, second = node.methods.values()
+    assert Method.SNAPSHOT not in first
+    assert Method.AUTHENTICATE not in second
+    assert max(map(count_requests, node.batches)) > 1
+
+
+def count_requests(batch: list[wire.Record]) -> int:
+    return sum(record.method == Method.SNAPSHOT for record in batch)
+
+
+@pytest.mark.usefixtures("growing_window")
+@pytest.mark.parametrize("save", [save_sync, save_async])
+@pytest.mark.parametrize("cluster", [CLUSTER, CLUSTER + 1])
+def test_a_snapshot_shares_the_connection_if_a_second_one_leads_elsewhere(save, cluster: int) -> None:
+    other = pb.HelloResponse(header=pb.ResponseHeader(cluster_id=cluster, member_id=0xB2), protocol=PROTOCOL)
+    with ExportingNode(other.SerializeToString()) as node:
+        assert save(node.address, **PATIENT) == node.export.whole
+    assert [Method.SNAPSHOT in methods for methods in node.methods.values()] == [True, False]
+    assert max(map(count_requests, node.batches)) == 1
+
+
+def test_the_next_snapshot_avoids_a_member_that_cannot_serve(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvorum.core.endpoints.REDIAL_SECONDS", 60)
+
+    async def save_twice() -> None:
+        async with kvorum.aio.client(endpoints, spread=False, **PATIENT) as client:
+            with pytest.raises(errors.NoLeader):
+                await client.snapshot(io.BytesIO())
+            assert await client.snapshot(io.BytesIO()) == len(node.export.whole)
+
+    with FakeNode(lambda _: errors.NoLeader()) as unfit, ExportingNode() as node:
+        endpoints = [unfit.address, node.address]
+        with kvorum.client(endpoints, spread=False, **PATIENT) as client:
+            with pytest.raises(errors.NoLeader):
+                client.snapshot(io.BytesIO())
+            assert client.snapshot(io.BytesIO()) == len(node.export.whole)
+        node.export = Export(16)
+        asyncio.run(save_twice())
+
+
+def test_closing_a_client_ends_its_snapshot() -> None:
+    async def save() -> None:
+        client = kvorum.aio.client(node.address, **PATIENT)
+        begun = asyncio.Event()
+        saving = asyncio.create_task(client.snapshot(io.BytesIO(), progress=lambda *_: begun.set()))
+        await begun.wait()
+        await client.close()
+        await saving
+
+    with ExportingNode() as node:
+        client = kvorum.client(node.address, **PATIENT)
+        with pytest.raises(ClientClosed):
+            client.snapshot(io.BytesIO(), progress=lambda *_: client.close())
+        with pytest.raises((ClientClosed, errors.ConnectionLost, errors.Unreachable)):
+            asyncio.run(save())
