@@ -180,9 +180,7 @@ class Watch:
         if events:
             self.next = events[-1].kv.mod_revision + 1
             return WatchResponse(header, events), size
-        if not response.HasField(
-            "all_streams"
-        ):  # kvorum._connections.grpc marks progress that may have overtaken events
+        if not response.HasField("all_streams"):  # the gRPC bridge marks progress that may have overtaken events
             self.progress(header.revision)
         return WatchResponse(header, ()), size
 
