@@ -115,7 +115,7 @@ CTL = "kvorumctl = kvorum.ctl.main:main"
 SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
     *("*.md", "LICENSE", "docs/**/*.md", "docs/*/*.png", "docs/*/*.svg", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
-    "ops/kvorum.toml",
+    *("ops/compose.yaml", "ops/kvorum.toml"),
     *("ops/grafana/*.*", "ops/grafana/provisioning/*/*.*"),
     *("ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),
 )

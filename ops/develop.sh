@@ -14,8 +14,8 @@
 #                                          systemd-analyze
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/panels/preview.py
-#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman, containerd with
-#                                          its network plugins, iptables, HAProxy, nginx, nft, Spin and Atheris
+#   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and containerd with
+#                                          their network plugins, iptables, HAProxy, nginx, nft, Spin and Atheris
 #
 # apt-get installs missing system packages, through sudo unless root runs this. Nothing else outside the clone is
 # changed. A node needs Python with its headers, a C compiler, nghttp2, OpenSSL and zlib. All other packages are
@@ -209,6 +209,8 @@ soak)
     has ssh || optional openssh-client
     has debootstrap || optional debootstrap
     has podman || optional podman runc
+    [ -x /usr/lib/cni/dnsname ] || [ -x /usr/lib/podman/aardvark-dns ] ||
+        optional golang-github-containernetworking-plugin-dnsname
     has containerd || optional containerd runc
     has iptables || optional iptables
     [ -x /usr/lib/cni/bridge ] || [ -x /opt/cni/bin/bridge ] || optional containernetworking-plugins

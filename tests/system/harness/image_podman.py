@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import shutil
 import subprocess
 
@@ -12,7 +13,8 @@ from tests.system.harness.packages import built
 from tests.timing import HANG_SECONDS
 
 IMAGE = "localhost/kvorum"
-LIMITS = ["--ulimit=nofile=4096", "--ulimit=nproc=4096"]
+ULIMITS = {"nofile": 4096, "nproc": 4096}
+LIMITS = [f"--ulimit={name}={count}" for name, count in ULIMITS.items()]
 
 
 class Podman:
@@ -22,6 +24,7 @@ class Podman:
         self.network, self.address = network, network.host(3)
         places = [f"--{name}={directory}/{name}" for name in ("root", "runroot", "tmpdir", "network-config-dir")]
         options = ["--runtime=runc", "--storage-driver=vfs", "--cgroup-manager=cgroupfs", "--events-backend=none"]
+        self._directory = directory
         self._command = ["nsenter", f"--net={self.namespace(3)}", "podman", *places, *options]
 
     def namespace(self, node):
@@ -35,6 +38,21 @@ class Podman:
         done = self.attempt(*words)
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout
+
+    @contextlib.contextmanager
+    def docker_api(self):
+        """Serve Docker's API, and yield the value for DOCKER_HOST."""
+        socket = self._directory / "api"
+        settings = self._directory / "containers.conf"
+        limits = [f"{name}={count}:{count}" for name, count in ULIMITS.items()]
+        settings.write_text(f"[containers]\ndefault_ulimits = {json.dumps(limits)}\n")
+        command = [*self._command, "system", "service", "--time=0", f"unix://{socket}"]
+        with subprocess.Popen(command, env={**os.environ, "CONTAINERS_CONF": str(settings)}) as service:
+            try:
+                eventually(socket.exists, what="Podman listens")
+                yield f"unix://{socket}"
+            finally:
+                service.terminate()
 
     def wait_for(self, name, *check):
         try:
