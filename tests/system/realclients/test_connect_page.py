@@ -1,10 +1,11 @@
-"""The Go program and the curl commands of docs/develop/connect.md work on a real node."""
+"""The Go program and the shell commands of docs/develop/connect.md work on a real node."""
 
 from __future__ import annotations
 
 import json
 import shlex
 import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -42,6 +43,15 @@ def test_curl_reads_what_it_has_put(endpoint: str) -> None:
     output(*put)
     (pair,) = json.loads(output(*get))["kvs"]
     assert (pair["key"], pair["value"]) == ("Zm9v", "YmFy")
+
+
+def test_compare_and_swap_succeeds_once(endpoint: str) -> None:
+    (block,) = manual.blocks(manual.section("Compare-and-swap in a shell", "connect"), "sh")
+    program = shlex.join([str(Path(sys.executable).with_name("kvorumctl")), f"--endpoints={endpoint}"])
+    put, _, swap = block.replace("kvorumctl", program).partition("\n")
+    output("sh", "-c", put)
+    assert output("sh", "-c", swap) == "SUCCESS\n\nOK\n"
+    assert output("sh", "-c", swap) == "FAILURE\n\ncolor\ngreen\n"
 
 
 def test_the_go_program_reads_what_it_has_put(endpoint: str, tmp_path: Path) -> None:
