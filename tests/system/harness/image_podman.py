@@ -45,7 +45,10 @@ class Podman:
         socket = self._directory / "api"
         settings = self._directory / "containers.conf"
         limits = [f"{name}={count}:{count}" for name, count in ULIMITS.items()]
-        settings.write_text(f"[containers]\ndefault_ulimits = {json.dumps(limits)}\n")
+        # By default, the monitor of an `exec` would outlive the test by minutes.
+        settings.write_text(
+            f"[containers]\ndefault_ulimits = {json.dumps(limits)}\n[engine]\nexit_command_delay = 30\n"
+        )
         command = [*self._command, "system", "service", "--time=0", f"unix://{socket}"]
         with subprocess.Popen(command, env={**os.environ, "CONTAINERS_CONF": str(settings)}) as service:
             try:
