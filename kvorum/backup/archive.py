@@ -31,7 +31,7 @@ from kvorum.backup.layout import DamagedPiece as DamagedPiece
 from kvorum.backup.layout import Head, History, Position, RecordedHash, Segment, SegmentBody, Snapshot
 from kvorum.backup.layout import Index as Index
 from kvorum.backup.objects import ObjectMissing, Store, StoredObject
-from kvorum.backup.snapshot_copy import Blocks
+from kvorum.backup.snapshot_copy import Blocks, Meter
 from kvorum.backup.targets import Target
 
 READ_AHEAD_SEGMENTS = 8
@@ -308,7 +308,7 @@ class Archive:
             pass
 
     def copy_snapshot(
-        self, snapshot: Snapshot, file: IO[bytes] | Blocks, progress: Callable[[int, int], None] | None = None
+        self, snapshot: Snapshot, file: IO[bytes] | Blocks | Meter, progress: Callable[[int, int], None] | None = None
     ) -> None:
         """Write the decrypted snapshot file. After DamagedPiece, what was written must be discarded."""
         chunks = self._checked(snapshot, progress)

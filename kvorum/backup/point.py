@@ -26,7 +26,7 @@ from kvorum._shared.bbolt import Damaged
 from kvorum.backup import choice
 from kvorum.backup.archive import ATTEMPTS, Archive, Catalogue, Chain, DamagedPiece
 from kvorum.backup.layout import History, Point
-from kvorum.backup.snapshot_copy import Blocks, SnapshotCopy
+from kvorum.backup.snapshot_copy import Blocks, Meter, SnapshotCopy
 from kvorum.backup.targets import Ambiguous as Ambiguous
 from kvorum.backup.targets import Broken as Broken
 from kvorum.backup.targets import ExactPoint as ExactPoint
@@ -82,6 +82,15 @@ class Reading:
     def point(self) -> ExactPoint:
         id_prefix = choice.id_prefix(self._catalogue, self.chain.snapshot.history) if self._catalogue else ""
         return ExactPoint(self.chain.generation, self._revision, self._index, id_prefix)
+
+    def measure_snapshot(self, on_size: Callable[[int], None], bar: Bar = nullcontext) -> None:
+        """Download the snapshot without storing it. `on_size` gets the size of a compressed copy as that grows, and can
+        raise to stop."""
+        try:
+            with bar() as progress:
+                self._archive.copy_snapshot(self.chain.snapshot, Meter(on_size), progress)
+        except DamagedPiece as damage:
+            raise BadSnapshot(str(damage)) from damage
 
     @contextmanager
     def snapshot(

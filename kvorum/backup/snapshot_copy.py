@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import tempfile
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import lru_cache
@@ -98,6 +98,22 @@ class Blocks:
             return zlib.decompress(snapshot_file.read(part.file.fileno(), offset, length), bufsize=_BLOCK_BYTES)
         except zlib.error as error:
             raise OSError(f"the disk has damaged the temporary copy of the snapshot: {error}") from error
+
+
+class Meter:
+    """Takes the place of compressed Blocks, and stores nothing. It calls `on_size` with the size of the full blocks."""
+
+    def __init__(self, on_size: Callable[[int], None]) -> None:
+        self._on_size = on_size
+        self._pending = bytearray()
+        self._size = 0
+
+    def write(self, data: bytes, /) -> None:
+        self._pending += data
+        while len(self._pending) >= _BLOCK_BYTES:
+            self._size += len(zlib.compress(self._pending[:_BLOCK_BYTES], zlib.Z_BEST_SPEED))
+            del self._pending[:_BLOCK_BYTES]
+            self._on_size(self._size)
 
 
 class SnapshotCopy(Database):

@@ -18,6 +18,8 @@ from cluster.datadir.restore import from_snapshot, space, store_size
 from cluster.runtime.exits import Exit
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Database
+from kvorum.backup import point
+from kvorum.backup.snapshot_copy import Blocks
 from storage import formats
 from storage.engine.rocks import RocksEngine
 from storage.keyspace import Keyspace
@@ -214,6 +216,25 @@ def test_a_disk_that_fills_up_meanwhile_is_explained(disks: Disks, monkeypatch) 
     monkeypatch.setattr(from_snapshot, "fill", failing(errno.ENOSPC))
     code, message = disks.restore(disks.save(database(1)))
     assert (code, "has 100 MiB free, but needs more" in message) == (Exit.NO_SPACE, True)
+
+
+@pytest.mark.parametrize(
+    ("ratio", "mebibytes", "code", "compressed"),
+    [(1, 3, Exit.NO_SPACE, []), (20, 3, 0, [True]), (1, 22, 0, [False])],
+    ids=["no copy if it would fill the disk", "a compressed one", "a plain one if there is room"],
+)
+def test_the_copy_of_an_archive_s_snapshot(disks: Disks, monkeypatch, ratio, mebibytes, code, compressed) -> None:
+    copies = []
+
+    def blocks(directory: Path, size: int, *, compresses: bool) -> Blocks:
+        copies.append(compresses)
+        return Blocks(directory, size, compresses=compresses)
+
+    source = backup_of(disks, "archived snapshot", ratio)
+    monkeypatch.setattr(point, "Blocks", blocks)
+    disks.mebibytes["a"] = mebibytes
+    assert disks.restore(source, is_import=False)[0] == code
+    assert copies == compressed
 
 
 @pytest.mark.soak

@@ -121,7 +121,10 @@ def restore_reading(
     """Fill the data directory. `base` is the revision to which the bump is added, by default the archive's highest."""
 
     space = Space(config, is_manual=not options.is_automatic)
-    space.expect_download(reading.chain.snapshot.size)
+    size = reading.chain.snapshot.size
+    space.expect_download(size)
+    if not space.holds_copy(size):  # a failed attempt would fill the disk, which others may use
+        reading.measure_snapshot(space.require_copy, partial(progress.bar, "Measuring"))
 
     def inspect(snapshot: Database) -> None:
         restore.check_members(config, snapshot, options)
@@ -141,6 +144,7 @@ def restore_reading(
             compatible_with=config.compatible_with,
             bump_base=base,
             inspect=inspect,
+            compresses_copy=space.needs_compressed_copy(size),
             is_space_tight=space.is_tight,
         )
         bump = found.revision - reading.point.revision
@@ -176,6 +180,7 @@ def build(
     compatible_with: str = "",
     bump_base: int | None = None,
     inspect: Callable[[Database], None] = lambda snapshot: None,
+    compresses_copy: bool = False,
     is_space_tight: Callable[[], bool] = lambda: False,
     between: Callable[[Replay], None] = lambda replay: None,
 ) -> Built:
@@ -185,10 +190,11 @@ def build(
       compatible_with: the release that must be able to open the store.
       bump_base: the revision to which the bump is added, by default the point's.
       inspect: called with the snapshot before it is loaded.
-      is_space_tight: whether to save space rather than time. Called before the download, and after `inspect`.
+      compresses_copy: whether the temporary copy of the snapshot is compressed.
+      is_space_tight: whether the store's build saves space rather than time. Called after `inspect`.
       between: called before each change other than events, and at the end, when the current revision is complete.
     """
-    with reading.snapshot(scratch, partial(progress.bar, "Reading"), compresses=is_space_tight()) as snapshot:
+    with reading.snapshot(scratch, partial(progress.bar, "Reading"), compresses=compresses_copy) as snapshot:
         inspect(snapshot)
         snapshot.begin_last_pass()
         found = restore.fill(

@@ -65,6 +65,17 @@ class Space:
         """Before a snapshot of `size` bytes is copied into the data directory. How well it compresses is unknown."""
         self._expect(Bounds(StoreSize(0, 0), StoreSize(_GROWTH_USUAL * size, 0)))
 
+    def holds_copy(self, size: int) -> bool:
+        return not self._sizes.total_bytes or size <= self._free
+
+    def require_copy(self, size: int) -> None:
+        if not self.holds_copy(size):
+            raise Shortage(f"{self._shortage()}, and try again")
+
+    def needs_compressed_copy(self, size: int) -> bool:
+        """Compression is slow. The copy shrinks as the store grows, so twice its size leaves room for both."""
+        return not self.holds_copy(2 * size + self._for_writes(StoreSize(0, 0), self._sizes))
+
     def expect(self, snapshot: Database) -> None:
         """Before the store is built. It reads the keys only if space could be short. Also raises Damaged."""
         rough = Bounds(StoreSize(0, 0), StoreSize(_GROWTH_MAX * snapshot.size, 0))
