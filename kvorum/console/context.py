@@ -27,6 +27,7 @@ class Console:
     user: str
     read_only: bool
     throttle: Throttle = field(default_factory=Throttle)
+    seen_instances: set[str] = field(default_factory=set)
 
     @property
     def is_etcd(self) -> bool:
@@ -45,13 +46,15 @@ def console() -> Console:
 def epoch() -> Hashable:
     """Part of the key of every cache, because a restored cluster uses the same revisions for other values.
 
-    No response identifies a restore, but each one restarts the members. That ends the connection, which the call
-    notices. Behind a proxy that keeps it, the instance ID changes, of which etcd has none.
+    No response identifies a restore, but each one restarts the members. So an epoch begins with each new instance ID;
+    a load balancer alternates between known ones. etcd has no such ID, but its restart ends the connection.
     """
     if "epoch" not in g:
-        client = console().client
-        hello = client.hello()
-        g.epoch = (client._channel.current, hello.instance_id, hello.header.raft_term)
+        shared = console()
+        hello = shared.client.hello()
+        shared.seen_instances.add(hello.instance_id)
+        connection = None if hello.instance_id else shared.client._channel.current
+        g.epoch = (connection, len(shared.seen_instances), hello.header.raft_term)
     found: Hashable = g.epoch
     return found
 

@@ -9,6 +9,7 @@ The rules about conflicts and leases are those of kvorum.undo.
 
 from __future__ import annotations
 
+import hashlib
 import secrets
 import threading
 import time
@@ -20,6 +21,7 @@ from flask import redirect, render_template, request
 from flask.typing import ResponseReturnValue
 
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
 from kvorum._shared.values.difference import Row, difference
 from kvorum.console.context import Console, console, epoch, folder_of, link, parameters_of, raw
 from kvorum.recipes.steps import run
@@ -54,6 +56,8 @@ class Review:
     id: str = field(default_factory=lambda: secrets.token_hex(8))
     made_at: float = field(default_factory=time.time)
     epoch: Hashable = None
+    shown_keys: list[bytes] = field(default_factory=list)
+    shown_digest: bytes = b""
     worker: threading.Thread | None = None
     progress: tuple[int, int] = (0, 0)
     error: Exception | None = None
@@ -106,7 +110,11 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
     review = make()
     review.epoch = began_in
     try:
-        page = _page(review, entries=_entries(review.plan), changed=changed)
+        changes = review.plan._first_changes(KEYS_OF_AN_ACTION)
+        review.shown_keys = [change.key for change in changes]
+        found = _read_shown(review)
+        review.shown_digest = _digest(found)
+        page = _page(review, entries=_entries(changes, found), changed=changed)
     except BaseException:
         review.plan.close()
         raise
@@ -118,14 +126,13 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
 
 
 def _confirm(id: str, *, skip_conflicts: bool) -> None:
-    """Does nothing if the plan has expired, is running or is done. It expires with its epoch, because a restored
-    cluster can pass its comparisons with other values."""
+    """Does nothing if the plan has expired, is running or is done."""
     present = epoch()
     with _lock:
         review = _reviews.get(id)
         if review is None or review.is_running or (review.worker and not review.error):
             return
-        if review.epoch != present:
+        if review.epoch != present and not _has_same_base(review):
             _reviews.pop(id).plan.close()
             return
         review.error = None
@@ -133,6 +140,28 @@ def _confirm(id: str, *, skip_conflicts: bool) -> None:
         review.worker = threading.Thread(target=review.apply, args=(console(), skip_conflicts), daemon=True)
         review.worker.start()
     review.worker.join(WAIT_SECONDS)
+
+
+def _has_same_base(review: Review) -> bool:
+    """Whether the cluster's history has the state that was shown. A restored cluster could pass the plan's comparisons
+    with other values."""
+    try:
+        if not run(console().client, review.plan._fits_cluster()):
+            return False
+        return _digest(_read_shown(review)) == review.shown_digest
+    except errors.Compacted:
+        return False
+
+
+def _read_shown(review: Review) -> list[pb.KeyValue | None]:
+    return run(console().client, look_up(review.shown_keys, review.plan.base_revision))
+
+
+def _digest(found: list[pb.KeyValue | None]) -> bytes:
+    digest = hashlib.sha256()
+    for kv in filter(None, found):
+        digest.update(kv.SerializeToString())
+    return digest.digest()
 
 
 def _state(id: str, make: Callable[[], Review]) -> ResponseReturnValue | None:
@@ -158,9 +187,7 @@ def _page(review: Review, **more: Any) -> str:
     return render_template("review.html", review=review, plan=review.plan, keys=review.keys, **more)
 
 
-def _entries(plan: Plan) -> list[Entry]:
-    changes = plan._first_changes(KEYS_OF_AN_ACTION)
-    found = run(console().client, look_up([change.key for change in changes], plan.base_revision))
+def _entries(changes: list[Change], found: list[pb.KeyValue | None]) -> list[Entry]:
     entries = []
     for change, kv in zip(changes, found, strict=True):
         lines = difference(kv.value, change.value) if kv and change.action == "update" else []

@@ -54,6 +54,17 @@ class DeletionPlan(Plan):
         yield from self._find_limits(keys.start, (yield from self._request_bytes()))
         self.transactions = min(count, 1)
 
+    def _fits_cluster(self) -> Steps[bool]:
+        """Also compares all names, because the deletion of the range would include a key that the plan lacks."""
+        if not (yield from super()._fits_cluster()):
+            return False
+        listed = (row.key for row in self._file.rows())
+        stream = Stream(*self._keys.range, self.base_revision, keys_only=True)
+        while (kvs := (yield from stream.page())) is not None:
+            if any(kv.key != next(listed, None) for kv in kvs):
+                return False
+        return next(listed, None) is None
+
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
         if self.remaining > 1 and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
             yield from Applier(self._file, self._limits, False, self._guarded).check()

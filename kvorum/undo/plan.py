@@ -207,6 +207,12 @@ class BasePlan:
             return
         raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")
 
+    def _fits_cluster(self) -> Steps[bool]:
+        """False if the cluster is evidently another, or has been restored to an earlier state. Can raise Compacted."""
+        header = yield from newest(self._guarded.start)
+        reached = max(self.base_revision, self.last_revision)
+        return header.cluster_id == self._head.cluster_id and header.revision >= reached
+
     def _refuse_known_conflicts(self) -> None:
         """Once the plan has been started, its conflicts are those that the caller chose to skip."""
         if (

@@ -132,15 +132,34 @@ def test_a_long_change_shows_progress_and_is_applied_once(client, monkeypatch):
     assert len(runs) == 1
 
 
-@pytest.mark.soak
-def test_a_plan_does_not_outlive_a_restart_of_the_cluster(client, monkeypatch):
-    client.put("restored", "")
+def test_a_plan_outlives_a_change_of_member_or_connection(client, monkeypatch):
+    monkeypatch.setattr(review, "epoch", object)
+    monkeypatch.setattr(review, "WAIT_SECONDS", 60)
+    client.transaction(success=[txn.put(f"balanced/{n}", "") for n in (1, 2)])
     web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
-    action = action_of(web.get("/s/delete?key=restored"))
-    monkeypatch.setattr(review, "epoch", lambda: "another")
+    web.post(action_of(web.get("/s/delete?prefix=balanced/")), headers={"Origin": "http://localhost"})
+    assert keys_of(client, "balanced/") == []
+
+
+@pytest.mark.parametrize("other", ["value", "unshown key", "revision", "cluster"])
+def test_a_plan_does_not_outlive_a_restore(client, monkeypatch, other):
+    """The plan is moved to a base that is not the one that it was made from."""
+    monkeypatch.setattr(review, "epoch", object)
+    client.delete_prefix("restored/")
+    client.transaction(success=[txn.put(f"restored/{n}", "") for n in (1, 2)])
+    web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
+    action = action_of(web.get("/s/delete?prefix=restored/"))
+    file = next(reversed(review._reviews.values())).plan._file
+    if other == "cluster":
+        file.update(cluster_id=1)
+    elif other == "revision":
+        file.update(base_revision=10**9)
+    else:
+        key = "restored/1" if other == "value" else "restored/3"
+        file.update(base_revision=client.put(key, "other").header.revision)
     assert web.post(action, headers={"Origin": "http://localhost"}).status_code == 303
     assert "That plan has expired" in web.get(action).text
-    assert client.get("restored")[0] == b""
+    assert keys_of(client, "restored/")[:2] == ["1", "2"]
 
 
 @pytest.mark.soak
