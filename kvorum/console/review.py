@@ -99,7 +99,7 @@ def respond(make: Callable[[], Review]) -> ResponseReturnValue:
     """A POST confirms the plan that the address names. A GET shows its state, or else a new plan."""
     id = raw("plan").decode("latin-1")
     if request.method == "POST":
-        _confirm(id, skip_conflicts=bool(raw("skip")))
+        _confirm(id, skip_conflicts=bool(raw("skip")), accepts_rewrites=bool(raw("rewritten")))
         return redirect(f"?{request.query_string.decode('latin-1')}", 303)
     return _state(id, make) or _show(make)
 
@@ -125,7 +125,7 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
     return page
 
 
-def _confirm(id: str, *, skip_conflicts: bool) -> None:
+def _confirm(id: str, *, skip_conflicts: bool, accepts_rewrites: bool) -> None:
     """Does nothing if the plan has expired, is running or is done."""
     present = epoch()
     with _lock:
@@ -135,6 +135,8 @@ def _confirm(id: str, *, skip_conflicts: bool) -> None:
         if review.epoch != present and not _has_same_base(review):
             _reviews.pop(id).plan.close()
             return
+        if isinstance(review.plan, DeletionPlan):
+            review.plan.accepts_rewrites = accepts_rewrites
         review.error = None
         review.progress = (0, review.plan.remaining)
         review.worker = threading.Thread(target=review.apply, args=(console(), skip_conflicts), daemon=True)

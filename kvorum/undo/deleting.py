@@ -18,7 +18,7 @@ from kvorum.undo import Plan, batches
 from kvorum.undo.applying import Applier, Guarded, Progress
 from kvorum.undo.plan_file import Head, Row
 from kvorum.undo.reading import Stream, newest
-from kvorum.undo.results import UndoError
+from kvorum.undo.results import Conflict, UndoError
 from kvorum.undo.selection import Selection
 from kvorum.wire import Method
 
@@ -32,6 +32,8 @@ class DeletionPlan(Plan):
         super().__init__(client, None)
         self._guarded = Guarded(*keys.range)
         self._is_too_large = False
+        self.accepts_rewrites = False
+        """Whether the one transaction also deletes listed keys that have been updated since, such as heartbeats."""
         try:
             run(client, self._make(keys))
         except BaseException:
@@ -66,8 +68,10 @@ class DeletionPlan(Plan):
         return next(listed, None) is None
 
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
-        if self.remaining > 1 and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
-            yield from Applier(self._file, self._limits, False, self._guarded).check()
+        needs_range = self.remaining > 1 or self.accepts_rewrites
+        if needs_range and not (skip_conflicts or self._is_too_large or self.last_revision or self.in_doubt):
+            if not self.accepts_rewrites:
+                yield from Applier(self._file, self._limits, False, self._guarded).check()
             try:
                 yield from self._delete_range()
             except errors.ExaminesTooMuch as error:
@@ -80,15 +84,24 @@ class DeletionPlan(Plan):
 
     def _delete_range(self) -> Steps[None]:
         start, end = self._keys.range
-        unchanged = pb.Compare(
-            key=start, range_end=end, target=pb.Compare.MOD, result=pb.Compare.LESS, mod_revision=self.base_revision + 1
-        )
+        after_plan = self.base_revision + 1
+        unchanged = pb.Compare(key=start, range_end=end, result=pb.Compare.LESS)
+        if self.accepts_rewrites:
+            unchanged.target = pb.Compare.CREATE
+            unchanged.create_revision = after_plan
+        else:
+            unchanged.target = pb.Compare.MOD
+            unchanged.mod_revision = after_plan
         deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=start, range_end=end))
         request = pb.TxnRequest(compare=[unchanged], success=[deletion]).SerializeToString()
         response: pb.TxnResponse = yield api.Request(Method.TXN, request, pb.TxnResponse.FromString, False, None)
         if response.succeeded:
             has_written = bool(response.responses[0].response_delete_range.deleted)
             self._file.record(1, self._file.last_unwritten(), response.header.revision, is_own=has_written)
+        elif self.accepts_rewrites:
+            created = yield api.get_range_response(start, end, min_create_revision=after_plan, limit=1, keys_only=True)
+            if created.kvs:
+                raise Conflict(created.kvs[0].key, 0, created.kvs[0].mod_revision)
 
 
 def _row(id: int, kv: pb.KeyValue) -> Row:

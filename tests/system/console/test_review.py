@@ -47,6 +47,30 @@ def test_a_key_that_arrives_after_the_review_is_not_deleted(page, url, client):
     assert keys_of(client, "queue/") == ["4"]
 
 
+@pytest.mark.parametrize(("selected", "left"), [("prefix=beat/", []), ("key=beat/1", ["2"])])
+def test_a_heartbeat_can_be_deleted(client, monkeypatch, selected, left):
+    monkeypatch.setattr(review, "WAIT_SECONDS", 60)
+    client.transaction(success=[txn.put(f"beat/{n}", "") for n in (1, 2)])
+    web = WebClient(app.create(Console(client, None, "", "", read_only=False), "s"))
+    action = action_of(web.get(f"/s/delete?{selected}"))
+    client.put("beat/1", "")
+    web.post(action, headers={"Origin": "http://localhost"})
+    button = re.search(r'formaction="(.*?)".*>Delete even if values change', web.get(action).text)
+    client.put("beat/1", "")
+    web.post(html.unescape(button[1]), headers={"Origin": "http://localhost"})
+    assert keys_of(client, "beat/") == left
+
+
+def test_a_deletion_that_accepts_rewrites_stops_at_a_new_key(client):
+    client.put("busy/beat", "")
+    with DeletionPlan(client, Selection(b"busy/")) as plan:
+        client.transaction(success=[txn.put("busy/beat", ""), txn.put("busy/new", "")])
+        plan.accepts_rewrites = True
+        with pytest.raises(Conflict, match="busy/new"):
+            plan.apply()
+    assert keys_of(client, "busy/") == ["beat", "new"]
+
+
 @pytest.mark.soak
 def test_a_deletion_is_one_revision_and_guards_against_a_key_after_its_check(either, monkeypatch):
     check = Applier.check
