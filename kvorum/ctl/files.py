@@ -168,7 +168,7 @@ def import_keys(
         with progress.clock("Planning"):
             plan.prepare(wanted, dry_run=dry_run)
         if prune and not force:
-            prune_check.refuse_mistaken_prefix(client, plan, wanted)
+            prune_check.refuse_mistake(client, plan, wanted, has_only_lists=content.has_only_lists)
         _print_plan(out, plan, wanted, whole=dry_run)
         if dry_run:
             raise click.exceptions.Exit(DIFFERS if exit_code and (plan.remaining or plan.withheld) else Exit.OK)

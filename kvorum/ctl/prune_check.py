@@ -1,4 +1,4 @@
-"""Refuses `import --prune` with a mistaken prefix, and says what was probably meant.
+"""Refuses `import --prune` with a mistaken prefix or file, and says what was probably meant.
 
 The suggested commands are guesses, so they lack --yes. None prunes a key outside the prefix that was given.
 """
@@ -23,7 +23,7 @@ _OF_THE_PLAN = ("dry_run", "exit_code", "live_leases", "skip_conflicts")
 _OF_THE_FILE = ("document", "with_leases")
 
 
-def refuse_mistaken_prefix(client: Client, plan: ImportPlan, wanted: Wanted) -> None:
+def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only_lists: bool) -> None:
     counts = plan.counts
     if "delete" not in counts or counts.get("create") != len(wanted.values):
         return
@@ -31,6 +31,13 @@ def refuse_mistaken_prefix(client: Client, plan: ImportPlan, wanted: Wanted) -> 
         remedy = _use_another_prefix(wanted.prefix, others[:_SUGGESTIONS_MAX])
     elif source := run(client, source_prefix(wanted.prefix, wanted.values, plan.pruned_keys())):
         remedy = _copy(source, wanted.prefix)
+    elif has_only_lists:
+        raise Failure(
+            Exit.INVALID_INPUT,
+            f"nothing was changed: the file has only lists, and matches no present key. The import would create keys "
+            f"such as {name(wanted.start)}, and delete {key_count(counts['delete'])}.\n"
+            "If the file is right, repeat the command with --force.",
+        )
     else:
         return
     raise Failure(

@@ -15,6 +15,7 @@ class Entry(NamedTuple):
     has_lease: bool = False
     has_flags: bool = False
     is_empty_collection: bool = False
+    is_in_list: bool = False
 
 
 def _fields(node: Node | None) -> dict[str | bytes, Node]:

@@ -27,6 +27,8 @@ class Content(NamedTuple):
     """The lines that may not mean what their author intended."""
     has_only_empty_collections: bool
     """As in `{"data": {}}`, which a generator writes when it has found nothing."""
+    has_only_lists: bool
+    """As in `{"errors": ["permission denied"]}`, or in a dump of an unknown format."""
 
 
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
@@ -38,9 +40,11 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
     leased = []
     flagged = size = 0
     has_only_empty_collections = True
+    has_only_lists = True
     root, warnings = _parse(_decode(raw), document)
     for entry in _entries(root):
         has_only_empty_collections &= entry.is_empty_collection
+        has_only_lists &= entry.is_in_list or entry.is_empty_collection
         key = prefix + entry.key
         if not key:
             raise FileError(entry.line, "the key is empty. It stands for the prefix itself, so it needs --prefix")
@@ -56,7 +60,8 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
         else:
             values[key] = entry.value
     del root  # sorting needs its memory
-    return Content({key: values[key] for key in sorted(values)}, leased, flagged, warnings, has_only_empty_collections)
+    ordered = {key: values[key] for key in sorted(values)}
+    return Content(ordered, leased, flagged, warnings, has_only_empty_collections, has_only_lists)
 
 
 def _decode(raw: bytes) -> str:
@@ -90,9 +95,10 @@ def _entries(root: Node) -> Iterator[Entry]:
     return _flattened(root, b"", 1)
 
 
-def _flattened(node: Map | Items, parent: bytes, depth: int) -> Iterator[Entry]:
+def _flattened(node: Map | Items, parent: bytes, depth: int, is_in_list: bool = False) -> Iterator[Entry]:
     if depth > tree.DEPTH_MAX:  # through aliases
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
+    is_in_list |= isinstance(node, Items)
     levels: dict[bytes, int] = {}
     for name, child in _children(node):
         key = parent + _key(name)
@@ -100,13 +106,13 @@ def _flattened(node: Map | Items, parent: bytes, depth: int) -> Iterator[Entry]:
             raise _duplicate(key, name.line, levels[key])
         levels[key] = name.line
         if isinstance(child, Scalar):
-            yield Entry(name.line, key, _encoded(child))
+            yield Entry(name.line, key, _encoded(child), is_in_list=is_in_list)
         elif next(_children(child), None) is None:  # its presence can matter, as with `tls: {}`
             yield Entry(name.line, key, b"", is_empty_collection=True)
         elif (binary := _binary_value(child)) is not None:
-            yield Entry(name.line, key, binary)
+            yield Entry(name.line, key, binary, is_in_list=is_in_list)
         else:
-            yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1)
+            yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1, is_in_list)
 
 
 def _children(node: Map | Items) -> Iterator[tuple[Scalar, Node]]:

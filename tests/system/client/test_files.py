@@ -305,6 +305,27 @@ def test_only_a_mistaken_prefix_needs_force_to_prune(endpoint, client, prefix, k
 
 
 @pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize(
+    ("file", "is_refused"),
+    [
+        ('[{"name": "a", "value": "1"}]', True),
+        ('{"errors": ["permission denied"], "data": {}}', True),
+        ("hosts: [new]", False),
+        ("ports: [80]\nname: web", False),
+    ],
+)
+def test_lists_that_match_nothing_need_force_to_prune(endpoint, client, file, is_refused):
+    client.transaction(success=[txn.put(f"p/hosts/{n}", "old") for n in (0, 1)])
+    line = "import --prefix p/ --prune -y"
+    if is_refused:
+        assert ctl(endpoint, line, file).code == 3
+        assert stored(client, b"p/") == {b"hosts/0": b"old", b"hosts/1": b"old"}
+        line += " --force"
+    assert ctl(endpoint, line, file).code == 0
+    assert b"hosts/1" not in stored(client, b"p/")
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
 def test_the_saved_plan_of_an_earlier_release_is_removed(endpoint, client, state_home):
     state_home.mkdir(parents=True)
     saved = plans.state_file("import", client.hello().header.cluster_id, Selection(b"p/"))
