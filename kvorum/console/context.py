@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 from urllib.parse import parse_qsl, quote, urlencode
 
 from flask import abort, current_app, g, request, url_for
@@ -43,7 +43,13 @@ def console() -> Console:
     return shared
 
 
-def epoch() -> Hashable:
+class Epoch(NamedTuple):
+    connection: Hashable
+    instance_count: int
+    term: int
+
+
+def epoch() -> Epoch:
     """Part of the key of every cache, because a restored cluster uses the same revisions for other values.
 
     No response identifies a restore, but each one restarts the members. So an epoch begins with each new instance ID;
@@ -54,15 +60,18 @@ def epoch() -> Hashable:
         hello = shared.client.hello()
         shared.seen_instances.add(hello.instance_id)
         connection = None if hello.instance_id else shared.client._channel.current
-        g.epoch = (connection, len(shared.seen_instances), hello.header.raft_term)
-    found: Hashable = g.epoch
+        g.epoch = Epoch(connection, len(shared.seen_instances), hello.header.raft_term)
+    found: Epoch = g.epoch
     return found
 
 
 def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
-    """See Throttle.get(). The page's template finds the result's age in `g.age`."""
+    """See Throttle.get(). The page's template finds the result's age in `g.age`.
+
+    A result outlives its connection, which a proxy can replace during every long read. The next read corrects it.
+    """
     throttle = console().throttle
-    name = (epoch(), name)
+    name = (epoch()._replace(connection=None), name)
     result = throttle.get(name, read, seconds)
     g.age = throttle.age(name)
     return result

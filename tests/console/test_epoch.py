@@ -5,11 +5,12 @@ from types import SimpleNamespace
 from flask import Flask
 
 from kvorum import etcd_pb2 as pb
-from kvorum.console.context import Console, epoch
+from kvorum.console import throttle
+from kvorum.console.context import Console, epoch, throttled
 
 
-def epochs(*instance_ids):
-    """Of requests that each reach such an instance over a new connection."""
+def results(function, *instance_ids):
+    """Calls `function` in requests that each reach such an instance over a new connection."""
     client = SimpleNamespace(hello=(pb.HelloResponse(instance_id=id) for id in instance_ids).__next__)
     app = Flask(__name__)
     app.extensions["console"] = Console(client, None, "", "", read_only=False)
@@ -17,16 +18,22 @@ def epochs(*instance_ids):
     for _ in instance_ids:
         client._channel = SimpleNamespace(current=object())
         with app.app_context():
-            found.append(epoch())
+            found.append(function())
     return found
 
 
 def test_only_an_unknown_instance_begins_an_epoch():
-    _, *balanced, restarted = epochs("a", "b", "a", "b", "c")
+    _, *balanced, restarted = results(epoch, "a", "b", "a", "b", "c")
     assert len(set(balanced)) == 1
     assert restarted not in balanced
 
 
 def test_on_etcd_a_new_connection_begins_an_epoch():
-    first, second = epochs("", "")
+    first, second = results(epoch, "", "")
     assert first != second
+
+
+def test_an_expensive_read_outlives_its_connection(monkeypatch):
+    monkeypatch.setattr(throttle, "monotonic", lambda: 1.0)
+    reads = iter(["first", "second"])
+    assert results(lambda: throttled("leases", lambda check: next(reads), 60), "", "") == ["first", "first"]
