@@ -16,7 +16,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Sequence
-from http.client import HTTPException, IncompleteRead
+from http.client import HTTPException
 from urllib.parse import urlsplit
 
 from cluster.cli.running_node import RunningNode, find_data_dir, runs
@@ -145,13 +145,16 @@ class _Member:
                 return heard
 
     def _received(self) -> dict[int, float]:
-        """The bytes that each active peer has sent so far. One that waits for its admission sends some too."""
+        """The bytes that each active peer has sent so far. One that waits for its admission sends some too.
+
+        Raises OSError without a complete page: compared with missing counts, a silent peer would seem to send.
+        """
         try:
-            _, body = metrics_socket.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
-        except IncompleteRead as cut:
-            body = cut.partial
-        except HTTPException:  # like an error page, it shows no contact
-            return {}
+            response, body = metrics_socket.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
+        except HTTPException as error:
+            raise OSError(f"its metrics cannot be read: {error}") from error
+        if response.status != 200:
+            raise OSError(f"its metrics cannot be read: HTTP status {response.status}")
         page = body.decode()
         active = _ACTIVE.findall(page)
         return {int(id, 16): float(count) for id, count in _RECEIVED.findall(page) if id in active}
