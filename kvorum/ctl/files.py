@@ -13,6 +13,7 @@ from kvorum._shared.cli import progress, times
 from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans, prune_check
 from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.import_conflict import ConflictRecord
 from kvorum.ctl.key_selection import SelectingCommand, prefix_words
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
 from kvorum.ctl.options import Command, Settings, is_given, with_settings
@@ -25,7 +26,7 @@ from kvorum.keyfiles.writing import FORMATS
 from kvorum.overview.addresses import is_etcd
 from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan_file import PlanFile
-from kvorum.undo.results import UndoError
+from kvorum.undo.results import Conflict, UndoError
 
 DIFFERS = 10
 """The exit code of --exit-code. The lower ones are errors."""
@@ -115,8 +116,12 @@ def export(
     "keeps the lease.  [default: skip]",
 )
 @plans.skip_conflicts_option
-@click.option("--state-file", metavar="FILE", help="Has no effect: an import saves no state.")
-@click.option("--restart", is_flag=True, help="Has no effect: an import always makes a new plan.")
+@click.option(
+    "--state-file",
+    metavar="FILE",
+    help="Record a conflict in FILE.conflict.  [default: a file in ~/.local/state/kvorum/]",
+)
+@click.option("--restart", is_flag=True, help="With --skip-conflicts: overwrite the changes that stopped the last run.")
 @with_settings
 def import_keys(
     settings: Settings,
@@ -148,8 +153,6 @@ def import_keys(
         raise Failure(Exit.BAD_ARGS, "--exit-code needs --dry-run")
     if force and not prune:
         warn("--force has no effect without --prune")
-    if state_file or restart:
-        warn(f"{'--state-file' if state_file else '--restart'} has no effect: an import always makes a new plan")
     if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
@@ -169,13 +172,17 @@ def import_keys(
             plan.prepare(wanted, dry_run=dry_run)
         if prune and not force:
             prune_check.refuse_mistake(client, plan, wanted, has_only_lists=content.has_only_lists)
+        differs = plan.remaining or plan.withheld
+        record = ConflictRecord(plan, wanted, state_file)
+        if skip_conflicts and not restart:
+            record.skip_changes()
         _print_plan(out, plan, wanted, whole=dry_run)
         if dry_run:
-            raise click.exceptions.Exit(DIFFERS if exit_code and (plan.remaining or plan.withheld) else Exit.OK)
+            raise click.exceptions.Exit(DIFFERS if exit_code and differs else Exit.OK)
         if plan.remaining and not yes:
             plans.confirm(has_read_stdin=file == "-")
         _remove_saved_plan(plan.cluster_id, wanted)
-        _apply(out, plan, wanted, skip_conflicts, has_undo=not is_etcd(client.hello()))
+        _apply(out, plan, wanted, record, skip_conflicts, has_undo=not is_etcd(client.hello()))
 
 
 def _read(file: str, prefix: bytes, with_leases: bool, document: int | None) -> reading.Content:
@@ -223,23 +230,25 @@ def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: b
     plans.print_plan(out, plan, _IMPORT, title, whole=whole)
 
 
-def _apply(out: plans.Output, plan: ImportPlan, wanted: Wanted, skip_conflicts: bool, *, has_undo: bool) -> None:
-    after_conflict = (
-        "Repeating the command makes a new plan, which overwrites that change, also with --skip-conflicts. To keep "
-        "the change, make it in the file too."
-    )
+def _apply(
+    out: plans.Output, plan: ImportPlan, wanted: Wanted, record: ConflictRecord, skip_conflicts: bool, *, has_undo: bool
+) -> None:
     resume = "To resume it, repeat the command"
     if has_undo:
-        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict)
+        plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=record.save)
         revert = plans.revert_of(plan)
         plans.print_result(out, plan, revert.text, undo=revert.command)
     else:
         command = advice.command("export", *prefix_words(wanted.keys.key), "--rev", str(plan.base_revision))
         way_back = f"`{command}` prints the keys as they were"
         resume += f". {way_back}"
-        after_conflict += f" {way_back}."
+
+        def after_conflict(conflict: Conflict) -> str:
+            return f"{record.save(conflict)} {way_back}."
+
         plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict, has_undo=False)
         plans.print_result(out, plan, f"`undo` needs kvorum. This prints the keys as they were:\n  {command}")
+    record.remove()
     if plan.withheld:
         raise Failure(
             Exit.ERROR, f"{key_count(plan.withheld)} of the file not written: {_IMPORT.reasons['lease-live']}"

@@ -10,7 +10,7 @@ import signal
 import sys
 import tempfile
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
@@ -278,7 +278,13 @@ def _settle(plan: Plan) -> None:
 
 
 def apply(
-    plan: Plan, wording: Wording, skip_conflicts: bool, *, resume: str, after_conflict: str, has_undo: bool = True
+    plan: Plan,
+    wording: Wording,
+    skip_conflicts: bool,
+    *,
+    resume: str,
+    after_conflict: Callable[[Conflict], str],
+    has_undo: bool = True,
 ) -> None:
     """`resume` and `after_conflict` tell the user how to go on. With `has_undo`, a stop also says how to go back."""
 
@@ -299,7 +305,7 @@ def apply(
                 )
         except errors.KvorumError as error:
             _settle(plan)
-            way_on = after_conflict if isinstance(error, Conflict) else f"{resume}."
+            way_on = after_conflict(error) if isinstance(error, Conflict) else f"{resume}."
             raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {way_on}{way_back()}") from None
         except KeyboardInterrupt:
             _settle(plan)

@@ -270,4 +270,4 @@ def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool, is_revert: bool =
             f"{resume} and --skip-conflicts, which leaves such keys alone. --restart makes a new plan that includes "
             "them."
         )
-    plans.apply(plan, _UNDO, skip_conflicts, resume=resume, after_conflict=after_conflict)
+    plans.apply(plan, _UNDO, skip_conflicts, resume=resume, after_conflict=lambda _: after_conflict)

@@ -106,6 +106,22 @@ class ImportPlan(Plan):
     def pruned_keys(self) -> Iterator[bytes]:
         return (row.key for row in self._file.rows("action = 'delete'"))
 
+    def skip_changes_after(self, revision: int, known_key: bytes) -> None:
+        """Leave alone the keys that were written or deleted after `revision`. `known_key` is one of them."""
+        run(self._client, self._skip_changes_after(revision, known_key))
+
+    def _skip_changes_after(self, revision: int, known_key: bytes) -> Steps[None]:
+        changed = [row for row in self._file.unwritten() if row.mod_revision > revision or row.key == known_key]
+        absent = self._file.rows("action = 'create'")
+        try:
+            while rows := list(islice(absent, _PAGE_KEYS)):
+                earlier = yield from look_up([row.key for row in rows], revision, keys_only=True)
+                changed += [row for row, kv in zip(rows, earlier, strict=True) if kv is not None]
+        except (errors.Compacted, errors.FutureRevision):
+            planning.warn(f"the cluster no longer has revision {revision}, so keys deleted since can be created again")
+        self._file.update(row._replace(action="conflict") for row in changed)
+        yield from self._check_transactions(check_writes=False)
+
     def _prepare_import(self, wanted: Wanted, dry_run: bool = False) -> Steps[None]:
         self._guarded = wanted.guarded
         yield from self._make(wanted)

@@ -339,6 +339,69 @@ def test_the_saved_plan_of_an_earlier_release_is_removed(endpoint, client, state
     assert list(state_home.iterdir()) == []
 
 
+@pytest.fixture
+def conflict(endpoint, client, monkeypatch):
+    """Runs an import, during whose question another client changes, deletes and creates keys."""
+
+    def write(**_):
+        client.put("p/changed", "theirs")
+        client.delete("p/deleted")
+        client.put("p/added", "theirs")
+
+    def run(options=""):
+        for key in "changed", "deleted", "plain", "pruned":
+            client.put(f"p/{key}", "old")
+        printed = ctl(endpoint, f"import --prefix p/ --prune {options}", CONTESTED)
+        assert printed.code == 1
+        return printed.err
+
+    monkeypatch.setattr(plans, "confirm", write)
+    return run
+
+
+CONTESTED = "{changed: new, deleted: new, plain: new, fresh: new}"
+SKIPPING = "import --prefix p/ --prune -y --skip-conflicts"
+KEPT = {b"added": b"theirs", b"changed": b"theirs", b"plain": b"new", b"fresh": b"new"}
+OVERWRITTEN = dict.fromkeys([b"changed", b"deleted", b"plain", b"fresh"], b"new")
+
+
+def test_a_repetition_that_skips_conflicts_keeps_them_once(endpoint, client, conflict, state_home):
+    assert "To keep it, add --skip-conflicts" in conflict()
+    assert "Wrote 3 keys and skipped 3" in ctl(endpoint, SKIPPING, CONTESTED).out
+    assert stored(client, b"p/") == KEPT
+    assert list(state_home.iterdir()) == []
+    assert ctl(endpoint, SKIPPING, CONTESTED).code == 0
+    assert stored(client, b"p/") == OVERWRITTEN
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+@pytest.mark.parametrize("line", ["import --prefix p/ --prune -y", f"{SKIPPING} --restart"])
+def test_another_repetition_overwrites_conflicts(endpoint, client, conflict, state_home, line):
+    conflict()
+    assert ctl(endpoint, line, CONTESTED).code == 0
+    assert stored(client, b"p/") == OVERWRITTEN
+    assert list(state_home.iterdir()) == []
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_a_conflict_is_kept_after_a_compaction_and_only_for_its_file(endpoint, client, conflict, tmp_path):
+    option = f"--state-file {tmp_path}/given"
+    conflict(option)
+    assert "conflict" not in ctl(endpoint, f"{SKIPPING} {option} --dry-run", "changed: other").out
+    client.compact(client.put("elsewhere", "").header.revision)
+    assert ctl(endpoint, f"{SKIPPING} {option}", CONTESTED).code == 0
+    assert stored(client, b"p/") == KEPT | {b"deleted": b"new"}
+
+
+@pytest.mark.parametrize("endpoint", ["native"], indirect=True)
+def test_a_record_of_a_conflict_that_is_unusable_is_reported(endpoint, client, conflict, tmp_path):
+    (tmp_path / "given.conflict").mkdir()
+    option = f"--state-file {tmp_path}/given"
+    assert "overwrites that change, also with --skip-conflicts" in conflict(option)
+    assert "--restart overwrites" in ctl(endpoint, f"{SKIPPING} {option}", CONTESTED).err
+    assert client.get("p/changed")[0] == b"theirs"
+
+
 @pytest.mark.soak
 def test_a_raised_request_limit_of_etcd_is_used(tmp_path):
     with etcds.etcd(tmp_path, settings={"max-request-bytes": "3000000"}) as running:
