@@ -146,6 +146,14 @@ def growing_window(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_token_may_expire_with_requests_in_flight(save, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(source, "SnapshotScan", Mock())
     export = Export(16)
+    in_flight = []
+    received = ReadAhead.received
+
+    def count_in_flight(ahead: ReadAhead, *arguments):
+        in_flight.append(len(ahead._in_flight))
+        return received(ahead, *arguments)
+
+    monkeypatch.setattr(ReadAhead, "received", count_in_flight)
 
     def respond(record) -> bytes:
         if export.pieces in (100, 105, 395):
@@ -156,7 +164,7 @@ def test_a_token_may_expire_with_requests_in_flight(save, monkeypatch: pytest.Mo
         node.users["root"] = "secret"
         assert save(node.address, user="root", password="secret", **PATIENT) == export.whole
         assert node.logins >= 4
-        assert max(map(len, node.batches)) > 2
+        assert max(in_flight) >= export.window
 
 
 @pytest.mark.parametrize("save", [save_sync, save_async])
