@@ -64,7 +64,9 @@ int zmtp_silence_ms(const struct zmtp *z, const void *name, size_t name_size) {
 void zmtp_note_input(struct zmtp *z, struct connection *c) {
     if (!c->knows_pong) return;
     c->has_received = true;
-    if (!z->heartbeats_at) z->heartbeats_at = zmtp_milliseconds() + CHECK_MS;
+    if (z->heartbeats_at) return;
+    z->checked_at = zmtp_milliseconds();
+    z->heartbeats_at = z->checked_at + CHECK_MS;
 }
 
 void zmtp_answer_ping(struct zmtp *z, struct connection *c, const unsigned char *body, size_t size) {
@@ -114,9 +116,10 @@ static void start_stand_in(struct zmtp *z);
 
 void zmtp_check_heartbeats(struct zmtp *z) {
     if (!z->heartbeats_at) return;
-    int64_t now = zmtp_milliseconds(), late = now - z->heartbeats_at;
-    if (late < 0) return;
-    uint32_t passed_ms = CHECK_MS + (uint32_t)(late < CHECK_MS ? late : CHECK_MS);
+    int64_t now = zmtp_milliseconds();
+    if (now < z->heartbeats_at) return;
+    int64_t passed = now - z->checked_at;
+    uint32_t passed_ms = (uint32_t)(passed < 2 * CHECK_MS ? passed : 2 * CHECK_MS);
     bool has_ttls = false;
     for (uint32_t i = 0; i < z->slots_count; i++) {
         struct connection *c = z->slots[i];
@@ -126,7 +129,9 @@ void zmtp_check_heartbeats(struct zmtp *z) {
         else
             end_silent(z, c);
     }
-    z->heartbeats_at = has_ttls ? now + CHECK_MS : 0;
+    z->checked_at = now;
+    /* At a multiple of CHECK_MS, so that one wake-up serves all sockets of the process. */
+    z->heartbeats_at = has_ttls ? now - now % CHECK_MS + CHECK_MS : 0;
     if (has_ttls && z->limits.pongs_while_busy && !z->stand_in.runs) start_stand_in(z);
 }
 

@@ -101,6 +101,7 @@ struct zmtp {
     int listening[LISTENING_MAX], listening_count;
     int64_t accept_paused_until; /* 0: not paused */
     int64_t heartbeats_at;       /* the next check; 0: none is needed */
+    int64_t checked_at;          /* the last check */
     struct connection **slots;
     uint32_t slots_count, vacant, serial; /* vacant: no slot before it is free */
     struct list handshaking, silent, heard;
