@@ -9,6 +9,7 @@ import pytest
 from cluster.cli import image
 from cluster.config import bitnami, node, root_password
 from cluster.config.settings import ConfigError
+from cluster.datadir.files import MEMBER_RESTORING
 
 OPEN = {
     "listen-client-urls": "http://0.0.0.0:2379",
@@ -160,7 +161,7 @@ def test_bitnamis_snapshot_is_an_initial_backup_that_keeps_its_revisions() -> No
 
 def test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot() -> None:
     settings(ETCD_START_FROM_SNAPSHOT="yes", ETCD_INITIAL_CLUSTER_STATE="existing")
-    assert not image._has_data(str(Path(write("interrupted/" + image.files.MEMBER_RESTORING)).parent))
+    assert not image._has_data(str(Path(write("interrupted/" + MEMBER_RESTORING)).parent))
     write(f"{VOLUME}/member/snap/db")
     assert settings(ETCD_START_FROM_SNAPSHOT="yes")["data-dir"] == VOLUME
 

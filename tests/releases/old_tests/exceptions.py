@@ -250,6 +250,13 @@ FAILING = (
         "It calls cluster.cli.image._has_data(), with a constant that it reaches through that module's imports.",
         "no attribute 'data_dir'",
     ),
+    Excepted(
+        ("0.6.0",),
+        "cli/test_image.py::test_a_member_with_data_or_of_an_existing_cluster_needs_no_snapshot",
+        Reason.INTERNALS,
+        "It calls cluster.cli.image._has_data(), with a constant that it reaches through that module's imports.",
+        "no attribute 'files'",
+    ),
 )
 """On today's clients and commands."""
 
