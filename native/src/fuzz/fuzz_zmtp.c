@@ -134,7 +134,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     for (size_t at = 1; at < size; at += step) {
         size_t n = size - at < step ? size - at : step;
         if (send(client, data + at, n, MSG_NOSIGNAL | MSG_DONTWAIT) < 0) break;
-        if (choices & 64 && z->heartbeats_at) z->heartbeats_at = 1;
+        if (choices & 64 && z->heartbeats_at) z->heartbeats_at = z->checked_at = 1;
         zmtp_serve(z);
         taken += take(z, choices);
         while (!(choices & 8) && recv(client, room, sizeof room, MSG_DONTWAIT) > 0) continue;
