@@ -20,6 +20,7 @@ def _files(folder: str, names: str) -> tuple[str, ...]:
 
 SUITES = {
     "conformance": ("bindings/",),
+    "conformance-faults": _files("bindings", "faults reconnects stalls"),
     "python-recipes": _files("system/client", "aiorecipes examples holders lock_owners recipe"),
     "python-cluster": ("system/client/",),
     "python-units": ("client/",),
@@ -31,7 +32,8 @@ SUITES = {
 }
 """A file belongs to the suite that lists its longest prefix."""
 ALONE = ("slow-links",)
-OF_CLIENTS = ("conformance", "packages")
+CONFORMANCE = ("conformance", "conformance-faults")
+OF_CLIENTS = (*CONFORMANCE, "packages")
 """These suites need the release's built drivers and examples. They run even if unchanged, for the releases
 WITH_CLIENTS."""
 

@@ -15,6 +15,7 @@ from tests.releases.old_tests import repeated, running, staging
 from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS, STUBBED
 from tests.releases.old_tests.suites import (
     ALONE,
+    CONFORMANCE,
     OF_CLIENTS,
     ON_ALL_ROUTES,
     RELEASES,
@@ -69,8 +70,9 @@ def left_to_successor(release: str, tree: Path, files: list[str]) -> set[str]:
 
 
 @pytest.mark.parametrize("release", WITH_CLIENTS)
-def test_old_clients_with_todays_server(release: str, tree: Path, judge) -> None:
-    clients, files = staging.clients(release), selected("conformance", tree)
+@pytest.mark.parametrize("suite", CONFORMANCE)
+def test_old_clients_with_todays_server(release: str, tree: Path, judge, suite: str) -> None:
+    clients, files = staging.clients(release), selected(suite, tree)
     (tree / "bindings").symlink_to(clients / "bindings")
     judge(running.python(tree, files, release, clients), FAILING_WITH_OLD_CLIENTS, files)
 
@@ -129,7 +131,7 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
             assert any(not name or old in imported(path, module) for path in users), old
         for exceptions, running_files in (
             (FAILING, {"node", "java", *files - OF_INTERNALS.keys()}),
-            (FAILING_WITH_OLD_CLIENTS, set(selected("conformance", tree))),
+            (FAILING_WITH_OLD_CLIENTS, {file for suite in CONFORMANCE for file in selected(suite, tree)}),
         ):
             assert {file_of(one) for one in exceptions if release in one.releases} <= running_files
     for prefix in (
