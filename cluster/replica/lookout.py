@@ -50,6 +50,7 @@ class Inquiries(Protocol):
         ...
 
     def sightings(self) -> Iterable[Sighting]: ...
+    def close(self) -> None: ...
 
 
 class Contacts(Protocol):
@@ -147,6 +148,9 @@ class Lookout:
         if self._ticks % ROUND_TICKS == 0:
             self._inquiries.inquire(self._addresses(has_waited=has_waited))
         return list(self._inquiries.sightings())
+
+    def close(self) -> None:
+        self._inquiries.close()
 
     def report(self) -> None:
         """Call it at each tick, to log why no cluster begins."""

@@ -244,9 +244,9 @@ def main(argv: Sequence[str]) -> int:
         return process.fatal(exit_for_setting(error), str(error))
     opened = time.monotonic()
     link.is_applying = may_apply
-    calls = PeerCalls(node.peer_tls, node.peer_network) if may_apply else None
     applicant = None
-    if calls is not None:
+    if may_apply:
+        calls = PeerCalls(node.peer_tls, node.peer_network)
         applicant = Applicant(node, calls, own_log, logger, new_id=wal.log_id or 1, is_barred=own_log.is_refused)
     inquiries = PeerCalls(node.peer_tls, node.peer_network)
     try:
@@ -274,10 +274,7 @@ def main(argv: Sequence[str]) -> int:
             if not admitted and raftd.has_begun:
                 admitted = True
                 own_log.record_admission()
-                inquiries.close()
-                if calls is not None:
-                    calls.close()
-                    link.is_applying = False
+                link.is_applying = False
             link.wait(idle=raftd.idle, disk=raftd.core.waits_for_disk)
             raftd.turn()
             metrics.last_turn.set_to_current_time()

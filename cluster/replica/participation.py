@@ -288,12 +288,20 @@ class Participation:
         if self.participates or (self._is_empty and not bootstrap.admitted(may_bootstrap=self._may_bootstrap())):
             return
         self.participates = True
+        self._close_connections()
         self.campaigns = self._is_empty and bootstrap.first_of_new_cluster()
         if self._is_empty and bootstrap.ticks >= self._election_ticks:
             missing = f", without an answer from {_names(bootstrap.silent)}" if bootstrap.silent else ""
             self._logger.info(
                 f"the log is empty, and no peer knows an earlier log of this member: it participates{missing}"
             )
+
+    def _close_connections(self) -> None:
+        """The other founders would listen longer for these connections, and so delay the first election."""
+        if self._lookout is not None:
+            self._lookout.close()
+        if self._applicant is not None:
+            self._applicant.close()
 
 
 def _names(members: Sequence[int]) -> str:

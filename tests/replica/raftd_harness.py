@@ -15,6 +15,7 @@ from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType
+from cluster.replica.auto_join.applicant import Applicant
 from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.listening import Listening
 from cluster.replica.lookout import Lookout
@@ -103,6 +104,7 @@ class RaftdHarness:
         auto_join: Policy | None = None,
         may_found: bool = True,
         lookout: Lookout | None = None,
+        applicant: Applicant | None = None,
         members_unknown: bool = False,
         has_damaged_store: bool = False,
         nonce: int = 0,
@@ -151,6 +153,7 @@ class RaftdHarness:
             auto_join=auto_join,
             may_found=may_found,
             lookout=lookout,
+            applicant=applicant,
             members_unknown=members_unknown,
             has_damaged_store=has_damaged_store,
             nonce=nonce,

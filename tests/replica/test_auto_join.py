@@ -4,7 +4,8 @@ import pytest
 
 from cluster.config.node import resolve
 from cluster.ipc.message_types import ApplicationRequest, DurableIndex
-from cluster.replica.auto_join.applicant import QUIET_TICKS, Applicant
+from cluster.raft.bootstrap import Verdict
+from cluster.replica.auto_join.applicant import QUIET_TICKS, ROUND_TICKS, Applicant
 from cluster.replica.auto_join.messages import Application, Consent, Response, unpack_response
 from cluster.replica.auto_join.sponsor import Policy
 from cluster.replica.peers import read_membership
@@ -87,8 +88,25 @@ class Surroundings:
     def ask(self, addresses, application):
         self.events.append(application.approved)
 
+    def close(self):
+        self.events.append("closed")
+
     def record_refusal(self, reason):
         self.events.append("barred")
+
+
+def test_a_founder_closes_its_calls_before_the_first_election():
+    around = Surroundings([])
+    applicant = Applicant(resolve({"auto-join": "true"}), around, around, around, new_id=77, is_barred=False)
+    harness = RaftdHarness(applicant=applicant)
+    harness.attach(verdict=None)
+    harness.tick(ROUND_TICKS)
+    assert around.events == [None]
+    harness.introduced(2, 3, verdict=Verdict.EMPTY)
+    harness.tick(QUIET_TICKS)
+    assert harness.raft.participates
+    assert not harness.raft.has_begun
+    assert around.events == [None, "closed"]
 
 
 def response(sender, *, leads=False, consent=Consent.GIVEN, cluster_id=9):

@@ -68,6 +68,9 @@ class Node:
     def inquire(self, addresses):
         self.asked = addresses
 
+    def close(self):
+        self.asked = []
+
     def sightings(self):
         return self.responses
 
@@ -201,6 +204,18 @@ def test_a_founder_that_was_admitted_first_is_no_running_cluster(message):
     node = Node()
     node.harness.turn(message)
     assert node.founds()
+
+
+def test_a_founder_closes_its_inquiries_before_the_first_election():
+    node = Node()
+    node.harness.tick(2 * ELECTION)
+    assert node.asked == ["tcp://m2:2380", "tcp://m3:2380"]
+    node.harness.introduced(2, 3, verdict=Verdict.EMPTY)
+    assert node.harness.raft.participates
+    assert node.asked == []
+    node.harness.tick(PATIENCE)
+    assert not node.harness.raft.has_begun
+    assert node.asked == []
 
 
 def test_another_cluster_is_asked_for_its_token_and_awaited():

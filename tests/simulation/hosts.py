@@ -90,6 +90,9 @@ class Directory:
     def inquire(self, addresses: Sequence[str]) -> None:
         self._send(addresses, INQUIRY)
 
+    def close(self) -> None:
+        """The simulated network has no connections."""
+
     def _send(self, addresses: Sequence[str], frame: bytes) -> None:
         for host in self._hosts.all:
             if host.address in addresses:

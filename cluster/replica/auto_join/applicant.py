@@ -47,6 +47,7 @@ class Calls(Protocol):
         ...
 
     def responses(self) -> Iterable[Response]: ...
+    def close(self) -> None: ...
 
 
 class Records(Protocol):
@@ -129,6 +130,9 @@ class Applicant:
             token = token_digest(self._config.initial_cluster_token)
             application = Application(self._new_id, token, tuple(self._own.peer_urls), approved)
             self._calls.ask(self._addresses(newest), application)
+
+    def close(self) -> None:
+        self._calls.close()
 
     def _collect(self) -> list[Response]:
         """The recent responses of the members of this node's cluster that know its voters."""
