@@ -1,7 +1,7 @@
 """A member is provisional from its first start until its peers have admitted it and its cluster has begun. It can be
 discarded, because it holds nothing, or only a copy of --initial-backup.
 
-    DATA-DIR/provisional      an empty file, created before member.json and removed at the admission
+    DATA-DIR/provisional      an empty file, created before member.json and removed when that state ends
     DATA-DIR/successor.json   the next member.json, or `null` for an empty directory
 
     successor.json is durable ──▶ the WAL, the store and the records are deleted ──▶ it becomes member.json

@@ -65,7 +65,7 @@ class Lookout:
 
     Args:
       silence_ticks: another cluster counts as running for this long after a sighting.
-      is_provisional: the member has never been admitted. Otherwise it has helped to found its cluster.
+      is_provisional: see cluster/datadir/provisional.py. Otherwise the member has helped to found its cluster.
     """
 
     def __init__(
