@@ -30,7 +30,7 @@ class Handover:
     def __init__(self, core: Raft, peers: Peers, hang_ticks: int) -> None:
         self._core, self._peers, self._hang_ticks = core, peers, hang_ticks
         self._succession = core.succession
-        self._predecessor = 0  # the leader that has handed over to this member while it was stopping
+        self._former_leaders: set[int] = set()  # since this member began to stop
         self.is_stopping = False
         self.problem = ""
         """Why this member should not lead; "" if it can."""
@@ -79,8 +79,15 @@ class Handover:
 
     def on_handed_over(self, leader: int) -> None:
         self._succession.on_handed_over(leader)
-        # Two stopping members must not pass the leadership back and forth.
-        self._predecessor = leader if self.is_stopping else 0
+
+    def note_leader(self) -> None:
+        """While this member is stopping, call it before each peer message. A member that gives up the leadership
+        meanwhile may be stopping, too, so it does not get it back."""
+        self._former_leaders.add(self._core.leader)
+
+    def cancel_stop(self) -> None:
+        self.is_stopping = False
+        self._former_leaders.clear()
 
     def on_disconnected(self, member: int) -> None:
         progress = self._core.other_voters().get(member)
@@ -95,9 +102,7 @@ class Handover:
         if self.problem and not core.eligible:
             successor = core.best_successor()
         elif self.problem or self.is_stopping:
-            voters = core.other_voters()
-            if self.is_stopping:
-                voters.pop(self._predecessor, None)
+            voters = {id: one for id, one in core.other_voters().items() if id not in self._former_leaders}
             successor = self._succession.ready(voters, core.transferee)
         elif core.transferee:
             return 0

@@ -343,6 +343,8 @@ class Raftd:
             self._distances.on_response(message.sender, message.context)
         elif message.type is peer.MessageType.TIMEOUT_NOW:
             self._handover.on_handed_over(message.sender)
+        if self._handover.is_stopping:
+            self._handover.note_leader()
         self._crashes.on_message(message)
         self.core.step(message)
         self._contact.on_message(message)
@@ -515,7 +517,7 @@ class Raftd:
         self._attached = True
         self._silent_ticks = 0
         self._feed.begin(self._session, applied)
-        self._handover.is_stopping = False
+        self._handover.cancel_stop()
         self._snapshots.attached()
         self._retention.rewind(applied)
         self._changes.attached(applied)

@@ -128,6 +128,25 @@ def test_two_stopping_members_leave_the_leadership_to_the_third() -> None:
         assert (run.leader, far.term) == (far, term + 2)
 
 
+@pytest.mark.parametrize("size", [3, 5])
+def test_the_leadership_does_not_circle_among_stopping_members(size: int) -> None:
+    with quiet_cluster(0, size) as run:
+        leader, others = roles(run)
+        term = leader.term
+        for node in (*others, leader):
+            stop(run, node)
+        run.let(ELECTION)
+        assert run.leader.term == term + size - 1
+        for node in (*others, leader):
+            node.kill(node.apply)
+            node.start(node.apply)
+        run.let(ELECTION)
+        last = run.leader
+        stop(run, last)
+        assert next_leader(run, last, ELECTION) not in (last, None)
+        last.lose_power()
+
+
 def test_a_member_in_a_crash_loop_takes_over_only_when_that_has_ended() -> None:
     with sites(0, 1, 0) as (run, leader, near, _):
         for _ in range(2):
