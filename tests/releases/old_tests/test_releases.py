@@ -29,6 +29,9 @@ from tests.releases.old_tests.verdict import Excepted, Outcome, problems
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 
+RENEWALS = "bindings/test_contract.py::test_c6_large_messages_on_a_slow_link_stop_no_renewal"
+"""It runs alone, not with its suite: it loads the CPU itself, and needs each renewal answered within a second."""
+
 
 @pytest.fixture
 def tree(release: str, tmp_path: Path) -> Path:
@@ -74,7 +77,7 @@ def left_to_successor(release: str, tree: Path, files: list[str]) -> set[str]:
 def test_old_clients_with_todays_server(release: str, tree: Path, judge, suite: str) -> None:
     clients, files = staging.clients(release), selected(suite, tree)
     (tree / "bindings").symlink_to(clients / "bindings")
-    judge(running.python(tree, files, release, clients), FAILING_WITH_OLD_CLIENTS, files)
+    judge(running.python(tree, files, release, clients, repeated={RENEWALS}), FAILING_WITH_OLD_CLIENTS, files)
 
 
 @pytest.mark.parametrize(
@@ -90,10 +93,25 @@ def test_suite(release: str, tree: Path, judge, suite: str) -> None:
     files = selected(suite, tree)
     if suite in OF_CLIENTS:
         staging.add_todays_bindings(release, tree)
-        outcomes = running.python(tree, files, release)
+        outcomes = running.python(tree, files, release, repeated={RENEWALS})
     else:
         outcomes = running.python(tree, files, release, repeated=left_to_successor(release, tree, files))
     judge(outcomes, FAILING, files)
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("release", WITH_CLIENTS)
+def test_old_clients_renew_on_a_slow_link(release: str, tree: Path, judge) -> None:
+    clients = staging.clients(release)
+    (tree / "bindings").symlink_to(clients / "bindings")
+    judge(running.python(tree, [RENEWALS], release, clients), (), [])
+
+
+@pytest.mark.alone
+@pytest.mark.parametrize("release", WITH_CLIENTS)
+def test_todays_clients_renew_on_a_slow_link(release: str, tree: Path, judge) -> None:
+    staging.add_todays_bindings(release, tree)
+    judge(running.python(tree, [RENEWALS], release), (), [])
 
 
 @pytest.mark.parametrize("run", [running.node, running.java], ids=["node-units", "java-units"])
