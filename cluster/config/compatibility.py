@@ -27,6 +27,7 @@ RELEASES = {
     "0.5": _Supported(4, formats.STORE_DESCRIBED),
     "0.6": _Supported(5, formats.STORE_COMPRESSED),
     "0.7": _Supported(5, formats.STORE_COMPRESSED),
+    "0.8": _Supported(5, formats.STORE_COMPRESSED),
 }
 """Oldest first. 0.2 is missing, because it cannot read what a restore writes."""
 

@@ -1,4 +1,4 @@
-"""The newest release runs on the directories of today's code, and today's code runs on them again."""
+"""The releases with today's formats run on the directories of today's code, which then runs on them again."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from tests.system.harness.changing_cluster import ChangingCluster
 from tests.system.harness.cluster import ROOT
 
 pytestmark = pytest.mark.integration
+each_release = pytest.mark.parametrize("release", [trees.NEWEST, trees.BEFORE_OFFERS], ids=["newest", "before offers"])
 
 
 class Switching(trees.Versions, ChangingCluster):
@@ -45,30 +46,32 @@ class Switching(trees.Versions, ChangingCluster):
         self.await_ready()
 
 
-def go_back_and_forth(cluster: Switching, *, kill: bool) -> None:
+def go_back_and_forth(cluster: Switching, release: str, *, kill: bool) -> None:
     cluster.write_and_read()
-    for source in (ROOT, trees.built(trees.NEWEST), ROOT):
+    for source in (ROOT, trees.built(release), ROOT):
         cluster.restart(source, kill=kill)
         cluster.write_and_read()
     assert len(cluster.hashes()) == 1
 
 
-@pytest.mark.soak(except_for=["killed"])
+@pytest.mark.soak(except_for=["newest-killed"])
 @pytest.mark.parametrize("kill", [True, False], ids=["killed", "stopped"])
-def test_founder_and_added_member(tmp_path: Path, kill: bool) -> None:
+@each_release
+def test_founder_and_added_member(tmp_path: Path, release: str, kill: bool) -> None:
     with Switching(tmp_path, 2) as cluster:
         cluster.join(1)
-        go_back_and_forth(cluster, kill=kill)
+        go_back_and_forth(cluster, release, kill=kill)
 
 
-@pytest.mark.soak(except_for=["stopped"])
+@pytest.mark.soak(except_for=["newest-stopped"])
 @pytest.mark.parametrize("kill", [True, False], ids=["killed", "stopped"])
-def test_restored_member(tmp_path: Path, kill: bool) -> None:
+@each_release
+def test_restored_member(tmp_path: Path, release: str, kill: bool) -> None:
     archives.unpack(archives.FIRST, "stopped", tmp_path / "old", whole_segments=False)  # its snapshot has no alarm
     cluster = Switching(tmp_path, 1)
     flags = local.arguments(cluster.places, cluster.places[0], {})[1:]
     settings = dict(flag.removeprefix("--").split("=", 1) for flag in flags)
     assert from_snapshot.main(settings, str(tmp_path / "old/backup/snapshot.db"), from_snapshot.Options()) == 0
     with cluster:
-        go_back_and_forth(cluster, kill=kill)
+        go_back_and_forth(cluster, release, kill=kill)
         assert call(cluster, 0, Method.RANGE, key=b"k/last").kvs

@@ -11,8 +11,10 @@ from pathlib import Path
 from tests import skips
 from tests.system.harness.cluster import ROOT, Cluster
 
-NEWEST = "8bf6f1f22d3846c2a983229b39c1e37e76ad432d"
-"""The newest release, 0.6.0."""
+NEWEST = "84e5083ff4e26b7da0912501199352ff64cca978"
+"""The newest release, 0.7.0."""
+BEFORE_OFFERS = "8bf6f1f22d3846c2a983229b39c1e37e76ad432d"
+"""Release 0.6.0, the last one whose members send each other no offers, reconnection notices or identity."""
 BEFORE_COMPRESSION = "ccb17c05987bc38311eae86ef650ad58283848b5"
 """Release 0.5.0, the last one without store format 7 and the summed HashKV."""
 BEFORE_RETURN_PATHS = "d3921b8707c985b21a9ff41f0f94a75463d34556"
@@ -28,7 +30,8 @@ VERSIONS = {
     BEFORE_ARCHIVE: "0.3.0",
     BEFORE_RETURN_PATHS: "0.4.0",
     BEFORE_COMPRESSION: "0.5.0",
-    NEWEST: "0.6.0",
+    BEFORE_OFFERS: "0.6.0",
+    NEWEST: "0.7.0",
 }
 """The releases that have packages, oldest first."""
 PACKAGED = {commit: VERSIONS[commit] for commit in (BEFORE_FORMAT_6, BEFORE_ARCHIVE, NEWEST)}

@@ -272,7 +272,7 @@ OF_INTERNALS = {
     "client/test_chunks.py": ("kvorum.core.chunks",),
     "client/test_diagnosis.py": ("kvorum.overview.diagnosis",),
     "client/test_json_codec.py": ("kvorum.json_codec",),
-    "client/test_lookup.py": ("kvorum._lookup",),
+    "client/test_lookup.py": ("kvorum._lookup", "kvorum._connections.lookup"),
     "client/test_printable.py": ("kvorum._printable", "kvorum._shared.printable"),
     "client/test_progress.py": ("kvorum._cli", "kvorum._shared.cli"),
     "client/test_publications.py": ("kvorum.core.publications",),

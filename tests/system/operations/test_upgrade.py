@@ -62,6 +62,7 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
     "release",
     [
         trees.NEWEST,
+        trees.BEFORE_OFFERS,
         trees.BEFORE_COMPRESSION,
         trees.BEFORE_RETURN_PATHS,
         trees.BEFORE_ARCHIVE,
@@ -70,6 +71,7 @@ def test_no_write_fails_while_the_nodes_are_restarted_one_after_the_other(tmp_pa
     ],
     ids=[
         "newest",
+        "before offers",
         "before compression",
         "before return paths",
         "before the archive",
