@@ -39,7 +39,7 @@ def etcd() -> int:
 def _node(*, is_standalone: bool) -> int:
     given = dict(os.environ)
     os.environ.pop("ETCD_ROOT_PASSWORD", None)  # the node's processes inherit the rest
-    return main.main(["node", *sys.argv[1:]], partial(_settings, given, is_standalone))
+    return main.main(["node", *sys.argv[1:]], partial(_settings, given, is_standalone), as_etcd=True)
 
 
 def _settings(

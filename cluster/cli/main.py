@@ -30,7 +30,7 @@ from typing import Any
 
 from cluster import version
 from cluster.cli import cert_flags
-from cluster.cli.parser import Parser
+from cluster.cli.parser import Parser, Version
 from cluster.config import etcd_settings, root_password
 from cluster.config.flags import for_argparse
 from cluster.config.groups import GROUPS
@@ -44,11 +44,19 @@ from cluster.runtime.exits import Exit, exit_for_setting
 Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
 """Returns the settings for these flags and this environment, like cluster.config.sources.gather."""
 
+_OWN_VERSION = f"kvorum {version.KVORUM}"
+_ETCD_VERSION = f"etcd Version: {version.ETCD}"
+"""Installers look for this line, and many read only the first one."""
 
-def main(argv: Sequence[str] | None = None, gather: Gather = gather) -> int:
-    """Run the `kvorum` command. Returns the exit code; USAGE for invalid arguments."""
+
+def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd: bool = False) -> int:
+    """Run the `kvorum` command. Returns the exit code; USAGE for invalid arguments.
+
+    Args:
+      as_etcd: the command has replaced etcd under its name, so a node's --version begins with etcd's line.
+    """
     try:
-        arguments = vars(_parser().parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
+        arguments = vars(_parser(as_etcd).parse_args(_for_argparse(sys.argv[1:] if argv is None else argv)))
         run = arguments.pop("run")
         memory_limit.fit()
         return int(run(arguments | {"gather": gather}))
@@ -60,16 +68,18 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather) -> int:
 def _for_argparse(words: Sequence[str]) -> list[str]:
     """`kvorum node` accepts Go's flag syntax, as etcd does; `kvorum snapshot` accepts --flag=true, as etcdutl does."""
     if "snapshot" in words[:1]:
-        return _with_bare_switches(words)
-    return ["node", *for_argparse(words[1:])] if "node" in words[:1] else list(words)
+        return _with_bare_switches(words, ("--skip-hash-check", "--mark-compacted", "--new-lease-ids"))
+    if "node" in words[:1]:
+        return _with_bare_switches(["node", *for_argparse(words[1:])], ("--version",))
+    return list(words)
 
 
-def _with_bare_switches(words: Sequence[str]) -> list[str]:
+def _with_bare_switches(words: Sequence[str], switches: Sequence[str]) -> list[str]:
     """--switch=true becomes --switch, and --switch=false removes it. Raises ConfigError for another value."""
     found: list[str] = []
     for word in words:
         flag, equals, text = word.partition("=")
-        if not equals or flag not in ("--skip-hash-check", "--mark-compacted", "--new-lease-ids") or "--" in found:
+        if not equals or flag not in switches or "--" in found:
             found.append(word)
         elif boolean(flag[2:], {flag[2:]: text}.__getitem__):
             found.append(flag)
@@ -78,7 +88,7 @@ def _with_bare_switches(words: Sequence[str]) -> list[str]:
     return found
 
 
-def _parser() -> argparse.ArgumentParser:
+def _parser(as_etcd: bool = False) -> argparse.ArgumentParser:
     parser = Parser(
         prog="kvorum",
         description="A replicated key-value store with etcd's data model.",
@@ -86,7 +96,7 @@ def _parser() -> argparse.ArgumentParser:
         "running cluster, use kvorumctl.",
         allow_abbrev=False,
     )
-    parser.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
+    parser.add_argument("--version", action=Version, lines=[_OWN_VERSION])
     commands = parser.add_subparsers(required=True, metavar="COMMAND", parser_class=Parser)
 
     node = commands.add_parser(
@@ -99,7 +109,8 @@ def _parser() -> argparse.ArgumentParser:
         "As in etcd, the ETCD_ variables are ignored if there is a file.",
         allow_abbrev=False,
     )
-    node.add_argument("--version", action="version", version=f"kvorum {version.KVORUM}")
+    versions = [_ETCD_VERSION, _OWN_VERSION] if as_etcd else [_OWN_VERSION, _ETCD_VERSION]
+    node.add_argument("--version", action=Version, lines=versions)
     node.add_argument("--config-file", metavar="FILE", help="configuration file: kvorum's TOML or etcd's YAML")
     node.add_argument(
         "--check",

@@ -12,6 +12,18 @@ from cluster.runtime.exits import Exit
 from kvorum._shared.spelling import closest
 
 
+class Version(argparse.Action):
+    """Prints `lines` and exits. argparse's own action would join them, and wrap them to the terminal's width."""
+
+    def __init__(self, option_strings: Sequence[str], dest: str, lines: Sequence[str]) -> None:
+        super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help="print the version and exit")
+        self._lines = lines
+
+    def __call__(self, parser: argparse.ArgumentParser, *unused: object, **more_unused: object) -> NoReturn:
+        print("\n".join(self._lines))
+        parser.exit()
+
+
 class Parser(argparse.ArgumentParser):
     _words: Sequence[str] = ()
 

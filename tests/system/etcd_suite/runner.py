@@ -3,7 +3,7 @@
     python -m tests.system.etcd_suite.runner DIRECTORY TestAlarm TestKVPut/NoTLS     # some of them; logs in DIRECTORY
 
 The suite starts the program `etcd` in its `--bin-dir` and uses the real etcdctl as the client. Here `etcd` is a script
-that answers `--version` and otherwise runs `kvorum node` with the same arguments.
+that runs `kvorum node` with the same arguments.
 
 Each test function runs in a process of its own, so a panic ends no other test. That process has its own network
 namespace, because the suite uses fixed ports, and its own PID namespace, so that no node outlives it.
@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import quote
 
-from cluster import version
 from tests import etcd_build, skips
 from tests.conftest import environment
 
@@ -36,11 +35,7 @@ ISOLATED = [
 ]
 
 WRAPPER = """#!/bin/sh
-if [ "$1" = --version ]; then
-    echo "etcd Version: {version}"
-else
-    exec {kvorum} node "$@"
-fi
+exec {kvorum} node "$@"
 """
 
 MARKER = re.compile(r"\x16(?:=== (?:RUN|NAME|CONT) +|--- (?P<verdict>PASS|FAIL|SKIP): )(?P<name>\S*)")
@@ -81,7 +76,7 @@ class Suite:
         self._bin = directory / "bin"
         self._bin.mkdir(parents=True, exist_ok=True)
         kvorum = shlex.quote(str(Path(sys.executable).with_name("kvorum")))
-        (self._bin / "etcd").write_text(WRAPPER.format(version=version.ETCD, kvorum=kvorum))
+        (self._bin / "etcd").write_text(WRAPPER.format(kvorum=kvorum))
         (self._bin / "etcd").chmod(0o755)
         (self._bin / "etcdctl").unlink(missing_ok=True)
         (self._bin / "etcdctl").symlink_to(etcd_build.program("etcdctl"))
