@@ -10,7 +10,16 @@ from typing import Protocol
 
 from cluster.gateway.json_calls import JsonCalls
 from cluster.gateway.methods import STREAMS, TYPES, methods
-from cluster.runtime.call_counts import STARTED, Counts, add
+from cluster.runtime.call_counts import ENDED, STARTED, Counts, add
+from kvorum.errors import Code
+
+_ENDLESS = {
+    "/etcdserverpb.Watch/Watch",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/v3electionpb.Election/Observe",
+    "/grpc.health.v1.Health/Watch",
+}
+"""The streams that last until their client ends them. A deadline is one way to do that, so it counts as Canceled."""
 
 
 class Front(Protocol):
@@ -26,22 +35,25 @@ class CallCounter:
 
     def __init__(self, front: Front, json: JsonCalls) -> None:
         self._front, self._json = front, json
-        self._methods = [(one.number, ("method", TYPES[one.number], one.path)) for one in methods()]
+        self._methods = [(one.number, one.path) for one in methods()]
         self._seen: object = None
 
     def changed_counts(self) -> Counts | None:
         """The current counts, or None if there has been no traffic since they were last returned."""
         stats = self._front.stats()
-        seen = stats["bytes_in"], stats["bytes_out"], stats["streams"]
+        seen = stats["bytes_in"], stats["bytes_out"], stats["streams"], self._json.in_flight
         if seen == self._seen:
             return None
         self._seen = seen
         counts: Counts = {("bytes",): [stats["payload_in"], stats["payload_out"]]}
         add(counts, {("bytes",): self._json.bytes})
-        for number, key in self._methods:
-            counts[key] = self._front.method_stats(number)
+        for number, path in self._methods:
+            key = "method", TYPES[number], path
+            add(counts, {key: self._front.method_stats(number)})
             if number in self._json.rows:
                 add(counts, {key: self._json.rows[number]})
+            if path in _ENDLESS:
+                _count_deadlines_as_canceled(counts[key])
         for version, started in self._front.version_stats():
             self._add_client(counts, version, started)
         json = [self._json.rows[number][STARTED] if number in self._json.rows else 0 for number in range(256)]
@@ -54,3 +66,8 @@ class CallCounter:
         for type, count in (("unary", sum(started) - streams), ("stream", streams)):
             if count:
                 add(counts, {("client", type, version): [count]})
+
+
+def _count_deadlines_as_canceled(row: list[int]) -> None:
+    row[ENDED.start + Code.CANCELLED] += row[ENDED.start + Code.DEADLINE_EXCEEDED]
+    row[ENDED.start + Code.DEADLINE_EXCEEDED] = 0

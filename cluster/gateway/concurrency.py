@@ -68,6 +68,8 @@ class WatchRange(NamedTuple):
     key: bytes
     range_end: bytes
     start: int
+    for_turn: bool = False
+    """The call waits until another client leaves the queue."""
 
 
 class NextEvents(NamedTuple):
@@ -302,7 +304,7 @@ def _created_at(key: bytes, create_revision: int) -> pb.Compare:
 
 def _wait_for_delete(key: bytes, start: int) -> Steps[None]:
     """Wait until `key` is deleted, or until its events are compacted."""
-    response: pb.WatchResponse = yield WatchRange(key, b"", start)
+    response: pb.WatchResponse = yield WatchRange(key, b"", start, for_turn=True)
     while not response.canceled and all(event.type != pb.Event.DELETE for event in response.events):
         response = yield NextEvents()
 

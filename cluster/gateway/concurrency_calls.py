@@ -160,7 +160,9 @@ class ConcurrencyCalls:
                 operation.read = 0 if needed else id
             case CheckWrite(key):
                 self._check_write(operation, key)
-            case WatchRange(key, range_end, start):
+            case WatchRange(key, range_end, start, for_turn):
+                if for_turn:
+                    self._responses.mark_waiting(operation.id)
                 self._unwatch(operation)
                 create = pb.WatchCreateRequest(key=key, range_end=range_end, start_revision=start)
                 operation.watch = self._internal.watch(

@@ -1,12 +1,20 @@
-"""Counters of the calls that arrive through the JSON API; cluster/runtime/call_counts.py describes the rows."""
+"""Counters of the calls that arrive through the JSON API; cluster/runtime/call_counts.py describes the rows.
+
+They are counted as the edge counts gRPC calls (struct edge_method_stats in native/src/edge/edge.h).
+"""
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable
+from math import inf
 
 from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED
+from kvorum.errors import Code
 from native import edge
+
+TRANSIT_SECONDS = 0.05
+"""The time that a request is assumed to have taken from its client, unless its timeout is short."""
 
 
 class JsonCalls:
@@ -18,6 +26,11 @@ class JsonCalls:
         """The counters of each method."""
         self.bytes = [0, 0]
         self._in_flight: dict[int, tuple[list[int], float]] = {}
+        self._waiting_since: dict[int, float] = {}
+
+    @property
+    def in_flight(self) -> int:
+        return len(self._in_flight)
 
     def begin(self, id: int, method: int) -> None:
         row = self.rows.setdefault(method, [0] * (LASTED_MS + 1))
@@ -38,12 +51,38 @@ class JsonCalls:
             self._in_flight[id][0][SENT] += 1
             self.bytes[1] += len(body)
         if kind != edge.SEND:
-            self.end(id, status)
+            self.end(id, status, timed=len(body) <= edge.BULK_BYTES)
 
-    def end(self, id: int, status: int) -> None:
+    def mark_waiting(self, id: int) -> None:
+        """Stop the clock of a call that waits for other clients from now on."""
         if id in self._in_flight:
-            row, began = self._in_flight.pop(id)
-            seconds = self._clock() - began
-            row[ENDED.start + (status if status <= 16 else 2)] += 1
+            self._waiting_since.setdefault(id, self._clock())
+
+    def due_time(self, timeout_seconds: float | None) -> float:
+        """The time from which the deadline of a request that arrives now may have passed for its client."""
+        if timeout_seconds is None:
+            return inf
+        margin = timeout_seconds / 50 + min(timeout_seconds / 10, TRANSIT_SECONDS)
+        return self._clock() + timeout_seconds - margin
+
+    def abandon(self, id: int, due_time: float) -> None:
+        """Count the end of a call whose client has disconnected."""
+        if self._clock() >= due_time:
+            self.time_out(id)
+        else:
+            self.end(id, Code.CANCELLED)
+
+    def time_out(self, id: int) -> None:
+        """Count the end of a call that has reached its deadline."""
+        self.end(id, Code.CANCELLED if id in self._waiting_since else Code.DEADLINE_EXCEEDED)
+
+    def end(self, id: int, status: int, *, timed: bool = True) -> None:
+        """Count the end of a call, unless it has been counted."""
+        if id not in self._in_flight:
+            return
+        row, began = self._in_flight.pop(id)
+        seconds = self._waiting_since.pop(id, self._clock()) - began
+        row[ENDED.start + (status if status <= 16 else 2)] += 1
+        if timed:
             row[LASTED.start + bisect_left(BOUNDS_SECONDS, seconds)] += 1
             row[LASTED_MS] += round(1000 * seconds)

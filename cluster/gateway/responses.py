@@ -44,6 +44,13 @@ class Responses:
         self._leader.forget(id)
         self.route(edge.END, id, text.encode(), status)
 
+    def mark_waiting(self, id: int) -> None:
+        """Tell the counters that the call waits for other clients from now on. Its client gets nothing."""
+        if id & INTERNAL:
+            self._json_calls.mark_waiting(id)
+        else:
+            self.to_edge(edge.WAITS, id)
+
     def route(self, kind: int, id: int, body: Message | bytes, status: int = 0) -> None:
         payload = body if isinstance(body, bytes) else body.SerializeToString()
         if not id & INTERNAL:

@@ -33,10 +33,18 @@ STARTED, RECEIVED, SENT = 0, 1, 2
 ENDED = slice(3, 20)
 """Completed calls, by gRPC status."""
 LASTED = slice(20, 32)
-"""Completed calls by duration: one bucket for each of BOUNDS_SECONDS, and a last one for longer calls."""
+"""Timed calls by duration: one bucket for each of BOUNDS_SECONDS, and a last one for longer calls. The wait for a lock
+or for leadership is not part of the duration, and a call with a bulk response is not timed (native/src/edge/edge.h)."""
 LASTED_MS = 32
-"""Total duration of completed calls, in milliseconds."""
+"""Total duration of timed calls, in milliseconds."""
 BOUNDS_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
+
+SLOW_METHODS = (
+    *("Authenticate", "UserAdd", "UserChangePassword"),  # hash a password
+    *("Compact", "Defragment", "Hash", "HashKV", "Snapshot"),  # process the whole store
+    *("MemberAdd", "MemberPromote", "MemberRemove", "MoveLeader"),  # wait for other members
+)
+"""The methods that can take long on a healthy member, so that their duration is no measure of its latency."""
 
 
 def path(metrics_directory: str, gateway: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cluster.runtime.call_counts import SLOW_METHODS
 from kvorum.overview import thresholds as t
 from ops.panels import queries as q
 from ops.panels.grafana import NO_DATA, dashboard, graph, row, tile
@@ -146,8 +147,10 @@ TILES = (
     ),
 )
 
-_NATIVE_SECONDS = 'kvorum_native_call_duration_seconds_bucket{type="unary"}'
-_GRPC_SECONDS = 'grpc_server_handling_seconds_bucket{grpc_type="unary"}'
+_SLOW = "|".join(SLOW_METHODS)
+_NATIVE_SECONDS = f'kvorum_native_call_duration_seconds_bucket{{type="unary",method!~"{_SLOW}"}}'
+_GRPC_SECONDS = f'grpc_server_handling_seconds_bucket{{grpc_type="unary",grpc_method!~"{_SLOW}|Lock|Campaign"}}'
+"""Members before 0.8.0 include the wait in the duration of Lock and Campaign."""
 _ROUND_TRIP = quantile(0.99, "etcd_network_peer_round_trip_time_seconds_bucket", "instance, To")
 _NATIVE_FAILED = rate('kvorum_native_calls_total{code!~"OK|Canceled"}')
 _GRPC_FAILED = rate('grpc_server_handled_total{grpc_code!~"OK|Canceled"}')
@@ -200,7 +203,7 @@ GRAPHS = (
     ),
     graph(
         "Native request latency, p99",
-        "99th percentile of the latency of native calls, without streams.",
+        "99th percentile of the latency of native calls, without streams, logins and maintenance.",
         "s",
         {"{{name}}": named(quantile(0.99, _NATIVE_SECONDS, "instance"))},
     ),
@@ -214,7 +217,7 @@ GRAPHS = (
     ),
     graph(
         "etcd API failed requests",
-        "Failures per second, by gRPC code. Requests that the client canceled are excluded.",
+        "Failures per second, by gRPC code. Requests that the client canceled before their deadline are excluded.",
         "reqps",
         {"{{grpc_code}}": f"sum by (grpc_code) ({_GRPC_FAILED}) > 0"},
         many=True,
@@ -222,7 +225,7 @@ GRAPHS = (
     ),
     graph(
         "etcd API request latency, p99",
-        "99th percentile of the latency of unary gRPC requests.",
+        "99th percentile of the latency of unary gRPC requests, without locks, campaigns, logins and maintenance.",
         "s",
         {"{{name}}": named(quantile(0.99, _GRPC_SECONDS, "instance"))},
     ),

@@ -52,6 +52,8 @@ class Front:
         for record in wire.decode(batch):
             if record.id & INTERNAL:
                 continue  # the edge has no such call
+            if record.kind == edge.WAITS:
+                continue  # it is for the counters, and the client gets nothing
             self.said.setdefault(record.id, []).append(Said(record.kind, record.status, record.payload))
         return 0
 

@@ -68,6 +68,9 @@ class Backend:
     def end(self, id: int, status: int = 0, text: str = "") -> None:
         self.answers.append((status, text))
 
+    def mark_waiting(self, id: int) -> None:
+        """Only the counters need it (test_call_counts.py)."""
+
     # ---- what the test does
 
     def begin(self, steps: concurrency.Steps[None]) -> None:

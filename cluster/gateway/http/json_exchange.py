@@ -107,6 +107,7 @@ class _Exchange:
         self._method = NUMBERS[path]
         self._kind = _response_of(path) if self._method in LOCAL else wire.METHODS[Method(self._method)].response
         self._deadline = context.deadlines.add(self, metadata.ticks)
+        self._due_time = self._dispatcher.json_calls.due_time(metadata.timeout_seconds)
         self.job = self._dispatcher.jobs.new(id, self._step)
         self._output: Output | None = Output(
             self._dispatcher.jobs, self.job, self.connection, context.lines, response, self._pause
@@ -127,10 +128,12 @@ class _Exchange:
             self._output.set_blocked(blocked)
 
     def on_disconnect(self) -> None:
+        self._dispatcher.json_calls.abandon(self._id, self._due_time)
         self._cancel()
         self._release()
 
     def on_deadline(self) -> None:
+        self._dispatcher.json_calls.time_out(self._id)
         self._cancel()
         self._on_response(edge.END, Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
 

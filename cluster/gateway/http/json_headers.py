@@ -20,6 +20,7 @@ class Metadata(NamedTuple):
     flags: int  # enum edge_flag
     token: bytes  # the value of the `token` metadata, or else of `authorization`
     ticks: int | None  # ticks until the deadline; 0 if it has passed, None without a deadline
+    timeout_seconds: float | None = None
 
 
 class BadTimeout(ValueError):
@@ -52,7 +53,7 @@ def metadata_of(headers: Mapping[str, str], tick_seconds: float) -> Metadata:
     seconds = int(text[:-1]) * _UNITS[text[-1]]
     if seconds <= 0:
         return Metadata(flags, token, 0 if seconds else None)  # a timeout of 0 means none, as in etcd
-    return Metadata(flags, token, ceil(seconds / tick_seconds))
+    return Metadata(flags, token, ceil(seconds / tick_seconds), seconds)
 
 
 class TimedCall(Protocol):

@@ -2,7 +2,9 @@
 
 As in etcd, each method has a series for every gRPC code from the start, because a rate needs a sample from before the
 first failure. etcd exports grpc_server_handling_seconds only with --metrics=extensive; kvorum always exports it for the
-methods that have been called.
+methods that have been called. etcd's critical alert etcdGRPCRequestsSlow therefore has data here that it lacks on etcd,
+and would fire for methods that are slow by nature. Those have a count and a sum, but no buckets. A lone +Inf bucket
+would distort every quantile over several methods.
 
 The per-method series are formatted by hand, because prometheus-client needs 20 ms for these thousand lines. The labels
 need no escaping: they are fixed method names and gRPC codes.
@@ -16,7 +18,17 @@ from itertools import accumulate
 from prometheus_client.core import CounterMetricFamily, Metric
 
 from cluster.runtime import native_calls
-from cluster.runtime.call_counts import BOUNDS_SECONDS, ENDED, LASTED, LASTED_MS, RECEIVED, SENT, STARTED, Counts
+from cluster.runtime.call_counts import (
+    BOUNDS_SECONDS,
+    ENDED,
+    LASTED,
+    LASTED_MS,
+    RECEIVED,
+    SENT,
+    SLOW_METHODS,
+    STARTED,
+    Counts,
+)
 from kvorum.wire import METHODS, Method
 
 CODES = (
@@ -27,6 +39,8 @@ CODES = (
 """The gRPC codes by number, as etcd's metrics name them."""
 
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
+_WITHOUT_BUCKETS = set(SLOW_METHODS) - {"Defragment", "Snapshot"}
+"""etcdGRPCRequestsSlow ignores Defragment by name, and Snapshot as a stream."""
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 """The streams whose failures etcd counts. In kvorum a send fails only after a disconnect, which etcd does not count."""
 
@@ -83,13 +97,17 @@ def by_method(counts: Counts) -> str:
     for labels, row in rows:
         parts += [f'{name}{{grpc_code="{code}",{labels}}} {n}\n' for code, n in zip(CODES, row[ENDED], strict=True)]
     name = "grpc_server_handling_seconds"
-    parts.append(f"# HELP {name} Latency of gRPC calls in seconds.\n# TYPE {name} histogram\n")
-    for labels, row in rows:
-        ended = sum(row[ENDED])
-        if ended:
+    help = "Latency of gRPC calls in seconds, without waits for a lock or leadership, and without responses over 1 MiB."
+    parts.append(f"# HELP {name} {help}\n# TYPE {name} histogram\n")
+    for (kind, *key), row in counts.items():
+        if kind != "method" or not any(row[ENDED]):
+            continue
+        type, path = key
+        labels = _labels(type, path)
+        if path.rpartition("/")[2] not in _WITHOUT_BUCKETS:
             buckets = zip(_BOUNDS, accumulate(row[LASTED]), strict=True)
             parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n}\n' for bound, n in buckets]
-            parts.append(f"{name}_count{{{labels}}} {ended}\n{name}_sum{{{labels}}} {row[LASTED_MS] / 1000}\n")
+        parts.append(f"{name}_count{{{labels}}} {sum(row[LASTED])}\n{name}_sum{{{labels}}} {row[LASTED_MS] / 1000}\n")
     return "".join(parts)
 
 

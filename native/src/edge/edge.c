@@ -258,6 +258,7 @@ static bool carry_out_call(struct edge *e, uint8_t kind, uint16_t status, uint64
             edge_answer_call(c, status, payload, length);
             return true;
         }
+        c->bulk = length > EDGE_BULK_BYTES;
         if (!status) edge_answer_message(c, payload, length, NULL, NULL, 0);
         edge_answer_end(c, status, (const char *)payload, status ? length : 0);
         return true;
@@ -268,7 +269,11 @@ static bool carry_out_call(struct edge *e, uint8_t kind, uint16_t status, uint64
         edge_answer_end(c, status, (const char *)payload, length);
         return true;
     case EDGE_PART:
+        if (status && length >= 4) c->bulk = little(payload, 4) > EDGE_BULK_BYTES;
         edge_answer_part(c, payload, length, status);
+        return true;
+    case EDGE_WAITS:
+        if (!c->waits_since) c->waits_since = e->now;
         return true;
     case EDGE_HEADERS:
         edge_answer_headers(c);
@@ -345,6 +350,7 @@ int64_t edge_deliver(struct edge *e, const uint8_t *batch, size_t size) {
         case EDGE_HEADERS:
         case EDGE_RESET:
         case EDGE_GRANT:
+        case EDGE_WAITS:
         case EDGE_RESPONSE:
         case EDGE_RESPONSE_BEGUN:
             found += carry_out_call(e, record[5], status, id, payload, (uint32_t)length);

@@ -153,8 +153,9 @@ enum edge_answer {
     EDGE_RESPONSE_BEGUN = 24,         /* the same, but more of the body follows: EDGE_SEND, EDGE_END */
     EDGE_IDENTIFY = 25,               /* of a connection with EDGE_TLS_USER: `status` is that of its records in `calls`
                                          from now on. Before, and again after status 0, all its calls are events */
-    EDGE_IDLE = 26                    /* an HTTP/1 connection waits for a request, and may be closed for another one. Ignored
+    EDGE_IDLE = 26,                   /* an HTTP/1 connection waits for a request, and may be closed for another one. Ignored
                                          if more came than `status` EDGE_BYTES, counted modulo 65536 */
+    EDGE_WAITS = 27                   /* the call waits for other clients from now on: see edge_method_stats */
 };
 
 enum { EDGE_SUFFIX_MAX = 16 };
@@ -312,11 +313,17 @@ void edge_trace(struct edge *e, int per_million);
 
 void edge_stats(const struct edge *e, struct edge_stats *stats);
 
-/* Of one method since the start. All numbers only rise. */
+enum { EDGE_BULK_BYTES = 1 << 20 };
+
+/* Of one method since the start. All numbers only rise.
+ *
+ * A call that its client abandons counts as CANCELLED, or as DEADLINE_EXCEEDED if that happens at its deadline. After
+ * EDGE_WAITS, the call's clock stands still, and its deadline counts as CANCELLED. A call whose one answer exceeds
+ * EDGE_BULK_BYTES is not timed. A unary request above message_max counts as INVALID_ARGUMENT. */
 struct edge_method_stats {
     uint64_t started, received, sent; /* calls that began; messages of clients, and to them */
     uint64_t ended[17];               /* calls, by their gRPC status */
-    uint64_t lasted[12];              /* ended calls: each by the first bound of edge_bounds_ms that it did not exceed;
+    uint64_t lasted[12];              /* timed calls: each by the first bound of edge_bounds_ms that it did not exceed;
                                          the last number is for longer ones */
     uint64_t lasted_ms;               /* their sum. The clock ticks in milliseconds, so only a sum is exact */
 };

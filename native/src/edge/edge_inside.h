@@ -57,7 +57,9 @@ enum {
 };
 
 enum grpc_status {
+    GRPC_CANCELLED = 1,
     GRPC_UNKNOWN = 2,
+    GRPC_INVALID_ARGUMENT = 3,
     GRPC_DEADLINE_EXCEEDED = 4,
     GRPC_RESOURCE_EXHAUSTED = 8,
     GRPC_UNIMPLEMENTED = 12,
@@ -184,12 +186,14 @@ struct edge_call {
     char encoding[12];              /* grpc-encoding, as much of it as fits; empty: identity */
     uint8_t request;                /* enum edge_request: :method */
     uint8_t seen;                   /* enum edge_seen */
+    bool bulk;                      /* its answer exceeds EDGE_BULK_BYTES */
     bool has_parent;                /* there was a valid traceparent */
     uint8_t version;                /* its client-api-version, of edge.versions */
     uint16_t bad;                   /* a header that can't be served: enum edge_bad */
     uint32_t headers;               /* size of the header list so far */
     struct edge_timer timer;        /* the deadline, or the end of assembly, if that is sooner */
     uint64_t begun;                 /* ms */
+    uint64_t waits_since;           /* ms of EDGE_WAITS; 0: none */
     uint64_t deadline, assembly;    /* ms; 0: none */
     uint8_t *message;               /* being assembled */
     uint32_t have, want, room;
