@@ -237,6 +237,7 @@ MODULES = {
         "cluster.gateway.local_calls",
         "cluster.gateway.outgoing",
         "cluster.gateway.responses",
+        "cluster.gateway.watch_streams",
         "cluster.gateway.watch_frames",
         "cluster.gateway.gatewayd",
         "cluster.gateway.gateway_link",

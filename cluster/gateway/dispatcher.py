@@ -1,7 +1,7 @@
 """Routes the calls and streams that the edge does not forward directly to apply.
 
     a call      served here (cluster/gateway/local_calls.py), or forwarded to apply
-    a stream    Watch ──▶ the watch process       RangeStream ──▶ apply
+    a stream    Watch ──▶ WatchStreams       RangeStream ──▶ apply
                 LeaseKeepAlive ──▶ KeepAliveStreams       locks, elections ──▶ ConcurrencyCalls
                 Snapshot ──▶ SnapshotStreams
 
@@ -28,8 +28,8 @@ from cluster.gateway.outgoing import Outgoing
 from cluster.gateway.responses import INTERNAL, Handler, Responses
 from cluster.gateway.snapshot_streams import SnapshotStreams
 from cluster.gateway.tokens import strip_bearer
+from cluster.gateway.watch_streams import WatchStreams
 from cluster.ipc.origins import JSON_CALL
-from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.runtime.metrics import GatewayMetrics
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
@@ -69,16 +69,16 @@ class Dispatcher:
         self.concurrency = ConcurrencyCalls(self.internal, self.responses, jobs.later)
         self.snapshots = SnapshotStreams(self.internal, self.responses)
         self.keepalives = KeepAliveStreams(outgoing, self.internal, self.responses, self.certificates)
+        self.watches = WatchStreams(outgoing, self.internal, self.responses, clock)
         self._local_services = LocalServices(self.responses, self.concurrency, self.snapshots)
         self._leader_callbacks: list[Callable[[bool], object]] = []
         self._waiting: dict[int, list[Callable[[], None]]] = {}  # events of calls that wait for a leader check
-        self._watches: dict[int, None] = {}
         self._ranges: dict[int, None] = {}
         self._forwarded: dict[int, tuple[int, int]] = {}  # by JSON call: the method and id of its call to apply
 
     @property
     def stream_count(self) -> int:
-        streams = len(self._watches) + len(self._ranges) + len(self.keepalives)
+        streams = len(self.watches.ids) + len(self._ranges) + len(self.keepalives)
         return streams + len(self.concurrency) + len(self.snapshots)
 
     # ---- events of calls and streams
@@ -141,9 +141,7 @@ class Dispatcher:
         if flags & edge.HAS_LEADER:
             self.leader.add(id)
         if method == Method.WATCH:
-            self._watches[id] = None
-            slot = self.internal.tokens["watch"].slot(token)
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_OPEN, slot, id, ACCEPTS_SHARED))
+            self.watches.begin(id, token)
         else:
             self.keepalives.begin(id, token, direct=not (flags or id & INTERNAL))
 
@@ -181,25 +179,22 @@ class Dispatcher:
         events.append(event)
         if len(events) > WAITING_EVENTS_MAX:
             del self._waiting[id]
-            self._refuse(id)
+            self.metrics.refused.add()
+            self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
         return True
-
-    def _refuse(self, id: int) -> None:
-        self.metrics.refused.add()
-        self.responses.end(id, errors.TooManyRequests.code, errors.TooManyRequests.text)
 
     def on_message(self, id: int, payload: bytes) -> None:
         if self._waiting and self._defer_if_waiting(id, lambda: self.on_message(id, payload)):
             return
         if id & INTERNAL:
             self.json_calls.receive(id, len(payload))
-        if id not in self._watches:
+        if id not in self.watches.ids:
             self.keepalives.message(id, payload)
         elif self._outgoing.watch_is_full:
-            self.on_cancelled(id)
-            self._refuse(id)
+            self.metrics.refused.add()
+            self.watches.abort(id, errors.TooManyRequests())
         else:
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_MESSAGE, 0, id, payload))
+            self.watches.message(id, payload)
 
     def on_half_closed(self, id: int) -> None:
         """The client has closed its sending side. A Watch stream stays open."""
@@ -211,10 +206,10 @@ class Dispatcher:
         """Pause or resume a stream when its client stops or resumes reading."""
         if self._waiting and self._defer_if_waiting(id, lambda: self.on_blocked(id, blocked)):
             return
-        kind = Kind.STREAM_PAUSE if blocked else Kind.STREAM_RESUME
-        if id in self._watches:
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, kind, 0, id, b""))
+        if id in self.watches.ids:
+            self.watches.block(id, blocked)
         elif id in self._ranges:
+            kind = Kind.STREAM_PAUSE if blocked else Kind.STREAM_RESUME
             self._outgoing.to_apply.append(wire.encode(Method.RANGE_STREAM, kind, 0, id, b""))
         else:
             self.concurrency.block(id, blocked)
@@ -228,9 +223,7 @@ class Dispatcher:
         if self._waiting.pop(id, None) is None:
             self.internal.cancel(*self._forwarded.pop(id, (method, id)))
         self.leader.forget(id)
-        if id in self._watches:
-            del self._watches[id]
-            self._outgoing.to_watch.append(wire.encode(Method.WATCH, Kind.STREAM_CLOSE, 0, id, b""))
+        self.watches.cancel(id)
         if id in self._ranges:
             del self._ranges[id]
             self._outgoing.to_apply.append(wire.encode(Method.RANGE_STREAM, Kind.STREAM_CLOSE, 0, id, b""))
@@ -271,20 +264,20 @@ class Dispatcher:
 
     def on_watch_closed(self, id: int) -> None:
         """The watch process has ended the stream."""
-        self._watches.pop(id, None)
+        self.watches.forget(id)
         self.leader.forget(id)
 
     def on_lost(self, process: str) -> None:
         """Fail all calls in flight in `process`, which has exited, with "connection lost"."""
         self._outgoing.drop(process)
         if process == "watch":
-            failed, self._watches = self._watches, {}
+            self.watches.on_lost()
         else:
             failed, self._ranges = self._ranges, {}
             self.certificates.forget()
             self.backlogs.report_again()
-        for id in failed:
-            self.responses.end(id, CONNECTION_LOST.code, CONNECTION_LOST.text)
+            for id in failed:
+                self.responses.end(id, CONNECTION_LOST.code, CONNECTION_LOST.text)
         self.internal.on_lost(process)
 
     # ---- the leader
@@ -313,14 +306,24 @@ class Dispatcher:
     def end_open_streams(self, *, except_keepalives: bool) -> None:
         """End everything that could stay open indefinitely. Other calls finish or time out."""
         self.stop()
-        self._end_streams(list(self._watches), errors.Stopped())
+        self.watches.dismiss_all(errors.Stopped())
         if not except_keepalives:
             self._end_streams(self.keepalives.ids(), errors.Stopped())
 
+    def end_all_streams(self) -> None:
+        """End every stream now, and the calls that have not begun. The connections are about to close."""
+        self.end_open_streams(except_keepalives=False)
+        self._end_streams([*self._waiting, *self._ranges], errors.Stopped())
+        for id in list(self.watches.ids):
+            self.watches.abort(id, errors.Stopped())
+
     def _end_streams(self, ids: list[int], error: errors.KvorumError) -> None:
         for id in ids:
-            self.on_cancelled(id)
-            self.responses.end(id, error.code, error.text)
+            if id in self.watches.ids:
+                self.watches.dismiss(id, error)
+            else:
+                self.on_cancelled(id)
+                self.responses.end(id, error.code, error.text)
 
     def stop(self) -> None:
         """Fail the calls that have to clean up."""

@@ -10,7 +10,8 @@ apply or watch exits or hangs, all calls in flight there fail with etcd's "conne
 clients understand to mean that a write may have been applied. The connection to a hung process is replaced, so that the
 process drops the failed streams when it resumes.
 
-While the member cannot serve and the others can, clients are sent away (cluster/gateway/client_port.py).
+While the member cannot serve and the others can, clients are sent away (cluster/gateway/client_port.py). At a stop,
+calls may finish, and every stream ends with "server stopped" (cluster/runtime/stop_times.py).
 
 A turn forwards what has arrived, which costs microseconds for each record, and then runs jobs for a few milliseconds:
 everything that costs more is a job (cluster/gateway/jobs.py).
@@ -41,6 +42,7 @@ from cluster.gateway.client_port import ClientPort
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.gateway_link import Disconnected, GatewayLink, ResponseFrame, WatchFrame
 from cluster.gateway.http.access import ALL, Access
+from cluster.gateway.http.json_gateway import JsonGateway
 from cluster.gateway.internal_calls import CONNECTION_LOST
 from cluster.gateway.jobs import Jobs
 from cluster.gateway.limits import LimitLog, edge_limits
@@ -54,17 +56,16 @@ from cluster.runtime.exits import exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import GatewayMetrics, metrics_directory, metrics_socket_path
 from cluster.runtime.process import Process
-from cluster.runtime.stop_times import DRAIN_SECONDS
+from cluster.runtime.stop_times import DRAIN_SECONDS, STREAMS_SECONDS
 from cluster.scheduler import Scheduler
 from cluster.startup import certificates
-from kvorum import wire
+from kvorum import errors, wire
 from kvorum.errors import Code
 from kvorum.wire import Method
 from native import edge
 from native.edge import Batch, Edge
 
 if TYPE_CHECKING:
-    from cluster.gateway.http.json_gateway import JsonGateway
     from cluster.gateway.tracing import Tracer
 
 COUNT_TICKS = 10
@@ -148,8 +149,8 @@ class Gateway:
         self._port = ClientPort(election_ticks, link.crashing)
         self._election_ticks = election_ticks
         self._counter = CallCounter(front, self.dispatcher.json_calls)
-        self._json: JsonGateway | None = None
-        self._json_settings = message_max, metrics_path, gateways, tick_seconds, access, json_api
+        self.json = JsonGateway(self.dispatcher, message_max, metrics_path, gateways, tick_seconds, access, json_api)
+        self._streams_deadline: float | None = None  # set when the process stops
         self._status_requested = 0  # tick at which the pending status request was sent, or 0
         self._tick_seconds = tick_seconds
         self._hang_ticks = round(HANG_SECONDS / tick_seconds)
@@ -158,15 +159,6 @@ class Gateway:
         self._watch_ticks = 0  # the watch process's count
         self._watch_ticked_at = 0  # the tick of this process at which that count rose
         self._hanging: set[str] = set()  # processes found hung in this turn
-
-    @property
-    def json(self) -> JsonGateway:
-        """Imported on the first HTTP request, which saves 3 MB on nodes that have only gRPC clients."""
-        if self._json is None:
-            from cluster.gateway.http.json_gateway import JsonGateway
-
-            self._json = JsonGateway(self.dispatcher, *self._json_settings)
-        return self._json
 
     @property
     def wait_ms(self) -> int:
@@ -178,9 +170,7 @@ class Gateway:
     def deferred_ticks(self) -> int:
         """The number of upcoming ticks that have no work and can be processed late. Waking up for every tick would
         account for most of an idle gateway's CPU time."""
-        if not (self._ticks and self._is_settled):
-            return 0
-        if self._json is not None and not self._json.unused:
+        if not (self._ticks and self._is_settled and self.json.unused):
             return 0
         return min(DEFERRED_TICKS_MAX, self._status_ticks - 1 - self._ticks % self._status_ticks)
 
@@ -216,6 +206,10 @@ class Gateway:
             self.link.reconnect(self._hanging.pop())
         if not self._port.serves:
             self._update_port()
+        if self._streams_deadline is not None:
+            self._end_streams(is_last=jobs.now >= self._streams_deadline)
+        if self.dispatcher.watches.ending:
+            self.dispatcher.watches.abort_overdue()
         self._outgoing.flush()
         if not self._outgoing.apply_is_full:
             batch = self.front.poll()
@@ -235,9 +229,18 @@ class Gateway:
             self.front.deliver(records)
 
     def drain(self) -> None:
-        """Close the HTTP/1.1 connections, which have no GOAWAY. The edge closes the HTTP/2 connections."""
-        if self._json is not None:
-            self._json.drain()
+        """Begin the stop. The following turns end the streams, and close the HTTP/1.1 connections, which have no
+        GOAWAY. The edge closes the HTTP/2 connections."""
+        self._streams_deadline = self._clock() + STREAMS_SECONDS
+        self.json.drain()
+        self.dispatcher.stop()
+
+    def _end_streams(self, *, is_last: bool) -> None:
+        """End streams during the stop. Keep-alive and range streams end last, because many finish by themselves."""
+        if is_last:
+            self.dispatcher.end_all_streams()
+        else:
+            self.dispatcher.watches.dismiss_all(errors.Stopped())
 
     # ---- events of the edge
 
@@ -256,21 +259,21 @@ class Gateway:
                 self.json.event(id, kind, data[start : start + length])
             elif kind == edge.CANCELLED:
                 dispatcher.on_cancelled(id, method)
-                self._notify_json(id, kind)
+                self.json.event(id, kind, b"")
             elif kind == edge.CLOSED:  # after a CANCELLED for each of its calls
                 dispatcher.certificates.closed(id)
                 dispatcher.backlogs.set_in_edge(id, 0)
-                self._notify_json(id, kind)
+                self.json.event(id, kind, b"")
                 self._outgoing.close_client(id)
                 self._jobs.close(id)
             elif kind in (edge.BLOCKED, edge.WRITABLE):
                 dispatcher.on_blocked(id, kind == edge.BLOCKED)
-                self._notify_json(id, kind)
+                self.json.event(id, kind, b"")
             elif kind == edge.UNREAD:
                 dispatcher.backlogs.set_in_edge(id, int.from_bytes(data[start : start + length], "little"))
             elif kind == edge.HALF_CLOSED:
                 dispatcher.on_half_closed(id)
-                self._notify_json(id, kind)
+                self.json.event(id, kind, b"")
             elif kind == edge.UNKNOWN:
                 path = data[start : start + length].decode("utf-8", "replace")
                 dispatcher.responses.end(id, Code.UNIMPLEMENTED, unknown(path))
@@ -292,10 +295,6 @@ class Gateway:
             elif kind == edge.TRACED and self._tracer is not None:
                 self._tracer.end(method, status, data[start : start + length])
 
-    def _notify_json(self, id: int, kind: int) -> None:
-        if self._json is not None:
-            self._json.event(id, kind, b"")
-
     # ---- apply and watch
 
     def await_apply(self) -> None:
@@ -313,8 +312,8 @@ class Gateway:
             dispatcher.refuses = port.refuses
             self.metrics.refusing.set(port.refuses)
             self.metrics.serving.set(port.serves)
-            if port.refuses and self._json is not None:
-                self._json.close_idle()
+            if port.refuses:
+                self.json.close_idle()
         if port.refuses:
             dispatcher.accepts_renewals = port.accepts_renewals
             dispatcher.end_open_streams(except_keepalives=port.renews_leases)
@@ -337,8 +336,7 @@ class Gateway:
 
     def _tick(self) -> None:
         self._ticks += 1
-        if self._json is not None:
-            self._json.tick()
+        self.json.tick()
         for process in self._outgoing.tick():
             self._on_hanging(process)
         hang_ticks = REFUSING_HANG_ELECTIONS * self._election_ticks if self._port.refuses else self._hang_ticks
@@ -467,7 +465,6 @@ def main(argv: Sequence[str]) -> int:
         heap.turn()
     metrics.serving.set(False)
     gateway.drain()
-    gateway.dispatcher.stop()
     deadline = time.monotonic() + DRAIN_SECONDS
     while front.drain(DRAIN_SECONDS) or (len(gateway.dispatcher.concurrency) and time.monotonic() < deadline):
         link.wait(ms_max=min(gateway.wait_ms, RETRY_MS), relayed=False)

@@ -1,7 +1,7 @@
 """Routes the frames of the watch process. A frame holds the records of any number of streams, in order.
 
     messages and closes of gRPC streams ──▶ the edge, in runs      a shared record ──▶ each of its streams
-    records of JSON and internal watches ──▶ the dispatcher
+    bookmarks, and records of JSON and internal watches ──▶ the dispatcher
 
 Frames that have only messages of gRPC streams usually do not come here: the relay forwards them in C.
 
@@ -18,7 +18,7 @@ from typing import Protocol
 from cluster.gateway.dispatcher import Dispatcher
 from cluster.gateway.internal_calls import record_headers
 from cluster.gateway.responses import INTERNAL, Responses
-from cluster.ipc.shared_records import SHARED_HEAD
+from cluster.ipc.shared_records import BOOKMARK, SHARED_HEAD
 from kvorum import wire
 from kvorum.wire import Kind
 from storage import tags
@@ -82,12 +82,14 @@ def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> Non
     for method, kind, status, id, start, end in record_headers(frame):
         if kind != Kind.STREAM_SHARE:
             shared.send()
-        if kind == Kind.STREAM_SHARE or id & INTERNAL:
+        if kind == Kind.STREAM_SHARE or kind == BOOKMARK or id & INTERNAL:
             if run < start - wire.HEADER.size:
                 front.deliver(frame[run : start - wire.HEADER.size])
             run = end
             if kind == Kind.STREAM_SHARE:
                 shared.add(frame, start, end)
+            elif kind == BOOKMARK:
+                dispatcher.watches.on_bookmark(id, frame[start:end])
             else:
                 dispatcher.on_internal_event(wire.Record(method, kind, status, id, frame[start:end]))
         elif kind == Kind.STREAM_CLOSE:

@@ -1,6 +1,7 @@
 """How long a node and its processes may take to stop. Each period must end before the one around it does:
 
-    a gateway's drain  <  SIGTERM to SIGKILL for one process  <  the whole node  <  the service manager's timeout
+    a dismissal  <  the last streams  <  a gateway's drain  <  SIGTERM to SIGKILL for one process  <  the whole node
+      <  the service manager's timeout
 
 The last one is in ops/systemd/kvorum.service and in the Helm chart. tests/test_related_limits.py checks it.
 """
@@ -11,12 +12,16 @@ from typing import Final
 
 GATEWAYS_MAX: Final = 64
 """The most gateway processes of a node."""
+DISMISSAL_SECONDS: Final = 1.0
+"""How long the watch process may take to end streams in good order."""
+STREAMS_SECONDS: Final = 1.5
+"""When a gateway ends the streams that are still open. The rest of the drain is for sending their errors."""
 DRAIN_SECONDS: Final = 2.0
 """How long a gateway lets the calls in progress finish."""
 GRACE_SECONDS: Final = 5.0
 """The time between the supervisor's SIGTERM and its SIGKILL."""
 
-assert DRAIN_SECONDS < GRACE_SECONDS
+assert DISMISSAL_SECONDS < STREAMS_SECONDS < DRAIN_SECONDS < GRACE_SECONDS
 
 
 def gateways_grace_seconds(gateways: int) -> float:

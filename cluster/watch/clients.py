@@ -153,7 +153,7 @@ class WatchClients:
             self.scheduler.disconnect(client.account)
             if client.number:
                 self.budget.close(client.holder)
-            client.recheck = None
+            client.recheck = client.bookmarking = None
 
     # ---- streams
 
@@ -265,6 +265,7 @@ class WatchClients:
 
     def remove(self, watcher: Watcher) -> None:
         stream = watcher.stream
+        self._withdraw_bookmark(watcher)
         stream.watchers.pop(watcher.id, None)
         del stream.client.watchers[watcher]
         if watcher in stream.stalled:
@@ -316,11 +317,14 @@ class WatchClients:
     def add_task(self, client: Client, task: Task, size: int = 0, held: int = 0) -> None:
         """Queue a task. `size`, `held`: see `charge`."""
         task.queued_at = self.now
+        bundle = task.bundle
+        if bundle is not None and bundle.scan is not None and not bundle.queued_bytes:
+            bundle.queued_after = bundle.scan.position
         self.charge(client, task, size + ITEM_BYTES, held + ITEM_BYTES)
         if task.parcel is None:
             client.extensible.clear()
-        elif task.bundle is not None:
-            client.extensible[task.bundle] = task
+        elif bundle is not None:
+            client.extensible[bundle] = task
         client.tasks.append(task)
         client.parcels += task.parcel is not None
         if len(client.tasks) == 1:
@@ -386,13 +390,25 @@ class WatchClients:
         """Whether the stream can take a response of this size."""
         return not stream.paused and not stream.unsent and self._sender.accepts(stream.client, size)
 
-    def send(self, stream: Stream, responses: list[Response]) -> bool:
-        """Send `responses` in order. Returns False if the stream is not ready.
+    def move_resumption(self, watcher: Watcher, revision: int) -> None:
+        """Record that the watcher's client will resume at `revision` or later. Call it before the response that has
+        this effect is sent or deferred."""
+        watcher.resumes_at = max(watcher.resumes_at, revision)
+        self._withdraw_bookmark(watcher)
+
+    def _withdraw_bookmark(self, watcher: Watcher) -> None:
+        if watcher.has_bookmark and not watcher.stream.closed:
+            self._sender.put_bookmark(watcher, [])
+
+    def send(self, watcher: Watcher, responses: list[Response], resumes_at: int) -> bool:
+        """Send `responses` in order. Returns False if the stream is not ready. `resumes_at`: see `move_resumption`.
 
         Once the first has been sent the others count as sent. The stream's job sends them from `unsent`.
         """
+        stream = watcher.stream
         if not self.is_ready(stream, _size(responses[0])):
             return False
+        self.move_resumption(watcher, resumes_at)
         stream.client.waiting_since = NEVER
         self._put(stream, responses[0])
         for response in responses[1:]:
@@ -402,12 +418,28 @@ class WatchClients:
     def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
         """Like `send`, for a whole parcel in one response."""
         stream = watcher.stream
+        resumes_at = parcel.changes[-1].revision + 1
         if not stream.accepts_shared:
-            return self.send(stream, [encode_response(parcel.header, watcher.id, [parcel.events])])
+            return self.send(watcher, [encode_response(parcel.header, watcher.id, [parcel.events])], resumes_at)
         if not self.is_ready(stream, parcel.size):
             return False
+        watcher.resumes_at = resumes_at
         stream.client.waiting_since = NEVER
         self.work += self._sender.put_shared(watcher, parcel) // WORK_BYTES
+        return True
+
+    def send_final(self, watcher: Watcher, notification: Response) -> None:
+        """Send a progress notification on a stream that is about to end, even if the stream is not ready."""
+        self._withdraw_bookmark(watcher)
+        self._put(watcher.stream, notification)
+
+    def send_bookmark(self, watcher: Watcher, notification: Response) -> bool:
+        """Give the gateway the watcher's bookmark. Returns the result for a task's action."""
+        stream = watcher.stream
+        if not self._sender.accepts(stream.client, _size(notification)):
+            self._sender.wait(stream.connection, stream.client.job)
+            return False
+        self._sender.put_bookmark(watcher, notification)
         return True
 
     def respond(self, stream: Stream, response: pb.WatchResponse) -> None:

@@ -316,7 +316,7 @@ class Delivery:
             return self._on_parcel_refused(watcher, parcel)
         for messages, last in self.encode(watcher, matching, covered, parcel.header):
             if messages:
-                if not self.clients.send(watcher.stream, messages):
+                if not self.clients.send(watcher, messages, min(last, matching[-1].revision) + 1):
                     return self._on_parcel_refused(watcher, parcel)
                 self._count(watcher, sum([watcher.next <= change.revision <= last for change in matching]))
             watcher.next = max(watcher.next, last + 1)
@@ -340,6 +340,8 @@ class Delivery:
             return False
         if is_behind and stream.has_resumed and clients.budget.has_room(stream.client.holder):
             matching, covered, _ = self._lacking(watcher, parcel)
+            if matching:
+                clients.move_resumption(watcher, matching[-1].revision + 1)
             for messages, _ in self.encode(watcher, matching, covered, parcel.header):
                 for message in messages:
                     clients.defer(stream, message)
@@ -404,7 +406,7 @@ class Delivery:
     def _send_large(self, watcher: Watcher) -> bool:
         ready = self.large.ready[watcher]
         responses = ready.responses(self.node.header(self.head, self.term), self.response_bytes_max)
-        if responses and not self.clients.send(watcher.stream, responses):
+        if responses and not self.clients.send(watcher, responses, ready.revision + 1):
             return self._on_refused(watcher, may_wait=not self.large.waiting)  # the next fetch follows this task
         self._count(watcher, ready.events)
         watcher.next = ready.revision + 1
@@ -426,7 +428,8 @@ class Delivery:
 
         def action(recipient: Watcher) -> bool:
             if self.is_at(recipient, revision):
-                self.clients.send(recipient.stream, [encode_response(header, recipient.id, [])])
+                # jetcd resumes at the revision of a notification, and not after it.
+                self.clients.send(recipient, [encode_response(header, recipient.id, [])], revision)
             return True
 
         self.clients.add_task(watcher.stream.client, Task({watcher: None}, action))
@@ -444,6 +447,8 @@ class Delivery:
                 if all_streams:
                     response.all_streams.SetInParent()
                     response.all_streams.except_streams.extend(self._streams_not_at(stream.client, revision))
+                for watcher in stream.watchers.values():
+                    self.clients.move_resumption(watcher, revision)
                 self.clients.respond(stream, response)
             stream.awaits_progress = False
             self.clients.scheduler.wake(stream.job)
@@ -464,14 +469,15 @@ class Delivery:
         self.clients.work += len(client.connection.streams) // 16
         return behind
 
-    def progress_of(self, stream: Stream) -> list[Response]:
-        """A progress notification for each watcher of the stream that has been sent everything up to `head`."""
-        header = self.node.header(self.head, self.term)
-        return [
-            encode_response(header, watcher.id, [])
-            for watcher in stream.watchers.values()
-            if watcher.bundle is not None and not watcher.bundle.queued_bytes and self.is_at(watcher, self.head)
-        ]
+    def sent_up_to(self, watcher: Watcher) -> int:
+        """The revision up to which the watcher has been sent all its events. It is above `head` for a watcher that
+        starts in the future."""
+        bundle = watcher.bundle
+        if bundle is None:
+            return watcher.next - 1
+        if bundle.scan is None or bundle.queued_bytes:
+            return max(watcher.next - 1, bundle.queued_after)
+        return max(watcher.next - 1, bundle.scan.position)
 
     def header(self, revision: int | None = None) -> pb.ResponseHeader:
         """A response header. `revision` defaults to `head`."""

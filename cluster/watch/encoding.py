@@ -13,9 +13,10 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.ipc.shared_records import SHARED_HEAD
+from cluster.ipc.shared_records import BOOKMARK, BOOKMARK_HEAD, SHARED_HEAD
 from cluster.watch.broadcast import ParsedChange, event_field
 from cluster.watch.streams import Response, Watcher
+from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum.wire import Kind, Method
 from storage import protobuf, tags
@@ -90,6 +91,16 @@ def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra
 def count_events(response: Response) -> int:
     """The number of events. It is too low for a large revision, where one part holds several events."""
     return max(len(response) - 3, 0)
+
+
+def watch_id_of(response: Response) -> int:
+    """The watch_id of a response. It is in the second part, unless the response has only one."""
+    return pb.WatchResponse.FromString(b"".join(response[:2])).watch_id
+
+
+def bookmark_record(watcher: Watcher, response: Response) -> bytes:
+    """The record that gives a gateway the watcher's bookmark. An empty `response` withdraws it."""
+    return wire.join(Method.WATCH, BOOKMARK, 0, watcher.stream.id, [BOOKMARK_HEAD.pack(watcher.id), *response])
 
 
 def shared_record(watchers: Sequence[Watcher], header: bytes, events: Sequence[bytes]) -> bytes:

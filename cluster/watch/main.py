@@ -16,6 +16,7 @@ from cluster.runtime.exits import exit_for_setting
 from cluster.runtime.heap import Heap
 from cluster.runtime.metrics import WatchMetrics, metrics_directory
 from cluster.runtime.process import Process
+from cluster.runtime.stop_times import DISMISSAL_SECONDS
 from cluster.watch.link import WatchLink
 from cluster.watch.pacing import Pacer
 from cluster.watch.watchd import Watchd
@@ -70,4 +71,9 @@ def main(argv: Sequence[str]) -> int:
             seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
             if seconds and watchd.may_pause:
                 link.pause(seconds)
+    deadline = time.monotonic() + DISMISSAL_SECONDS
+    while watchd.stop() and time.monotonic() < deadline:
+        link.wait(unused=False, busy=True)
+        watchd.turn()
+    link.wait(unused=False, busy=True)  # sends what the sockets accept; a client that does not read is not awaited
     return 0

@@ -18,6 +18,7 @@ from cluster.ipc.shared_records import ACCEPTS_SHARED
 from cluster.runtime.metrics import WatchMetrics
 from cluster.serving.intake import Intake, is_long, slices
 from cluster.watch.clients import WatchClients
+from cluster.watch.dismissal import Dismissal
 from cluster.watch.guard import Guard
 from cluster.watch.streams import Request, WatchConnection
 from kvorum import errors, wire
@@ -29,12 +30,14 @@ class Receiver:
     def __init__(
         self,
         clients: WatchClients,
+        dismissal: Dismissal,
         guard: Guard,
         origins: Origins,
         metrics: WatchMetrics,
         enable_chunks: Callable[[bytes], None],
     ) -> None:
         self._clients, self._guard, self._origins = clients, guard, origins
+        self._dismissal = dismissal
         self._metrics, self._enable_chunks = metrics, enable_chunks
         self._intake = Intake(clients.connections.sockets, clients.scheduler)
 
@@ -62,7 +65,11 @@ class Receiver:
             except errors.KvorumError as error:
                 if isinstance(error, errors.TooManyRequests):
                     self._metrics.refused.add()
-                self._clients.refuse(connection, record.id, record.method, error)
+                stream = connection.streams.get(record.id)
+                if stream is not None and record.method == Method.WATCH:
+                    self._dismissal.end(stream, error)
+                else:
+                    self._clients.refuse(connection, record.id, record.method, error)
 
     def _execute(self, connection: WatchConnection, record: wire.Record, revision: int, arrived: float) -> None:
         identity = connection.identity
@@ -82,7 +89,10 @@ class Receiver:
                     raise errors.Refused(f"kvorum: stream {record.id} is not open", errors.Code.NOT_FOUND)
                 self._clients.add_request(stream, Request(record.payload, revision, arrived))
             case Kind.STREAM_CLOSE:
-                if stream is not None:
+                if stream is not None and stream.accepts_shared and record.status:
+                    reason = errors.from_wire(record.status, record.payload.decode("utf-8", "replace"))
+                    self._dismissal.end_after_events(stream, reason)
+                elif stream is not None:
                     self._clients.close(stream)
             case Kind.STREAM_PAUSE | Kind.STREAM_RESUME:
                 if stream is not None:

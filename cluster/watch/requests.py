@@ -19,6 +19,7 @@ from cluster.ipc.origins import Origins
 from cluster.ipc.owners import Owner
 from cluster.runtime.metrics import WatchMetrics
 from cluster.watch.delivery import Delivery
+from cluster.watch.dismissal import Dismissal
 from cluster.watch.guard import Guard, Login
 from cluster.watch.session import ApplySession
 from cluster.watch.streams import Client, Stream, Task, Watcher, WatcherState, spec_of
@@ -44,6 +45,7 @@ class RequestHandler:
         self,
         session: ApplySession,
         delivery: Delivery,
+        dismissal: Dismissal,
         guard: Guard,
         metrics: WatchMetrics,
         *,
@@ -54,6 +56,7 @@ class RequestHandler:
         clock: Callable[[], float],
     ) -> None:
         self._session, self._delivery, self._guard, self._metrics = session, delivery, guard, metrics
+        self._dismissal = dismissal
         self._clients, self._groups = delivery.clients, delivery.groups
         self._broadcast, self._share_from = broadcast, share_from
         self._origins, self._audit, self._clock = origins, audit, clock
@@ -107,7 +110,7 @@ class RequestHandler:
         try:
             request = pb.WatchRequest.FromString(payload)
         except DecodeError:
-            self._clients.refuse(stream.connection, stream.id, Method.WATCH, errors.Malformed())
+            self._dismissal.end(stream, errors.Malformed())
             return True
         create, guard, session = request.create_request, self._guard, self._session
         early = not session.id or guard.must_wait(stream.login, self._clients.ticks)

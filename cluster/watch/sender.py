@@ -13,7 +13,7 @@ from cluster.serving import outbox
 from cluster.serving.budget import Budget
 from cluster.serving.connection import OpenRecord
 from cluster.serving.outbox import Outbox
-from cluster.watch.encoding import encode_response, shared_record
+from cluster.watch.encoding import bookmark_record, encode_response, shared_record
 from cluster.watch.streams import Client, Parcel, Response, Stream, WatchConnection, Watcher
 from kvorum import wire
 from kvorum.wire import Kind, Method
@@ -37,9 +37,14 @@ class _SharedRecord(OpenRecord):
     ) -> None:
         self.number, self._key, self._open_records = number, key, open_records
         self.watchers: list[Watcher] = []
+        self.withdrawals: list[bytes] = []  # of bookmarks; as records of their own, they would end the sharing
 
     def encode(self) -> bytes:
         self._open_records.pop(self._key, None)
+        record = self._events_record()
+        return b"".join([*self.withdrawals, record]) if self.withdrawals else record
+
+    def _events_record(self) -> bytes:
         parcel, watcher = self._key[1], self.watchers[0]
         if len(self.watchers) > 1:
             return shared_record(self.watchers, parcel.header, [parcel.events])
@@ -70,6 +75,12 @@ class Sender:
         self._number = stream.last_record = self._number + 1
         self._outbox.put(stream.connection, wire.join(_WATCH, _MESSAGE, 0, stream.id, response))
 
+    def put_bookmark(self, watcher: Watcher, response: Response) -> None:
+        """Replace the watcher's bookmark at the gateway. An empty `response` withdraws it."""
+        watcher.has_bookmark = bool(response)
+        self._number = watcher.stream.last_record = self._number + 1
+        self._outbox.put(watcher.stream.connection, bookmark_record(watcher, response))
+
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
         """Send a whole parcel on a stream that accepts shared records. Returns its weight in bytes."""
         stream = watcher.stream
@@ -82,5 +93,9 @@ class Sender:
             size += len(parcel.header) + len(parcel.events)
         stream.last_record = record.number
         record.watchers.append(watcher)
+        if watcher.has_bookmark:
+            watcher.has_bookmark = False
+            record.withdrawals.append(bookmark_record(watcher, []))
+            size += len(record.withdrawals[-1])
         self._outbox.count(connection, size)
         return size

@@ -66,16 +66,19 @@ def spec_of(request: pb.WatchCreateRequest) -> WatchSpec:
 
 class Watcher:
     """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py).
+    `resumes_at`: the lowest revision at which a client library would resume it, after the responses so far.
     `owner` is None until the watch has been authorized, which does not happen while auth is off."""
 
     __slots__ = (
         "bundle",
         "fragment",
+        "has_bookmark",
         "id",
         "next",
         "owner",
         "prev_kv",
         "progress",
+        "resumes_at",
         "spec",
         "state",
         "stream",
@@ -86,6 +89,9 @@ class Watcher:
         self.stream, self.id, self.next = stream, id, next
         self.spec = spec_of(request)
         self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
+        # Without a start revision, etcd's Go client and jetcd resume at the revision of the `created` response.
+        self.resumes_at = request.start_revision or next - 1
+        self.has_bookmark = False  # at the gateway (cluster/watch/dismissal.py)
         self.owner: Owner | None = None
         self.state = WatcherState.NEW
         self.bundle: Bundle | None = None
@@ -95,13 +101,14 @@ class Watcher:
 class Bundle:
     """`scan` is None once the bundle has left it. Its last task then moves its watchers elsewhere."""
 
-    __slots__ = ("client", "expected", "queued_bytes", "scan", "spec", "watchers")
+    __slots__ = ("client", "expected", "queued_after", "queued_bytes", "scan", "spec", "watchers")
 
     def __init__(self, client: Client, spec: WatchSpec, scan: Scan) -> None:
         self.client, self.spec = client, spec
         self.scan: Scan | None = scan
         self.watchers: dict[Watcher, None] = {}
         self.queued_bytes = 0  # of its tasks; 0 only if it has none
+        self.queued_after = 0  # if it has tasks: all their changes come after this revision
         self.expected = 0  # queued tasks that will move watchers into it
 
     def prune(self) -> None:
@@ -196,6 +203,7 @@ class Client:
         """The last task of each bundle, if it has not begun and only parcels follow it. Later changes can join it."""
         self.streams = 0
         self.recheck: Task | None = None  # the last task that checks its permissions
+        self.bookmarking: Task | None = None  # the last task that renews its bookmarks
         self.waiting_since = NEVER  # the tick of the first refused response since the last accepted one
         self.waited = 0  # the ticks for which its tasks have waited for it to read
 

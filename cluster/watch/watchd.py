@@ -12,7 +12,7 @@
     Sender             their responses, in shared records where possible      cluster/watch/sender.py
     Groups             watchers that get their changes by broadcast           cluster/watch/broadcast.py
     Guard              authorization                                          cluster/watch/guard.py
-    Dismissal          closes streams while the member cannot serve them      cluster/watch/dismissal.py
+    Dismissal          ends streams so that their watches can resume          cluster/watch/dismissal.py
 
 The guarantees are etcd's. They depend on `next`, the first revision that a watcher has not been sent. `next` advances
 only after a message that covers all revisions up to some r has been put into the outbox of the watcher's connection; it
@@ -174,10 +174,12 @@ class Watchd:
         self._catch_up = CatchUp(self._delivery)
         self._session = ApplySession(link.to_apply, self._delivery, self._catch_up, epoch)
         self._guard: Guard = Guard(self._session.identify, key_user)
-        self._receiver = Receiver(self._clients, self._guard, origins, metrics, link.enable_chunks)
+        self._dismissal = Dismissal(self._delivery, election_ticks)
+        self._receiver = Receiver(self._clients, self._dismissal, self._guard, origins, metrics, link.enable_chunks)
         self._requests = RequestHandler(
             self._session,
             self._delivery,
+            self._dismissal,
             self._guard,
             metrics,
             broadcast=broadcast,
@@ -186,7 +188,6 @@ class Watchd:
             audit=audit,
             clock=clock,
         )
-        self._dismissal = Dismissal(self._delivery, election_ticks)
         self._progress_job = Share(self.scheduler.root, self._notify_progress)
         self._visible_revision = 0
         self._held_turns = 0
@@ -226,6 +227,11 @@ class Watchd:
         if session.id and self._guard.ready:
             session.fetch()
         return delivered
+
+    def stop(self) -> bool:
+        """End all streams in the following turns. Returns whether some are still open."""
+        self._dismissal.stop()
+        return bool(self._clients.streams)
 
     def _turns_to_hold(self) -> int:
         """Matching a change with thousands of clients takes longer than a turn's jobs. If every turn did that, little

@@ -94,6 +94,7 @@ class Link:
         self.announced_to_watch: list[wire.Record] = []
         self.room = True
         self.refusing = ""  # a process that accepts nothing
+        self.ends_streams = True  # watch ends a stream when it is asked to
         self.reconnected: list[str] = []
         self.reports, self.crash_loops = Reports(), []
         self.watch_ticks = itertools.count(1).__next__
@@ -131,6 +132,8 @@ class Link:
             return False
         for record in wire.decode(frame):
             (self.announced_to_watch if record.kind == Kind.CLIENT else self.watch).append(record)
+            if record.kind == Kind.STREAM_CLOSE and record.status and self.ends_streams:
+                self.arriving.append(WatchFrame(wire.encode(*record)))
         return self.room
 
 
@@ -156,9 +159,9 @@ class World:
         )
 
     def run(self) -> None:
-        """Take turns until no job has work."""
+        """Take turns until there is no work."""
         self.gateway.turn()
-        while self.gateway.dispatcher.jobs.busy:
+        while self.gateway.dispatcher.jobs.busy or self.link.arriving:
             self.gateway.turn()
 
     def event(self, kind: int, id: int, *, method: int = 0, payload: bytes = b"", status: int = 0) -> None:

@@ -104,7 +104,7 @@ class NeverWalked(dict[int, None]):
 
 def test_a_closed_connection_ends_its_streams_without_a_scan_of_the_others(world: World) -> None:
     """A scan of 100,000 streams for each closed connection once made a mass reconnect take an hour."""
-    world.gateway.dispatcher._watches, world.gateway.dispatcher._ranges = NeverWalked(), NeverWalked()
+    world.gateway.dispatcher.watches.ids, world.gateway.dispatcher._ranges = NeverWalked(), NeverWalked()
     world.event(edge.BEGUN, CALL, method=Method.WATCH)
     world.event(edge.BEGUN, CALL + 2, method=Method.LEASE_KEEP_ALIVE)
     world.event(edge.BEGUN, CALL + (1 << 32), method=Method.WATCH)
@@ -112,7 +112,7 @@ def test_a_closed_connection_ends_its_streams_without_a_scan_of_the_others(world
     world.event(edge.CANCELLED, CALL + 2, status=1)
     world.event(edge.CLOSED, 5 << 32)
     assert [record.id for record in world.link.watch if record.kind == Kind.STREAM_CLOSE] == [CALL]
-    assert list(world.gateway.dispatcher._watches.keys()) == [CALL + (1 << 32)]
+    assert list(world.gateway.dispatcher.watches.ids.keys()) == [CALL + (1 << 32)]
     assert len(world.gateway.dispatcher.keepalives) == 0
 
 

@@ -9,8 +9,10 @@ import pytest
 
 from cluster.gateway.http.json_gateway import PATHS, json_paths
 from cluster.gateway.responses import INTERNAL
+from cluster.ipc.shared_records import BOOKMARK
 from kvorum import wire
 from kvorum.wire import Kind, Method
+from native import edge
 
 
 def test_header_offsets_match_the_encoder() -> None:
@@ -33,3 +35,7 @@ def test_only_an_unlisted_method_gets_a_default_path() -> None:
 def test_a_default_path_cannot_replace_a_listed_one() -> None:
     with pytest.raises(ValueError, match="/v3/kv/compaction already serves"):
         json_paths(["/etcdserverpb.KV/Compaction"])
+
+
+def test_a_bookmark_is_no_record_that_the_relay_would_pass_on() -> None:
+    assert BOOKMARK not in {*Kind, edge.SEND}

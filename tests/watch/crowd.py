@@ -7,12 +7,12 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from cluster.ipc.message_types import Tick
-from cluster.ipc.shared_records import ACCEPTS_SHARED, SHARED_HEAD
+from cluster.ipc.shared_records import ACCEPTS_SHARED, BOOKMARK, BOOKMARK_HEAD, SHARED_HEAD
 from cluster.ipc.transport import ClientFrame
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.streams import WatcherState
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum import wire
 from kvorum.wire import Kind, Method
 from tests.watch.harness import World
 
@@ -25,10 +25,13 @@ PROBE_STREAM = 9
 
 @dataclass
 class Watch:
-    """`next`: the first revision that it has not received; 0 until it is created."""
+    """`next`: the first revision that it has not received; 0 until it is created. `resumes_at`: the lowest revision at
+    which one of etcd's libraries would resume it. `bookmark`: the revision of the gateway's bookmark, or 0."""
 
     request: pb.WatchCreateRequest
     next: int = 0
+    resumes_at: int = 0
+    bookmark: int = 0
     is_canceled: bool = False
     fragments: list[pb.Event] = field(default_factory=list)
 
@@ -72,6 +75,13 @@ class Crowd(World):
         elif kind == Kind.STREAM_CLOSE:
             self.opened.remove(place)
         self.to_watch.append(ClientFrame(place[0], wire.encode(Method.WATCH, kind, 0, place[1], payload)))
+
+    def dismiss(self, place: Place) -> None:
+        """As a gateway does before a stop."""
+        reason = wire.encode(
+            Method.WATCH, Kind.STREAM_CLOSE, errors.Stopped.code, place[1], errors.Stopped.text.encode()
+        )
+        self.to_watch.append(ClientFrame(place[0], reason))
 
     def request(self, place: Place, **fields) -> None:
         self.tell(place, Kind.STREAM_MESSAGE, pb.WatchRequest(**fields).SerializeToString())
@@ -132,6 +142,9 @@ class Crowd(World):
         for record in wire.decode(frame):
             if record.kind == Kind.STREAM_CLOSE:
                 self.closed.setdefault((identity, record.id), record.status)
+            elif record.kind == BOOKMARK:
+                assert identity == GATEWAY
+                self._receive_bookmark((identity, record.id), record.payload)
             elif record.kind == Kind.STREAM_SHARE:
                 self.seen["shared records"] += 1
                 end = SHARED_HEAD.size + 16 * SHARED_HEAD.unpack_from(record.payload)[0]
@@ -141,6 +154,20 @@ class Crowd(World):
             else:
                 self._receive((identity, record.id), pb.WatchResponse.FromString(record.payload))
         return True
+
+    def _receive_bookmark(self, place: Place, payload: bytes) -> None:
+        """The gateway may send it to the client at any time until it is withdrawn."""
+        (id,) = BOOKMARK_HEAD.unpack_from(payload)
+        watch = self.watches[place][id]
+        response = pb.WatchResponse.FromString(payload[BOOKMARK_HEAD.size :])
+        watch.bookmark = response.header.revision
+        self.seen["bookmarks" if watch.bookmark else "withdrawn bookmarks"] += 1
+        if watch.bookmark:
+            assert response == pb.WatchResponse(header=response.header, watch_id=id)
+            assert watch.next
+            assert not any([watch.is_canceled, watch.fragments, self.missing(watch, watch.bookmark)])
+            assert watch.next - 1 <= watch.bookmark <= self.keyspace.revision
+            assert watch.resumes_at < self.keyspace.compacted
 
     def _receive(self, place: Place, response: pb.WatchResponse) -> None:
         watches, revision = self.watches[place], response.header.revision
@@ -162,9 +189,11 @@ class Crowd(World):
             return
         watch = watches[response.watch_id]
         assert not watch.is_canceled
+        assert not watch.bookmark
         assert response.created == (not watch.next)
         if response.created:
             watch.next = watch.request.start_revision or revision + 1
+            watch.resumes_at = watch.request.start_revision or revision
         elif response.canceled:
             watch.is_canceled = True
             self.seen["compacted"] += bool(response.compact_revision)
@@ -176,13 +205,18 @@ class Crowd(World):
             events, watch.fragments = [*watch.fragments, *response.events], []
             self._advance(watch, events[-1].kv.mod_revision, events)
         else:
-            self.seen["periodic progress"] += 1
+            is_unrequested = place[0] == GATEWAY and not watch.request.progress_notify
+            self.seen["rescued" if is_unrequested else "periodic progress"] += 1
+            assert not is_unrequested or watch.resumes_at < self.keyspace.compacted
             self._advance(watch, revision, [])
 
     def _advance(self, watch: Watch, revision: int, events: list[pb.Event]) -> None:
-        assert revision + 1 >= watch.next
+        assert watch.next - 1 <= revision <= self.keyspace.revision
+        assert not watch.bookmark
+        assert not watch.fragments
         assert [(one.type, one.kv) for one in events] == [(one.type, one.kv) for one in self.missing(watch, revision)]
         watch.next = revision + 1
+        watch.resumes_at = max(watch.resumes_at, revision + 1 if events else revision)
 
     def missing(self, watch: Watch, until: int = 0) -> list[pb.Event]:
         """The events that the watch has not received, up to a revision or to the newest."""

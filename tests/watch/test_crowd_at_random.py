@@ -88,6 +88,8 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         world.delete(b"a", rng.choice([b"", b"z"]))
     elif what < 0.30 and revision > world.keyspace.compacted + 20:
         world.compact(revision - rng.randint(1, 15))
+    elif what < 0.31 and revision > world.keyspace.compacted:
+        world.compact(revision)
     elif what < 0.42:
         key, end = rng.choice([(b"a", b""), (b"b", b""), (b"a", b"c"), (b"a", b"z")])
         start = rng.choice([0, 0, rng.randint(max(1, world.keyspace.compacted - 1), revision + 3)])
@@ -109,7 +111,10 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         for lost in [item for item in world.to_watch if isinstance(item, Changes)][:1]:
             world.to_watch.remove(lost)
     elif what < 0.62 and len(places) > 3:
-        world.tell(place, Kind.STREAM_CLOSE)
+        if place[0] == GATEWAY and rng.random() < 0.7:
+            world.dismiss(place)
+        else:
+            world.tell(place, Kind.STREAM_CLOSE)
         places.remove(place)
     elif what < 0.70:
         world.tick()
@@ -120,6 +125,22 @@ def act(world: Crowd, rng: random.Random, places: list[Place]) -> None:
         for _ in range(rng.choice([1, 1, 10])):
             world.turn()
         world.check_state()
+
+
+def check_resumptions(world: Crowd, rng: random.Random, places: list[Place]) -> None:
+    """After a compaction, every watch can resume: by its bookmark, and after the orderly end of its stream."""
+    world.put_all([b"~"] * 2)
+    world.compact(world.keyspace.revision - rng.randint(0, 1))
+    for _ in range(2):
+        world.tick()
+        world.run()
+    watches = [one for place in places for one in world.watches[place].values() if not one.is_canceled]
+    assert all(max(one.resumes_at, one.bookmark) >= world.keyspace.compacted for one in watches)
+    for place in places:
+        world.dismiss(place)
+    world.run()
+    assert [world.closed[place] for place in places] == [errors.Stopped.code] * len(places)
+    assert all(one.resumes_at >= world.keyspace.compacted for one in watches)
 
 
 def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
@@ -140,14 +161,16 @@ def run(seed: int, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
     for _ in range(3):
         world.tick()
         world.run()
-    assert set(world.closed.values()) <= {errors.TooManyRequests.code}
-    assert not world.closed or SIZES.unread < 1 << 30
+    refusals = {world.closed[place] for place in places if place in world.closed}
+    assert refusals <= {errors.TooManyRequests.code}
+    assert not refusals or SIZES.unread < 1 << 30
     served = [place for place in places if place not in world.closed and place[0] not in world.gone]
     world.seen["served streams"], world.seen["streams"] = len(served), len(places)
     for watch in [one for place in served for one in world.watches[place].values()]:
         assert watch.is_canceled or (watch.next and not world.missing(watch)), (seed, watch)
     watchd = world.watchd
     assert not watchd._clients.behind_count
+    check_resumptions(world, rng, [place for place in served if place[0] == GATEWAY])
     for place in list(world.opened):
         world.tell(place, Kind.STREAM_CLOSE)
     world.run()
@@ -183,6 +206,7 @@ def test_every_watcher_gets_each_change_once(first: int, monkeypatch: pytest.Mon
         seen += run(seed, monkeypatch)
     rare = ["shared records", "fragments", "compacted", "requested progress", "periodic progress", "dropped batches"]
     rare += ["covered streams", "streams left out", "disconnected", *THRESHOLDS]
+    rare += ["rescued", "bookmarks", "withdrawn bookmarks"]
     assert seen["served streams"] > seen["streams"] / 2
     assert [name for name in [*rare, *[name for _, name in COUNTED]] if seen[name] < 3] == []
 

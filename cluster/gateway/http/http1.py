@@ -313,6 +313,8 @@ class _Connection:
         self.handler = found
         if pipelined:
             found.data(pipelined)
+        if self.connections.draining:
+            found.on_stop()
         self.job.wake()
 
     def finished(self) -> None:
@@ -438,12 +440,13 @@ class Connections:
         )
 
     def drain(self) -> None:
-        """Close each connection after its pending response. Streams are closed immediately."""
+        """Close each connection after its pending response. The dispatcher ends the streams that have begun."""
         self.draining = True
         for connection in self._all.values():
-            waits = connection.handler is not None and not connection.handler.endless
-            if not connection.closing and not waits:
+            if connection.handler is None:
                 connection.close()
+            elif connection.handler.endless:
+                connection.handler.on_stop()
 
     def close_idle(self) -> None:
         """Close the connections that are between two requests."""

@@ -24,8 +24,8 @@ from cluster.gateway.http.handlers import ResponseWriter
 from cluster.gateway.http.json_headers import DEADLINE_EXCEEDED, Deadlines, Metadata
 from cluster.gateway.http.json_output import Lines, Output, memory_of
 from cluster.gateway.local_calls import LOCAL, STREAMS
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum import wire
 from kvorum.errors import Code
 from kvorum.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.wire import Method
@@ -131,6 +131,10 @@ class _Exchange:
         self._dispatcher.json_calls.abandon(self._id, self._due_time)
         self._cancel()
         self._release()
+
+    def on_stop(self) -> None:
+        if not (self._id or self._ended):
+            self._on_response(edge.END, errors.Stopped.code, errors.Stopped.text.encode())
 
     def on_deadline(self) -> None:
         self._dispatcher.json_calls.time_out(self._id)

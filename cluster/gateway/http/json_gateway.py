@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 
 from cluster.gateway.dispatcher import Dispatcher
-from cluster.gateway.http import http1
+from cluster.gateway.http import http1, websocket
 from cluster.gateway.http.access import Access
 from cluster.gateway.http.client_pages import ClientPages
 from cluster.gateway.http.handlers import AfterBody, Headers, RawConnection, Request, RequestHandler, ResponseWriter
@@ -235,11 +235,8 @@ class JsonGateway:
             # Every client and proxy tries another member after a closed connection, but only some after a status 503.
             self.dispatcher.responses.to_edge(edge.CLOSE, request.connection)
             return AfterBody(lambda: None)
-        if "upgrade" in request.headers:
-            from cluster.gateway.http import websocket  # imported lazily to save 1 MB
-
-            if websocket.is_requested(request):
-                return websocket.Handshake(request, response, lambda post, socket: self._post(path, post, socket))
+        if "upgrade" in request.headers and websocket.is_requested(request):
+            return websocket.Handshake(request, response, lambda post, socket: self._post(path, post, socket))
         return self._post(path, request, response)
 
     def _refuses(self, path: str) -> bool:

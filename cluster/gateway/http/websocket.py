@@ -54,6 +54,7 @@ class Handshake:
     def data(self, chunk: bytes) -> None: ...
     def blocked(self, blocked: bool) -> None: ...
     def on_disconnect(self) -> None: ...
+    def on_stop(self) -> None: ...
 
     def end(self) -> None:
         headers, key = self._request.headers, self._request.headers.get("sec-websocket-key", "")
@@ -142,6 +143,9 @@ class WebSocket:
     def on_disconnect(self) -> None:
         self._ended = True
         self._handler.on_disconnect()
+
+    def on_stop(self) -> None:
+        self._handler.on_stop()
 
     # ---- output
 

@@ -294,7 +294,7 @@ def test_draining_closes_connections_after_their_answer(world: World, client: Cl
     watching.post("/v3/watch", b'{"create_request":{"key":"Zm9v"}}')
     client.post("/v3/kv/range", b'{"key":"Zm9v"}')
     world.gateway.drain()
-    world.gateway.turn()
+    world.run()
     assert (client.closed, idle.closed, watching.closed) == (False, True, True)
     world.applied(world.link.apply[0], b"")
     assert said(client.got()) == (200, b"{}")

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from wsproto import ConnectionType
 from wsproto.connection import Connection
-from wsproto.events import CloseConnection, Event, Message, Ping, Pong, TextMessage
+from wsproto.events import CloseConnection, Message, Ping, Pong, TextMessage
 
 from cluster.gateway.gateway_link import Disconnected, WatchFrame
 from cluster.gateway.http.handlers import Request
@@ -21,30 +21,7 @@ from kvorum.wire import Kind, Method
 from native import edge
 from tests.gateway.harness import World
 from tests.gateway.http.jsonclient import CONNECTION, Client, said
-
-ASKING = "Connection: keep-alive, Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
-KEY = "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n"
-CREATE = '{"create_request":{"key":"Zm9v"}}'
-
-
-class Socket:
-    """The client of an open WebSocket."""
-
-    def __init__(self, client: Client, path: str, more: str = "", ahead: bytes = b"") -> None:
-        self.client, self.frames = client, Connection(ConnectionType.CLIENT)
-        client.send(f"GET {path} HTTP/1.1\r\nHost: a\r\n{ASKING}{KEY}{more}\r\n".encode() + ahead)
-        self.head, _, rest = client.got().partition(b"\r\n\r\n")
-        self.frames.receive_data(rest)
-
-    def say(self, *texts: str) -> None:
-        self.client.send(b"".join(self.frames.send(Message(data=text)) for text in texts))
-
-    def told(self) -> list[Event]:
-        self.frames.receive_data(self.client.got())
-        return list(self.frames.events())
-
-    def texts(self) -> list[object]:
-        return [json.loads(event.data) for event in self.told() if isinstance(event, TextMessage)]
+from tests.gateway.http.sockets import ASKING, CREATE, KEY, Socket
 
 
 @pytest.fixture
@@ -167,13 +144,6 @@ def test_a_message_without_an_end_has_a_bound(world: World, client: Client) -> N
         piece = socket.frames.send(Message(data=" " * 1_000_000, message_finished=False))
     assert client.closed
     assert world.gateway.json.held == 0
-
-
-def test_a_draining_gateway_closes_them(world: World, client: Client) -> None:
-    Socket(client, "/v3/kv/range").say("{}")
-    world.gateway.drain()
-    world.gateway.turn()
-    assert client.closed
 
 
 @pytest.mark.parametrize(

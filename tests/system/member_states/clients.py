@@ -38,26 +38,31 @@ class WatchReport(NamedTuple):
 
 @dataclass
 class Record:
-    """The experience of one client."""
+    """The experience of one client. `quiet` is None if its library does not resume watches."""
 
     calls: list[Call] = field(default_factory=list)
     watch: list[WatchReport] = field(default_factory=list)
+    quiet: list[WatchReport] | None = None
     lease: int = 0
     granted_at: float = math.inf
     is_lease_alive: bool = False
     has_recovered: bool = False
 
     def has_streams(self) -> bool:
-        return bool(self.lease) and any(report.kind == "event" for report in self.watch)
+        return bool(self.lease) and self.quiet != [] and any(report.kind == "event" for report in self.watch)
 
 
 class Client:
-    """Like an application, it repeats a watch that has ended and a grant that has failed. It repeats no call."""
+    """Like an application, it repeats a watch that has ended and a grant that has failed. It repeats no call, and
+    leaves the quiet watch to the library."""
 
-    def __init__(self, send: Callable[[str], None]) -> None:
+    def __init__(self, send: Callable[[str], None], *, resumes: bool) -> None:
         self.record, self._send = Record(), send
         self._due = [f"lease {LEASE_SECONDS}"]
         send("watch")
+        if resumes:
+            self.record.quiet = []
+            send("quiet")
 
     def step(self, kind: str) -> None:
         while self._due:
@@ -74,6 +79,9 @@ class Client:
             call.error, call.ended = (error or kind) if kind == "failed" else "", now
         elif kind == "granted":
             record.lease, record.granted_at = int(text), now
+        elif kind == "quiet":
+            kind, _, text = text.partition(" ")
+            record.quiet.append(WatchReport(now, kind, text))
         elif kind == "refused":
             self._due.append(f"lease {LEASE_SECONDS}")
         else:
@@ -87,7 +95,7 @@ class Driver:
         self._process, self._lock = process, threading.Lock()
         self._clients: list[Client] = []
 
-    def open(self, endpoints: str) -> Record:
+    def open(self, endpoints: str, *, resumes: bool) -> Record:
         name = len(self._clients)
 
         def send(command: str) -> None:
@@ -95,7 +103,7 @@ class Driver:
 
         with self._lock:
             send(f"open {endpoints}")
-            self._clients.append(Client(send))
+            self._clients.append(Client(send, resumes=resumes))
             self._process.stdin.flush()
         return self._clients[name].record
 

@@ -18,12 +18,15 @@ OK, BRIEFLY, FAIL, HANG = "ok", "ok*", "fail", "hang"
 DELIVERS, ENDS, SILENT = "delivers", "ends", "silent"
 KEPT, LOST, UNGRANTED = "kept", "lost", "none"
 NORMAL, STUCK = "normal", "stuck"
-RANKS = ((OK, BRIEFLY, DELIVERS, KEPT, NORMAL), (FAIL, ENDS, LOST, UNGRANTED, STUCK), (HANG, SILENT))
+UNTESTED = "-"
+RANKS = ((OK, BRIEFLY, DELIVERS, KEPT, NORMAL, UNTESTED), (FAIL, ENDS, LOST, UNGRANTED, STUCK), (HANG, SILENT))
 """From best to worst."""
 LEGEND = f"""\
 - Gets and puts: `{OK}` if none fails, `{BRIEFLY}` if some fail or wait only as the state begins or ends, `{FAIL}` if
   some fail promptly during it, and `{HANG}` if some take more than {PATIENCE_SECONDS:.0f} s.
 - Watch: it `{DELIVERS}`, `{ENDS}` with an error that the application sees, or is `{SILENT}` and stale.
+- Quiet watch: the same for a key that changes only afterwards. For a client that has connected before, the history is
+  compacted beyond the start of this watch. `{UNTESTED}` if the library does not resume watches.
 - Lease: `{KEPT}`, `{LOST}`, or `{UNGRANTED}` if no grant succeeded during the state.
 - Afterwards: `{NORMAL}` if calls and the watch work again, and otherwise `{STUCK}`.
 """
@@ -52,6 +55,7 @@ def of(record: Record, times: Times) -> dict[str, Grade]:
         "gets": _calls([call for call in record.calls if call.kind == "get"], times),
         "puts": _calls([call for call in record.calls if call.kind == "put"], times),
         "watch": _watch(record, times.released),
+        "quiet watch": quiet_watch(record),
         "lease": Grade(UNGRANTED if record.granted_at > times.released else KEPT if record.is_lease_alive else LOST),
         "afterwards": Grade(NORMAL if record.has_recovered else STUCK),
     }
@@ -61,6 +65,16 @@ def has_worked(record: Record, since: float) -> bool:
     """Whether the watch has had a new event, and the client has made a whole round of new calls without a failure."""
     results = "".join("+" if _is_good(call) else "-" for call in record.calls if call.began >= since)
     return "+" * 2 * BURST in results and _has_event(record.watch, since)
+
+
+def quiet_watch(record: Record) -> Grade:
+    """Whether the quiet watch has survived the state."""
+    if record.quiet is None:
+        return Grade(UNTESTED)
+    for report in record.quiet:
+        if report.kind in ("event", "ended"):
+            return Grade(DELIVERS) if report.kind == "event" else Grade(ENDS, report.text)
+    return Grade(SILENT, record.quiet[-1].text if record.quiet else "never created")
 
 
 def _is_good(call: Call) -> bool:

@@ -43,6 +43,21 @@ def test_a_watch_is_graded_at_the_end_of_the_state(reports, word):
 
 
 @pytest.mark.parametrize(
+    ("kinds", "word"),
+    [
+        (None, grades.UNTESTED),
+        (["created", "interrupted", "created", "event"], grades.DELIVERS),
+        (["created", "interrupted", "ended"], grades.ENDS),
+        (["created", "interrupted"], grades.SILENT),
+        ([], grades.SILENT),
+    ],
+)
+def test_a_quiet_watch_must_deliver_an_event(kinds, word):
+    reports = kinds and [WatchReport(30, kind, "") for kind in kinds]
+    assert grades.of(Record(GOOD, quiet=reports), TIMES)["quiet watch"].word == word
+
+
+@pytest.mark.parametrize(
     ("route", "is_choice_random", "is_worse"),
     [(routes.ALL, False, True), (routes.ALL, True, False), (routes.ONLY, True, True)],
 )

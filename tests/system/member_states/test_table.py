@@ -1,4 +1,5 @@
-"""While a follower is in trouble, no client of etcd fares worse on kvorum than on etcd 3.7.
+"""While a follower is in trouble, no client of etcd fares worse on kvorum than on etcd 3.7, and no library loses
+a quiet watch.
 
 The table of each state is written to build/member-states/.
 """
@@ -63,3 +64,5 @@ def test_no_cell_is_worse_than_etcds(measure_etcd, tmp_path, state):
     TABLES.mkdir(parents=True, exist_ok=True)
     (TABLES / f"{state.__name__}.md").write_text(table.markdown(title, ours, etcds, worse))
     assert not worse, "\n".join(worse.values())
+    quiet = {row: cells["quiet watch"] for row, cells in ours.items() if cells["afterwards"].word == grades.NORMAL}
+    assert not {row: grade for row, grade in quiet.items() if grade.rank}, "no state costs a client its quiet watch"

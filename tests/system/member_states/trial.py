@@ -3,7 +3,8 @@
     clients connect ──▶ the state begins ──▶ more clients connect ──▶ its cause is removed ──▶ all is normal
                                    SETTLE_SECONDS          STEADY_SECONDS               RECOVERY_SECONDS
 
-Member 1 leads. The test uses it to put the time into the watched key, and to look at the leases.
+Member 1 leads. The test uses it to put the time into the watched key, and to look at the leases. It compacts the
+history just before the state begins, and changes the quiet key only when all is normal.
 """
 
 from __future__ import annotations
@@ -15,11 +16,13 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import grpc
+import pytest
 
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from tests.system.harness.cluster import eventually
-from tests.system.member_states import clients, grades, routes, states
+from tests.system.member_states import clients, grades, libraries, routes, states
 from tests.system.member_states.table import BEFORE, DURING, Row, Table
 from tests.timing import HANG_SECONDS
 
@@ -32,6 +35,8 @@ STEADY_SECONDS = clients.LEASE_SECONDS
 """A lease that is not renewed expires within the state."""
 RECOVERY_SECONDS = 40.0
 """Clients get this long to return, or as long as the outage, with which gRPC's pause between attempts grows."""
+QUIET_SECONDS = 10.0
+"""A library can resume its watches one after the other."""
 
 
 class Trial:
@@ -50,9 +55,11 @@ class Trial:
                 time.sleep(REJOIN_SECONDS)
                 self._await_streams()
                 eventually(lambda: not self._stuck(0.0), what="calls of all clients on a healthy cluster")
+                self._compact()
                 began = time.monotonic()
                 state(self._cluster, 0, self._hold)
                 self._await_recovery(began)
+                self._change_quiet_key()
                 times = grades.Times(began, self._settled, self._released, time.monotonic())
                 return {row: grades.of(record, times) for row, record in self._records.items()}
 
@@ -64,6 +71,22 @@ class Trial:
             self._open(routes.ALL, BEFORE)
             self._await_streams()
             time.sleep(STEP_SECONDS)  # for the first renewals
+
+    def _compact(self) -> None:
+        """Compact beyond the start of every quiet watch, and wait until member 0 has done so."""
+        for _ in range(2):
+            revision = self._cluster.request(1, Method.PUT, pb.PutRequest(key=b"other")).header.revision
+        self._cluster.request(1, Method.COMPACT, pb.CompactionRequest(revision=revision))
+        with pytest.raises(errors.Compacted):
+            self._cluster.request(0, Method.RANGE, pb.RangeRequest(key=b"other", revision=revision - 1))
+
+    def _change_quiet_key(self) -> None:
+        """Change it until every recovered client has an event, or the end of its watch."""
+        deadline = time.monotonic() + QUIET_SECONDS
+        recovered = [record for record in self._records.values() if record.has_recovered]
+        while any(grades.quiet_watch(one).word == grades.SILENT for one in recovered) and time.monotonic() < deadline:
+            self._cluster.request(1, Method.PUT, pb.PutRequest(key=b"quiet", value=b"v"))
+            time.sleep(0.2)
 
     def _hold(self) -> None:
         time.sleep(SETTLE_SECONDS)
@@ -90,7 +113,8 @@ class Trial:
         members = ",".join(map(self._cluster.gateway, range(3 if route == routes.ALL else 1)))
         for library, driver in self._drivers.items():
             endpoints = self._balancers.pop() if route == routes.HAPROXY else members
-            self._records[Row(library, route, connects)] = driver.open(endpoints)
+            resumes = library not in libraries.WITHOUT_RESUMPTION
+            self._records[Row(library, route, connects)] = driver.open(endpoints, resumes=resumes)
 
     def _await_streams(self) -> None:
         for row, record in self._records.items():

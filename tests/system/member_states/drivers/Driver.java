@@ -15,6 +15,7 @@ import java.util.concurrent.CompletableFuture;
 public record Driver(String name, Client client) implements Watch.Listener {
   private static final ByteSequence KEY = ByteSequence.from("key".getBytes());
   private static final ByteSequence CLOCK = ByteSequence.from("clock".getBytes());
+  private static final ByteSequence QUIET = ByteSequence.from("quiet".getBytes());
 
   public static void main(String[] arguments) throws IOException {
     var clients = new HashMap<String, Driver>();
@@ -26,7 +27,8 @@ public record Driver(String name, Client client) implements Watch.Listener {
         case "open" -> clients.put(words[0], new Driver(words[0], open(words[2])));
         case "get" -> driver.call(words[2], driver.client.getKVClient().get(KEY));
         case "put" -> driver.call(words[2], driver.client.getKVClient().put(KEY, KEY));
-        case "watch" -> driver.watch();
+        case "watch" -> driver.watch(CLOCK);
+        case "quiet" -> new Driver(driver.name + " quiet", driver.client).watch(QUIET);
         case "lease" -> driver.lease(Long.parseLong(words[2]));
         default -> throw new IllegalArgumentException(line);
       }
@@ -57,8 +59,8 @@ public record Driver(String name, Client client) implements Watch.Listener {
     });
   }
 
-  private void watch() {
-    client.getWatchClient().watch(CLOCK, WatchOption.builder().withCreateNotify(true).build(), this);
+  private void watch(ByteSequence key) {
+    client.getWatchClient().watch(key, WatchOption.builder().withCreateNotify(true).build(), this);
   }
 
   @Override

@@ -11,16 +11,18 @@ function open(name, endpoints) {
       () => report("done", id),
       (error) => report("failed", id, error),
     );
+  const watch = (key, ...label) => {
+    const watcher = client.watch().key(key).watcher();
+    watcher.on("connected", () => report(...label, "created"));
+    watcher.on("put", (pair) => report(...label, "event", pair.value));
+    watcher.on("disconnected", (error) => report(...label, "interrupted", error));
+    watcher.on("error", (error) => report(...label, "ended", error));
+  };
   return {
     get: (id) => call(id, client.get("key")),
     put: (id) => call(id, client.put("key").value("v")),
-    watch() {
-      const watcher = client.watch().key("clock").watcher();
-      watcher.on("connected", () => report("created"));
-      watcher.on("put", (pair) => report("event", pair.value));
-      watcher.on("disconnected", (error) => report("interrupted", error));
-      watcher.on("error", (error) => report("ended", error));
-    },
+    watch: () => watch("clock"),
+    quiet: () => watch("quiet", "quiet"),
     lease(ttl) {
       const lease = client.lease(Number(ttl));
       lease.grant().then(

@@ -37,17 +37,17 @@ func (c client) call(kind, id string) {
 	}
 }
 
-func (c client) watch() {
+func (c client) watch(key, label string) {
 	var err error
-	for response := range c.Watch(ctx, "clock", clientv3.WithCreatedNotify()) {
+	for response := range c.Watch(ctx, key, clientv3.WithCreatedNotify()) {
 		if err = response.Err(); err == nil && response.Created {
-			c.report("created")
+			c.report(label, "created")
 		}
 		for _, event := range response.Events {
-			c.report("event", string(event.Kv.Value))
+			c.report(label, "event", string(event.Kv.Value))
 		}
 	}
-	c.report("ended", err)
+	c.report(label, "ended", err)
 }
 
 func (c client) lease(ttl int64) {
@@ -78,7 +78,9 @@ func main() {
 			config := clientv3.Config{Endpoints: strings.Split(words[2], ","), Logger: zap.NewNop()}
 			clients[name] = client{must(clientv3.New(config)), name}
 		case "watch":
-			go clients[name].watch()
+			go clients[name].watch("clock", "")
+		case "quiet":
+			go clients[name].watch("quiet", "quiet")
 		case "lease":
 			go clients[name].lease(must(strconv.ParseInt(words[2], 10, 64)))
 		default:
