@@ -23,8 +23,8 @@ ROOT = HERE.parent
 C_FILES = {path.name: path.relative_to(ROOT) for path in sorted(HERE.glob("src/*/*.[ch]"))}
 """The path of each C file below ROOT, by its name. Names are unique, so an #include needs no folder."""
 INCLUDE_DIRS = sorted({str(path.parent) for path in C_FILES.values()})
-TLS_SOURCES = ("tls_files.c", "tls_paths.c", "tls_periods.c", "tls_profile.c", "tls_trust.c")
-TLS_INSIDE = ("tls_paths.h", "tls_periods.h", "tls_profile.h", "tls_trust.h")
+TLS_SOURCES = ("tls_constraints.c", "tls_files.c", "tls_paths.c", "tls_periods.c", "tls_profile.c", "tls_trust.c")
+TLS_INSIDE = ("tls_constraints.h", "tls_paths.h", "tls_periods.h", "tls_profile.h", "tls_trust.h")
 ZMTP_SOURCES = (
     *TLS_SOURCES,
     *("zmtp.c", "zmtp_chunks.c", "zmtp_curve.c", "zmtp_dial.c", "zmtp_handshake.c", "zmtp_heartbeat.c"),

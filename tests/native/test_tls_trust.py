@@ -18,6 +18,7 @@ from native.tls_socket import TlsServer, own_refusal, survey
 from tests.conftest import PortBlock
 from tests.native.tls_cases import Case, cases, issue, revocations
 from tests.native.tls_chains import GUIDE, OPENSSL, Style, situations
+from tests.native.tls_constraints import TABLE
 from tests.support.talks import Lone, Place, until
 
 SECONDS = 60
@@ -72,6 +73,40 @@ def test_the_verdict_on_a_chain_is_etcds(name: str, style: Style, tmp_path: Path
     assert own_refusal(chain.write(tmp_path), as_server=True) == reason
 
 
+@pytest.mark.parametrize("name", TABLE)
+def test_name_constraints_follow_go(name: str, tmp_path: Path) -> None:
+    """Newer versions of OpenSSL may refuse what is marked `openssl_accepts`, so its own verdict is the reference."""
+    case = TABLE[name]
+    reason = own_refusal(case.chain(name, needs_search=True).write(tmp_path), as_server=False)
+    assert (not reason) == case.accepted, reason
+    files = case.chain(name).write(tmp_path)
+    is_kept = case.openssl_accepts and not own_refusal({**files, "skips_search": True}, as_server=False)
+    for as_server in (False, True):
+        reason = own_refusal(files, as_server=as_server)
+        assert (not reason) == (case.accepted or is_kept), reason
+
+
+@pytest.mark.parametrize("name", ["critical exclusion of other subjects", "URI without a host"])
+def test_constrained_clients_of_earlier_releases_stay_accepted(name: str, tmp_path: Path) -> None:
+    chain = TABLE[name].chain(name)
+    assert not refusal(TlsServer(cases()["plain"]._replace(ca=chain.ca).write(tmp_path)), chain.context(tmp_path))
+
+
+def test_ignored_constraints_excuse_no_other_defect(tmp_path: Path) -> None:
+    chain = TABLE["common name like a host"].chain("one")
+    case = cases()["plain"]._replace(ca=chain.ca)
+    for changed, reason in (
+        (case, ""),
+        (case._replace(ca=TABLE["common name like a host"].chain("one").ca), "unable to get local issuer certificate"),
+        (
+            case._replace(crl=revocations(chain.presented[1], chain.presented[0].certificate.serial_number)),
+            "certificate revoked",
+        ),
+        (case._replace(hosts="ada.lovelace"), "hostname mismatch"),
+    ):
+        assert refusal(TlsServer(changed.write(tmp_path)), chain.context(tmp_path)) == reason
+
+
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
@@ -114,9 +149,10 @@ def test_lists_and_names_apply_to_a_certificate_with_the_subject_of_its_ca(tmp_p
         assert refusal(TlsServer(changed.write(tmp_path)), chain.context(tmp_path)) == reason
 
 
-@pytest.mark.parametrize("name", ["one CA", "new and old key", "cross-signed root"])
-def test_members_with_the_subject_of_their_ca_connect(name: str, ports: PortBlock, tmp_path: Path) -> None:
-    files = situations()[name][GUIDE].write(tmp_path)
+@pytest.mark.parametrize("name", ["one CA", "new and old key", "cross-signed root", "common name like a host"])
+def test_members_that_openssl_alone_refuses_connect(name: str, ports: PortBlock, tmp_path: Path) -> None:
+    chain = TABLE[name].chain(name) if name in TABLE else situations()[name][GUIDE]
+    files = chain.write(tmp_path)
     tls = TlsConfig(files["certificate"], files["key"], files["ca"])
     place = Place("127.0.0.1", str(ports.base))
     server = Lone(Router([place.listen().detach()], tls=tls))

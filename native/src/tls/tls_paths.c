@@ -58,6 +58,24 @@ static int verify(X509_STORE_CTX *chain, X509_STORE_CTX_verify_cb callback, uint
     return error ? error : X509_V_ERR_UNSPECIFIED;
 }
 
+/* OpenSSL's check of name constraints is replaced by tls_check_profile. Its limit of 2^20 comparisons for each pair of
+ * certificates has another error, and stays. */
+static int ignore_name_constraints(int ok, X509_STORE_CTX *chain) {
+    if (ok) return ok;
+    switch (X509_STORE_CTX_get_error(chain)) {
+    case X509_V_ERR_PERMITTED_VIOLATION:
+    case X509_V_ERR_EXCLUDED_VIOLATION:
+    case X509_V_ERR_SUBTREE_MINMAX:
+    case X509_V_ERR_UNSUPPORTED_CONSTRAINT_TYPE:
+    case X509_V_ERR_UNSUPPORTED_CONSTRAINT_SYNTAX:
+    case X509_V_ERR_UNSUPPORTED_NAME_SYNTAX:
+        X509_STORE_CTX_set_error(chain, X509_V_OK);
+        return 1;
+    default:
+        return 0;
+    }
+}
+
 struct trial {
     STACK_OF(X509) *path;
     bool is_supplied;
@@ -71,7 +89,7 @@ static int supply_path(int ok, X509_STORE_CTX *chain) {
     if (t->is_supplied) {
         X509 *next = sk_X509_value(t->path, sk_X509_num(t->path) - 1 - t->passed);
         if (ok && X509_STORE_CTX_get_current_cert(chain) == next) t->passed++;
-        return ignore_purpose(ok, chain);
+        return ignore_name_constraints(ignore_purpose(ok, chain), chain);
     }
     int error = X509_STORE_CTX_get_error(chain);
     if (error != X509_V_ERR_DEPTH_ZERO_SELF_SIGNED_CERT && error != X509_V_ERR_UNABLE_TO_GET_ISSUER_CERT_LOCALLY) return 0;

@@ -5,7 +5,8 @@
  * that was issued again with another serial number. Go tries every certificate with the issuer's name whose key has made
  * the signature, and accepts if any path is valid.
  *
- * A path that is found here must pass OpenSSL's checks, and also those in which Go is stricter (tls_profile.h). */
+ * A path that is found here must pass OpenSSL's checks, and also those in which Go is stricter (tls_profile.h). Its name
+ * constraints follow Go's rules alone (tls_constraints.h), so the search may accept the path that OpenSSL has refused. */
 #ifndef KVORUM_TLS_PATHS_H
 #define KVORUM_TLS_PATHS_H
 

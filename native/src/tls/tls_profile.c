@@ -1,52 +1,14 @@
 /* See tls_profile.h. */
 #include "tls_profile.h"
 
-#include <arpa/inet.h>
-#include <ctype.h>
 #include <openssl/core_names.h>
 #include <openssl/ec.h>
 #include <openssl/x509v3.h>
-#include <stdlib.h>
-#include <string.h>
+
+#include "tls_constraints.h"
 
 enum { RSA_BITS_MAX = 8192, EXPONENT_BITS_MAX = 31, CURVE_NAME_BYTES = 64 };
 enum { EXTENSIONS_MAX = 100, POLICIES_MAX = 100 }; /* the search for duplicates takes quadratic time */
-
-/* ---- URIs */
-
-#define DIGITS "0123456789"
-#define ALPHANUMERIC DIGITS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-
-/* What follows the host at the start of `text`, as far as that is valid. */
-static const char *after_host(const char *text) {
-    if (*text == '[') {
-        char address[INET6_ADDRSTRLEN] = "";
-        struct in6_addr parsed;
-        size_t size = strcspn(text + 1, "]");
-        if (size >= sizeof address || !text[size + 1]) return text;
-        memcpy(address, text + 1, size);
-        return inet_pton(AF_INET6, address, &parsed) == 1 ? text + size + 2 : text;
-    }
-    const char *end = text;
-    for (size_t label; (label = strspn(text, ALPHANUMERIC "-_*")); text = end + 1) {
-        end = text + label;
-        if (*end != '.') break;
-    }
-    return end;
-}
-
-/* The usual forms among those that Go parses. A user before the host is not one. */
-static bool is_uri(const char *text) {
-    for (const char *at = strchr(text, '%'); at; at = strchr(at + 1, '%'))
-        if (strspn(at + 1, DIGITS "abcdefABCDEF") < 2) return false;
-    size_t scheme = strspn(text, ALPHANUMERIC "+-.");
-    if (isalpha((unsigned char)*text) && text[scheme] == ':') text += scheme + 1;
-    else if (strchr(text, ':')) return false;
-    if (strncmp(text, "//", 2)) return true;
-    text = after_host(text + 2);
-    if (*text == ':') text += 1 + strspn(text + 1, DIGITS);
-    return !*text || strchr("/?#", *text);
-}
 
 /* ---- one certificate */
 
@@ -87,25 +49,6 @@ static bool has_supported_signature(X509 *certificate) {
     return (flags & X509_SIG_INFO_TLS) && (digest == NID_sha256 || digest == NID_sha384 || digest == NID_sha512);
 }
 
-static bool is_known_name(const GENERAL_NAME *name) {
-    return name->type == GEN_DNS || name->type == GEN_IPADD || name->type == GEN_EMAIL || name->type == GEN_URI;
-}
-
-static bool is_well_formed(const GENERAL_NAME *name) {
-    const ASN1_STRING *value = GENERAL_NAME_get0_value(name, NULL);
-    int size = ASN1_STRING_length(value);
-    if (name->type == GEN_IPADD) return size == 4 || size == 16;
-    for (int i = 0; i < size; i++) {
-        unsigned char one = ASN1_STRING_get0_data(value)[i];
-        if (one > '~' || (name->type == GEN_URI && one <= ' ')) return false;
-    }
-    if (name->type != GEN_URI || !size) return true;
-    char *text = strndup((const char *)ASN1_STRING_get0_data(value), (size_t)size);
-    bool is_valid = text && is_uri(text);
-    free(text);
-    return is_valid;
-}
-
 static bool has_distinct_policies(const X509 *certificate) {
     int critical; /* -1: there is no such extension */
     CERTIFICATEPOLICIES *policies = X509_get_ext_d2i(certificate, NID_certificate_policies, &critical, NULL);
@@ -124,8 +67,8 @@ static bool has_readable_names(const X509 *certificate) {
     int known = 0, readable = 0;
     for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
         const GENERAL_NAME *name = sk_GENERAL_NAME_value(names, i);
-        known += is_known_name(name);
-        readable += is_known_name(name) && is_well_formed(name);
+        known += tls_is_known_name(name);
+        readable += tls_is_known_name(name) && tls_is_readable_name(name);
     }
     GENERAL_NAMES_free(names);
     return readable == known && (known || critical != 1);
@@ -143,6 +86,7 @@ static int check_form(X509 *certificate) {
         if (X509_get_ext_by_OBJ(certificate, X509_EXTENSION_get_object(X509_get_ext(certificate, i)), i) >= 0)
             return X509_V_ERR_INVALID_EXTENSION;
     if (!has_distinct_policies(certificate)) return X509_V_ERR_INVALID_POLICY_EXTENSION;
+    if (!tls_has_readable_constraints(certificate)) return X509_V_ERR_UNSUPPORTED_CONSTRAINT_SYNTAX;
     return has_readable_names(certificate) ? X509_V_OK : X509_V_ERR_UNSUPPORTED_NAME_SYNTAX;
 }
 
@@ -169,53 +113,13 @@ static int check_extensions(const X509 *certificate) {
     return X509_V_OK;
 }
 
-/* ---- name constraints */
-
-static bool are_known_subtrees(STACK_OF(GENERAL_SUBTREE) *subtrees) {
-    for (int i = 0; i < sk_GENERAL_SUBTREE_num(subtrees); i++)
-        if (!is_known_name(sk_GENERAL_SUBTREE_value(subtrees, i)->base)) return false;
-    return true;
-}
-
-/* Whether OpenSSL compares this name with constraints as Go does. Go refuses an empty label, and a wildcard that could
- * stand for an excluded name. */
-static bool is_comparable(const GENERAL_NAME *name, const NAME_CONSTRAINTS *constraints) {
-    if (name->type != GEN_DNS) return name->type == GEN_IPADD;
-    const unsigned char *text = ASN1_STRING_get0_data(name->d.dNSName);
-    unsigned char previous = '.';
-    for (int i = 0; i < ASN1_STRING_length(name->d.dNSName); i++) {
-        if (text[i] <= ' ' || (text[i] == '.' && previous == '.')) return false;
-        if (text[i] == '*' && constraints->excludedSubtrees) return false;
-        previous = text[i];
-    }
-    return previous != '.';
-}
-
-static int check_constrained(X509 *certificate, NAME_CONSTRAINTS *constraints) {
-    GENERAL_NAMES *names = X509_get_ext_d2i(certificate, NID_subject_alt_name, NULL, NULL);
-    bool comparable = true;
-    for (int i = 0; i < sk_GENERAL_NAME_num(names) && comparable; i++)
-        comparable = is_comparable(sk_GENERAL_NAME_value(names, i), constraints);
-    GENERAL_NAMES_free(names);
-    return comparable ? NAME_CONSTRAINTS_check(certificate, constraints) : X509_V_ERR_UNSUPPORTED_NAME_SYNTAX;
-}
-
-/* The constraints of the certificate at `depth`. OpenSSL exempts a CA that has its issuer's name, and Go does not. */
-static int check_constraints(STACK_OF(X509) *path, int depth) {
-    X509 *issuer = sk_X509_value(path, depth);
-    long intermediates_max = X509_get_pathlen(issuer);
-    if (intermediates_max >= 0 && depth - 1 > intermediates_max) return X509_V_ERR_PATH_LENGTH_EXCEEDED;
-    int critical; /* -1: there is no such extension */
-    NAME_CONSTRAINTS *constraints = X509_get_ext_d2i(issuer, NID_name_constraints, &critical, NULL);
-    if (!constraints) return critical == -1 ? X509_V_OK : X509_V_ERR_INVALID_EXTENSION;
-    bool known = are_known_subtrees(constraints->permittedSubtrees) && are_known_subtrees(constraints->excludedSubtrees);
-    int error = known ? X509_V_OK : X509_V_ERR_UNSUPPORTED_CONSTRAINT_TYPE;
-    for (int below = 0; below < depth && !error; below++) error = check_constrained(sk_X509_value(path, below), constraints);
-    NAME_CONSTRAINTS_free(constraints);
-    return error;
-}
-
 /* ---- the path */
+
+/* OpenSSL does not count a CA that has its issuer's name, and Go does. */
+static int check_length(X509 *issuer, int depth) {
+    long intermediates_max = X509_get_pathlen(issuer);
+    return intermediates_max >= 0 && depth - 1 > intermediates_max ? X509_V_ERR_PATH_LENGTH_EXCEEDED : X509_V_OK;
+}
 
 int tls_check_profile(STACK_OF(X509) *path, STACK_OF(X509) *presented) {
     int top = sk_X509_num(path) - 1;
@@ -227,7 +131,8 @@ int tls_check_profile(STACK_OF(X509) *path, STACK_OF(X509) *presented) {
         X509 *certificate = sk_X509_value(path, depth);
         if (depth < top && !has_supported_signature(certificate)) return TLS_ERR_ALGORITHM;
         error = check_extensions(certificate);
-        if (!error) error = check_constraints(path, depth);
+        if (!error) error = check_length(certificate, depth);
+        if (!error) error = tls_check_constraints(path, depth);
     }
     return error;
 }

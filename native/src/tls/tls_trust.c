@@ -168,8 +168,14 @@ int tls_verify(X509_STORE_CTX *chain, void *files) {
     return !error;
 }
 
+/* A handshake signs only with P-256, P-384 and P-521, although certificates may use further curves. */
+static bool has_unusable_curve(const EVP_PKEY *key) {
+    return EVP_PKEY_is_a(key, "EC") && (!tls_is_supported_key(key) || EVP_PKEY_get_bits(key) < 256);
+}
+
 int tls_verify_own(const struct tls_files *f) {
     X509 *leaf = SSL_CTX_get0_certificate(f->context);
+    if (has_unusable_curve(X509_get0_pubkey(leaf))) return TLS_ERR_ALGORITHM;
     STACK_OF(X509) *issuers = NULL;
     SSL_CTX_get0_chain_certs(f->context, &issuers);
     STACK_OF(X509) *presented = issuers ? sk_X509_dup(issuers) : sk_X509_new_null();

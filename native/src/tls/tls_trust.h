@@ -2,6 +2,7 @@
  *
  *   - Every certificate of the CA file is a trust anchor, also an intermediate CA whose root is not in the file.
  *   - An issuer is found by its name and signature, and one valid path is enough (tls_paths.h).
+ *   - Name constraints apply only to alternative names (tls_constraints.h).
  *   - The extended key usages of the whole chain count, and "any" is one. A leaf's key usage does not.
  *   - An issuer of version 3 must be marked as a CA.
  *   - RSA keys have at least 1024 bits. SHA-1 and MD5 are refused, except in the signature of the trust anchor.

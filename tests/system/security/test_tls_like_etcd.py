@@ -1,4 +1,4 @@
-"""etcd 3.7 gives the verdicts that tests/native/tls_cases.py and tls_chains.py expect of kvorum."""
+"""etcd 3.7 gives the verdicts that tests/native/tls_cases.py, tls_chains.py and tls_constraints.py expect of kvorum."""
 
 from __future__ import annotations
 
@@ -6,16 +6,18 @@ import http.client
 import json
 import socket
 import ssl
+from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from tests import etcd_build
 from tests.conftest import PortBlock
-from tests.native import tls_cases, tls_chains
+from tests.native import tls_cases, tls_chains, tls_constraints
 from tests.native.tls_cases import cases
-from tests.native.tls_chains import situations
+from tests.native.tls_chains import Chain, situations
 from tests.support import tls_files
 from tests.support.children import Child
 from tests.system.harness.cluster import eventually
@@ -75,12 +77,21 @@ def check_verdict(name: str, tmp_path: Path, ports: PortBlock) -> None:
 @pytest.mark.parametrize("name", situations())
 def test_etcds_verdict_on_a_chain(name: str, tmp_path: Path, ports: PortBlock) -> None:
     inputs = [__file__, tls_cases.__file__, tls_chains.__file__]
-    etcd_build.check_once(f"tls chain {name}", inputs, lambda: check_chains(name, tmp_path, ports))
+    etcd_build.check_once(f"tls chain {name}", inputs, lambda: check_chains(situations()[name], tmp_path, ports))
 
 
-def check_chains(name: str, tmp_path: Path, ports: PortBlock) -> None:
+def test_etcds_verdict_under_name_constraints(tmp_path: Path, ports: PortBlock) -> None:
+    """etcd does not start with a malformed CA in its file, so refused constraints move to the intermediate CA."""
+    inputs = [__file__, tls_cases.__file__, tls_chains.__file__, tls_constraints.__file__]
+    chains = {}
+    for name, case in tls_constraints.TABLE.items():
+        is_moved = not case.accepted and case.holder == "root" and not case.middle_names
+        chains[name] = (case._replace(holder="middle") if is_moved else case).chain(name)
+    etcd_build.check_once("tls name constraints", inputs, lambda: check_chains(chains, tmp_path, ports))
+
+
+def check_chains(chains: Mapping[Any, Chain], tmp_path: Path, ports: PortBlock) -> None:
     """Each chain is presented at the client port, at the peer port, and by a learner that etcd connects to."""
-    chains = situations()[name]
     plain = cases()["plain"]
     fields = plain._replace(ca=plain.ca + b"".join(chain.ca for chain in chains.values())).write(tmp_path)
     client, peer, admin, learner = (f"127.0.0.1:{ports.base + offset}" for offset in range(4))
