@@ -33,6 +33,7 @@ from cluster.datadir.data_dir import UnusableDataDir
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
 from cluster.datadir.restore import space
+from cluster.gateway import json_access
 from cluster.ipc.client_keys import ClientKeys
 from cluster.runtime import log
 from cluster.runtime.exits import Exit, errno_of
@@ -54,7 +55,7 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
         check.fail(refusal)
     check.addresses()
     user = _user(config, file)
-    for module in ("jwt", "encodings.idna"):  # the user may have no access to this installation
+    for module in ("jwt", "encodings.idna", "ssl"):  # the user may have no access to this installation
         importlib.import_module(module)
     with _rights_of(user):
         if service.is_within(file, service.SETTINGS) and not os.access(file, os.R_OK, effective_ids=True):
@@ -202,6 +203,8 @@ class _Check:
             for host in _hosts(config.advertise_client_urls):
                 if not _covers(chain, host):
                     self.warnings.append(f"{config.tls.certificate} is not valid for {host}, which clients are told")
+            if refusal := json_access.refusal(config):
+                self.warnings.append(refusal)
         errors_before = len(self.errors)
         if peers.certificate and self._loads(peers) and not peers.unchecked:
             own = [url for member in config.members if member.id == config.member_id for url in member.peer_urls]

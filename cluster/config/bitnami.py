@@ -186,7 +186,7 @@ def _check_unused_file(path: Path, values: Mapping[str, str], used: str, warn: W
 
 def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, str], remedy: str, warn: Warn) -> None:
     """Refuse a source that does not apply, if it has a protection that the node's settings `values` lack."""
-    protecting = [name for name in unused if name.endswith(_PROTECTING) and _is_on(unused, name)]
+    protecting = _protections(unused)
     if lacking := [name for name in protecting if not _is_on(values, name)]:
         raise ConfigError(f"{source} would be ignored, and with it {', '.join(lacking)}. {remedy}")
     if unused:
@@ -195,12 +195,20 @@ def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, s
 
 def _check_not_weakened(before: Mapping[str, str], values: Mapping[str, str], source: str) -> None:
     """Refuse a `source` that switches off a protection of the variables, which gave the settings `before`."""
-    lost = [name for name in before if name.endswith(_PROTECTING) and _is_on(before, name) and not _is_on(values, name)]
+    lost = [name for name in _protections(before) if not _is_on(values, name)]
     for name in ("listen-client-urls", "listen-peer-urls"):
         if "https:" in before.get(name, "") and "http:" not in before[name] and "http:" in values[name]:
             lost.append(f"TLS in {name}")
     if lost:
         raise ConfigError(f"{source} would switch off what the variables set: {', '.join(lost)}. Remove one of the two")
+
+
+def _protections(values: Mapping[str, str]) -> list[str]:
+    """The settings in `values` that encrypt a port or restrict it. client-cert-file is not among them: it is meant to
+    admit the JSON API, and containers that ignore it must keep starting."""
+    return [
+        name for name in values if name.endswith(_PROTECTING) and name != "client-cert-file" and _is_on(values, name)
+    ]
 
 
 def _is_on(values: Mapping[str, str], name: str) -> bool:

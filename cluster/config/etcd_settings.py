@@ -26,6 +26,14 @@ SUPPORTED: tuple[Setting, ...] = (
         "client-transport-security in etcd's YAML file)",
     ),
     Setting(
+        "client-cert-file",
+        "",
+        "FILE",
+        "certificate (PEM) that etcd's JSON API presents to its own node; if --listen-client-urls requires client "
+        "certificates and refuses this one or --cert-file, a plain --listen-client-http-urls turns the JSON API off",
+    ),
+    Setting("client-key-file", "", "FILE", "private key (PEM) for --client-cert-file"),
+    Setting(
         "compact-hash-check-enabled",
         "false",
         "BOOL",
@@ -115,7 +123,6 @@ _NEEDLESS: dict[str, str] = {
     **dict.fromkeys(("bootstrap-defrag-threshold-megabytes", "txn-mode-write-with-shared-buffer"), _BOLT),
     **dict.fromkeys(("compaction-batch-limit", "compaction-sleep-interval"), _COMPACTION),
     **dict.fromkeys(("max-snapshots", "max-wals"), "files that are no longer needed are removed at once"),
-    **dict.fromkeys(("client-cert-file", "client-key-file"), "the JSON API does not connect to its own node over TLS"),
     **dict.fromkeys(("raft-read-timeout", "raft-write-timeout"), "peer timeouts follow --election-timeout"),
     **dict.fromkeys(("discovery-dial-timeout", "discovery-request-timeout"), NO_DISCOVERY),
     **dict.fromkeys(("discovery-keepalive-time", "discovery-keepalive-timeout"), NO_DISCOVERY),

@@ -7,6 +7,7 @@
     --client-crl-file                 ... that is not revoked by this list
     --client-cert-allowed-hostname    ... that is for one of these names or addresses
     allowed-cn in etcd's YAML file    ... that has one of these common names
+    --client-cert-file                can only turn the JSON API off (cluster/gateway/json_access.py)
 
 A setting that etcd accepts but that has no effect, such as a certificate with only http URLs, causes a warning.
 
@@ -62,11 +63,12 @@ _SYSTEM_CA_FILES = (
 _FILES = ("cert-file", "key-file", "trusted-ca-file", "client-crl-file")
 _RESTRICTIONS = ("client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn")
 """They apply only if clients must present a certificate."""
+_JSON_FILES = ("client-cert-file", "client-key-file")
 YEARS_MAX = 100
 
 
 class Tls(NamedTuple):
-    """Files are absolute paths, "" for none. The other fields are arguments of native.edge.Edge.tls."""
+    """Files are absolute paths, "" for none. Most fields are arguments of native.edge.Edge.tls."""
 
     certificate: str
     key: str
@@ -79,11 +81,14 @@ class Tls(NamedTuple):
     make_years: int  # if the files are missing, generate a certificate valid for this many years; 0: don't
     names_users: bool = False  # the common name of a client's certificate is its user
     name: str = ""  # the allowed common names, comma-separated; "": any
+    client_certificate: str = ""  # what etcd's JSON API would present to this port; no connection uses it
+    client_key: str = ""
 
     @property
     def arguments(self) -> dict[str, str | int]:
         """The argument of native.tls_socket.TlsServer."""
-        return {name: value for name, value in self._asdict().items() if name != "make_years"}
+        others = ("make_years", "client_certificate", "client_key")
+        return {name: value for name, value in self._asdict().items() if name not in others}
 
 
 def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
@@ -97,7 +102,7 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
     if broken := [name for name in texts(get("cipher-suites")) if name in _BROKEN_SUITES]:
         warn(f"--cipher-suites: {', '.join(broken)} will not be offered, because RC4 and 3DES are insecure")
     if not wanted:
-        unused = [name for name in dict.fromkeys((*_FILES, *_RESTRICTIONS)) if get(name)]
+        unused = [name for name in dict.fromkeys((*_FILES, *_RESTRICTIONS, *_JSON_FILES)) if get(name)]
         unused += [name for name in ("auto-tls", "client-cert-auth") if boolean(name, get)]
         ignore(unused, "clients connect WITHOUT encryption, since no URL of --listen-client-urls has https://", warn)
         return None
@@ -114,13 +119,18 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
     if mutual and not ca and not make_years:  # with --auto-tls, etcd ignores --client-cert-auth
         ca = system_ca_file("client-cert-auth", "trusted-ca-file", warn)
     if not ca:
-        unused = [name for name in _RESTRICTIONS if get(name)]
+        unused = [name for name in (*_RESTRICTIONS, *_JSON_FILES) if get(name)]
         if mutual:
             unused.append("client-cert-auth")
         ignore(unused, "without --trusted-ca-file, EVERY client can connect, and presents no certificate", warn)
         return Tls(certificate, key, "", "", "", ciphers, version_min, version_max, make_years)
     names, common_names = hosts("client-cert-allowed-hostname", get), get("client-cert-allowed-cn")
-    return Tls(certificate, key, ca, crl, names, ciphers, version_min, version_max, make_years, mutual, common_names)
+    tls = Tls(certificate, key, ca, crl, names, ciphers, version_min, version_max, make_years, mutual, common_names)
+    if all(url.lower().startswith(("https:", "unixs:")) for url in texts(get("listen-client-http-urls"))):
+        unused = [name for name in _JSON_FILES if get(name)]
+        ignore(unused, "--listen-client-http-urls has no plain address, whose JSON API could be turned off", warn)
+    client_certificate, client_key = (os.path.abspath(get(name)) if get(name) else "" for name in _JSON_FILES)
+    return tls._replace(client_certificate=client_certificate, client_key=client_key)
 
 
 def ignore(settings: list[str], why: str, warn: Warn) -> None:

@@ -16,6 +16,7 @@ from cluster.datadir.data_dir import DataDir
 from cluster.runtime import memory_limit
 from tests.native.tls_cases import revocations
 from tests.native.tls_chains import GUIDE, situations
+from tests.native.tls_constraints import TABLE
 
 NOW = time.time()
 CA = issuing.make_ca("ca", NOW - 100 * issuing.DAY)
@@ -140,6 +141,20 @@ def test_a_peer_certificate_that_members_would_refuse_is_a_warning(name, changes
     assert checked(peer_chain(name) | changes) == 0
     (warning,) = (line for line in capsys.readouterr().err.splitlines() if "would refuse" in line)
     assert reason in warning
+
+
+def test_a_common_name_outside_the_name_constraints_is_valid(capsys):
+    files = TABLE["common name like a host"].chain("one").write(Path())
+    own = {"peer-cert-file": files["certificate"], "peer-key-file": files["key"], "peer-trusted-ca-file": files["ca"]}
+    assert checked(own) == 0
+    assert "refuse" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("name", "is_off"), [("client", False), ("foreign", True), ("missing", True)])
+def test_a_refused_client_cert_file_is_a_warning(name, is_off, capsys):
+    files = {"client-cert-file": f"{name}.pem", "client-key-file": f"{name}.key"}
+    assert checked({"listen-client-http-urls": "http://127.0.0.1:8080"} | files) == 0
+    assert ("the JSON API is off" in capsys.readouterr().err) == is_off
 
 
 def test_the_next_key_of_a_rotation_is_checked(capsys):

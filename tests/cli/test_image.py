@@ -171,3 +171,17 @@ def test_the_default_native_port_yields_to_a_setting(variable: str) -> None:
     found = settings(standalone=True, flags={}, **{variable: "http://0.0.0.0:2381"})
     assert node.resolve(found).listen_native == "tcp://127.0.0.1:2385"
     assert OPEN.items() <= settings(standalone=True, flags={}, **{variable: "http://0.0.0.0:23810"}).items()
+
+
+def test_client_cert_file_reaches_the_node() -> None:
+    for prefix in ("ETCD_", "ETCD_CFG_CLIENT_"):
+        found = settings(
+            standalone=True, flags={}, **{f"{prefix}CLIENT_CERT_FILE": "c", f"{prefix}CLIENT_KEY_FILE": "k"}
+        )
+        assert found == OPEN | {"client-cert-file": "c", "client-key-file": "k"}
+
+
+def test_client_cert_file_in_an_ignored_source_stops_no_container() -> None:
+    write("conf/etcd.conf.yml", "client-transport-security: {client-cert-file: c, client-key-file: k}\n")
+    assert settings() == OPEN
+    assert settings(standalone=False, ETCD_CFG_CLIENT_CLIENT_CERT_FILE="c") == {}

@@ -99,3 +99,17 @@ def test_allowed_common_names_reach_the_edge() -> None:
     front = Mock()
     certificates.load(front, found)
     assert front.tls.call_args.kwargs["name"] == "ada,bob"
+
+
+@pytest.mark.parametrize(
+    ("values", "has_effect"),
+    [
+        ({"trusted-ca-file": "/ca", "listen-client-http-urls": "https://a:1,http://a:2"}, True),
+        ({"trusted-ca-file": "/ca", "listen-client-http-urls": "https://a:1"}, False),
+        ({"trusted-ca-file": "/ca"}, False),
+        ({"listen-client-http-urls": "http://a:1"}, False),
+    ],
+)
+def test_client_cert_file_matters_only_for_a_plain_http_address(values: dict[str, str], has_effect: bool) -> None:
+    _, warnings = client(FILES | {"client-cert-file": "/own"} | values)
+    assert any("--client-cert-file has no effect" in warning for warning in warnings) != has_effect
