@@ -371,6 +371,7 @@ class Applyd:
                     self._must_resend = True
             case Upcoming():
                 self._lessor.lookahead.add(item.entries)
+                self.feed.on_upcoming(item.entries)
             case Attached():
                 self._attached(item.session)
             case Fenced(epoch):

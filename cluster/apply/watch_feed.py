@@ -19,15 +19,20 @@ deletions, the watch process requests the revision and receives it in slices.
 So even a watcher that keeps up can need the history, and a compaction must not take it away. Compacted events are
 therefore served until the sweep reaches them, and the sweep stops before the oldest revision that the watch process
 needs for such watchers. The watch process reports that revision when it learns of a compaction, and at every tick while
-it delays the sweep. If it is silent for HOLD_TICKS, the sweep continues. Pure.
+it delays the sweep. If it is silent for HOLD_TICKS, the sweep continues.
+
+A member with a slow disk sends its watchers to the others, which may have compacted more. So the watch process also
+learns of a compaction that waits for that disk. Pure.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final
 
+from cluster.apply.leases.lookahead import records_of
 from cluster.ipc.message_types import (
     ROW_BYTES,
     Changes,
@@ -45,8 +50,12 @@ from cluster.ipc.message_types import (
     WatchLost,
 )
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.wire import Method
 from storage.keyspace import Change, Commit, Keyspace
+from storage.log.entry import Entry
 from storage.mvcc.selected_history import SelectedHistory, unpack
+from storage.requests.normalizer import normalize
 from storage.sizes.memory import SIZES
 from storage.state import auth
 
@@ -77,6 +86,7 @@ class WatchFeed:
         self._unacknowledged_bytes = 0
         self._revision: tuple[int, Iterator[list[Change]]] | None = None  # request ID and the remaining slices
         self._selected: dict[tuple[bytes, int], SelectedHistory] = {}  # by selection and next revision
+        self._upcoming = (0, 0)  # the index and the revision of the last compaction that was announced
 
     def handle(
         self, message: WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest, term: int
@@ -146,6 +156,17 @@ class WatchFeed:
         """Whether a watcher wants the previous values of changed keys."""
         return self._open and self._prev
 
+    def on_upcoming(self, entries: Sequence[Entry]) -> None:
+        """Note the compactions among entries that wait for a slow disk."""
+        for entry in entries:
+            for method, start, end in records_of(entry):
+                if method == Method.COMPACT:
+                    with suppress(errors.Malformed):  # the store refuses it too
+                        request = pb.CompactionRequest.FromString(
+                            normalize(pb.CompactionRequest, entry.data[start:end])
+                        )
+                        self._upcoming = (entry.index, request.revision)
+
     def on_commit(self, commit: Commit, term: int) -> None:
         """Send the messages that must precede the commit's responses and its changes. `changed` sends the changes."""
         if commit.compacted:
@@ -198,8 +219,9 @@ class WatchFeed:
                 self._silent_ticks = 0
         if self._open:
             self._term = term
-            state = (keyspace.revision, keyspace.compacted, term)
-            self._send(Progress(self._session, self._sequence, *state))
+            index, revision = self._upcoming
+            upcoming = revision if index > keyspace.applied[0] else 0
+            self._send(Progress(self._session, self._sequence, keyspace.revision, keyspace.compacted, term, upcoming))
 
     def _history(self, request: HistoryRequest) -> History:
         keyspace = self._keyspace

@@ -406,8 +406,8 @@ class Status(NamedTuple):
 
 
 class Upcoming(NamedTuple):
-    """Entries of the leader that wait for a slow disk, so they must not be applied
-    (cluster/apply/leases/lookahead.py). Unless the term changes, Committed brings them again."""
+    """Entries that wait for a slow disk, so they must not be applied (cluster/apply/leases/lookahead.py and
+    cluster/apply/watch_feed.py). Unless the term changes, Committed brings them again."""
 
     session: int
     entries: list[Entry]
@@ -623,13 +623,15 @@ class Identified(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The session has sent all changes up to `revision`. Sent every tick."""
+    """The session has sent all changes up to `revision`. Sent every tick. `upcoming_compaction`: the revision of a
+    compaction that other members may have applied already, or 0."""
 
     session: int
     sequence: int
     revision: int
     compacted: int
     term: int
+    upcoming_compaction: int = 0
 
 
 class History(NamedTuple):

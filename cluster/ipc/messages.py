@@ -46,7 +46,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     24: (types.RevisionRequest, struct.Struct("<QQq")),
     30: (types.WatchAttached, struct.Struct("<QqqQBB")),
     31: (types.WatchLost, struct.Struct("<Q")),
-    33: (types.Progress, struct.Struct("<QQqqQ")),
+    33: (types.Progress, struct.Struct("<QQqqQq")),
 }
 _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _PLAIN.items()}
 _PROPOSE: Final = 2

@@ -3,8 +3,8 @@
     log   1 ........ applied ........ fed ........ applicable ........ last
                      |-- the window --|--- next ---|
 
-Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. A
-leader whose reads wait for a disk also announces the entries that they wait for, so that leases are renewed meanwhile.
+Only entries that are committed and on this member's disk are sent. A store must never be ahead of its log. Entries
+that wait for a slow disk are announced earlier, so that leases are renewed and watches can move meanwhile.
 Pure.
 """
 

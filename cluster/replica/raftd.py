@@ -631,14 +631,14 @@ class Raftd:
             self._release()
             self._sponsor.promote_self()
         self._snapshots.tick()
-        if self.core.leader == self.core.id:
-            self._look_ahead()
+        self._look_ahead()
         self._send_status(always=True)
         self._reporter.tick(self._ticks, self.link.stuck_peers())
 
     def _look_ahead(self) -> None:
-        """Let apply renew leases while its reads wait for a disk (cluster/apply/leases/lookahead.py)."""
-        delayed = self.core.delayed_reads()
+        """Show apply the entries that wait for a disk, so that it can renew leases (cluster/apply/leases/lookahead.py)
+        and save watches from a compaction (cluster/apply/watch_feed.py)."""
+        delayed = self.core.delayed_reads() if self.core.leader == self.core.id else []
         if delayed:
             context, bound = delayed[-1]
             self._feed.announce(bound)

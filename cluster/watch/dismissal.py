@@ -13,7 +13,7 @@ A client resumes after the last revision that it has received. For a watch of qu
 be compacted. So before a stream ends, its watchers get a *final notification* of their progress:
 
   - Every watcher gets one if its client would otherwise resume at a compacted revision, and the notification cures
-    that.
+    that. A compaction also counts if it only waits for this member's disk, because the client resumes elsewhere.
   - A watcher that is up to date gets one if it is native, or has asked for progress notifications.
   - No other watcher gets one, because many of etcd's users read the first event of a response without a check.
 
@@ -48,6 +48,8 @@ class Dismissal:
         self._job = Share(self._clients.scheduler.root, self._close_overdue)
         self._is_stopping = False
         self._bookmarked = 0  # the compaction revision for which bookmarks were last queued
+        self.upcoming_compaction = 0
+        """The revision of a compaction that other members may have applied already, or 0."""
 
     def tick(self, status: Status, apply_trouble: int) -> None:
         self._availability.update(self._clients.ticks, status, apply_trouble)
@@ -83,6 +85,8 @@ class Dismissal:
 
     def _rescues(self, watcher: Watcher, revision: int) -> bool:
         """Whether the watcher's client can resume only if it is notified of `revision`."""
+        if watcher.resumes_at < self.upcoming_compaction <= revision + 1:
+            return True
         return watcher.resumes_at < self._delivery.compacted <= revision + 1
 
     def _notification(self, watcher: Watcher, revision: int) -> Response:

@@ -300,6 +300,7 @@ class Watchd:
             case Progress():
                 if item.session == session.id:
                     session.on_progress(item.compacted, item.term)
+                    self._dismissal.upcoming_compaction = item.upcoming_compaction
                     requests.retry_waiting()
                     session.check_sequence(item.sequence)
             case WatchAttached():

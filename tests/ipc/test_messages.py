@@ -100,7 +100,7 @@ any_message = st.one_of(
     st.builds(Rules, u64, u64, blob),
     st.builds(WatchLost, u64),
     st.builds(Changes, u64, u64, i64, changes),
-    st.builds(Progress, u64, u64, i64, i64, u64),
+    st.builds(Progress, u64, u64, i64, i64, u64, i64),
     st.builds(History, u64, u64, i64, i64, i64, changes),
     st.builds(RevisionRequest, u64, u64, i64),
     st.builds(RevisionPart, u64, u64, i64, i64, i64, changes),

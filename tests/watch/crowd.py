@@ -51,6 +51,7 @@ class Crowd(World):
         self.closed: dict[Place, int] = {}
         self.seen: Counter[str] = Counter()
         self._truth: dict[int, list[pb.Event]] = {}
+        self.compacted_elsewhere = 0
         self._known = 0
         super().__init__(response_bytes_max, progress_ticks=progress_ticks)
         self.step_seconds = TURN_SECONDS / TURN_STEPS * 1.01
@@ -207,7 +208,7 @@ class Crowd(World):
         else:
             is_unrequested = place[0] == GATEWAY and not watch.request.progress_notify
             self.seen["rescued" if is_unrequested else "periodic progress"] += 1
-            assert not is_unrequested or watch.resumes_at < self.keyspace.compacted
+            assert not is_unrequested or watch.resumes_at < max(self.keyspace.compacted, self.compacted_elsewhere)
             self._advance(watch, revision, [])
 
     def _advance(self, watch: Watch, revision: int, events: list[pb.Event]) -> None:

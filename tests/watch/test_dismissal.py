@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum import errors
+from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
-from kvorum.wire import Kind
+from kvorum.wire import Kind, Method
+from storage.log.entry import Entry, EntryKind
+from storage.proposal_format import pack_proposal
 from tests.watch.crowd import Crowd
 
 
@@ -46,6 +48,30 @@ def test_an_empty_response_is_sent_only_if_the_resumption_is_compacted(history, 
     world.run()
     assert (world.seen["rescued"], world.closed) == (beyond, {place: errors.Stopped.code})
     assert watch.resumes_at == (world.keyspace.revision if beyond else last_harmless)
+
+
+@pytest.mark.parametrize(
+    ("revision", "is_applied", "is_rescued"),
+    [(3, False, True), (1, False, False), (99, False, False), (3, True, False)],
+)
+def test_a_compaction_that_waits_for_the_disk_counts_until_its_entry_is_applied(revision, is_applied, is_rescued):
+    world = Crowd()
+    place = world.open(1)
+    world.create(place, key=b"quiet")
+    world.run()
+    world.put_all([b"other"] * 3)
+    requests = [b"\xff", pb.CompactionRequest(revision=revision).SerializeToString()]
+    batch = b"".join(wire.encode(Method.COMPACT, Kind.CALL, 0, 1, request) for request in requests)
+    index = world.keyspace.applied[0] + 1
+    world.feed.on_upcoming([Entry(index=index, term=1, kind=EntryKind.NORMAL, data=pack_proposal(1, 1, 9, batch))])
+    world.compacted_elsewhere = revision
+    if is_applied:  # without effect, as if its user had lacked the permission
+        world.put_all([b"other"])
+    world.tick()
+    world.run()
+    world.dismiss(place)
+    world.run()
+    assert (world.seen["rescued"], list(world.closed)) == (is_rescued, [place])
 
 
 def test_a_watcher_that_has_asked_for_progress_always_gets_it():

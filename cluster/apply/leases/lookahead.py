@@ -14,7 +14,7 @@ may never be committed, so what is known here holds for one term. Pure.
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from kvorum import errors, wire
@@ -48,8 +48,7 @@ class Lookahead:
             self.unsettled.clear()
         self._last = entries[-1].index
         for entry in entries:
-            if entry.kind == EntryKind.NORMAL:
-                self._scan(entry)
+            self._scan(entry)
 
     def advance(self, applied: int) -> int:
         """Forget the entries that are applied. Returns the index up to which the store is right about all leases but
@@ -60,16 +59,22 @@ class Lookahead:
         return max(applied, self._last) if applied >= self._after else applied
 
     def _scan(self, entry: Entry) -> None:
-        data, at = entry.data, PROPOSAL_HEAD
-        while at + wire.HEADER.size <= len(data):
-            size, method, _, _, _ = wire.HEADER.unpack_from(data, at)
-            at += wire.HEADER.size + size
+        for method, start, end in records_of(entry):
             if method == Method.LEASE_LEAD:  # another lessor's decisions may follow
                 self._after = entry.index
             elif method in _REQUESTS:
-                for lease in _leases_of(method, data[at - size : at]):
+                for lease in _leases_of(method, entry.data[start:end]):
                     self.unsettled[lease] = entry.index
                     self.unsettled.move_to_end(lease)
+
+
+def records_of(entry: Entry) -> Iterator[tuple[int, int, int]]:
+    """The method of each record of an entry, with the start and the end of its payload."""
+    at = PROPOSAL_HEAD
+    while entry.kind == EntryKind.NORMAL and at + wire.HEADER.size <= len(entry.data):
+        size, method, _, _, _ = wire.HEADER.unpack_from(entry.data, at)
+        at += wire.HEADER.size + size
+        yield method, at - size, at
 
 
 def _leases_of(method: int, payload: bytes) -> list[int]:
