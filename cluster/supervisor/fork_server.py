@@ -14,7 +14,8 @@ SIGCHLD signals that a fork has ended. A pidfd is not an option: portable builds
 old kernels and some sandboxes refuse the system call.
 
 The forks end with this process, and it ends with the supervisor (cluster/runtime/child.py). The supervisor's side is
-cluster/supervisor/forks.py.
+cluster/supervisor/forks.py. A service manager can send SIGTERM to all processes of a node. This one blocks it, so that
+the others can still stop in good order.
 
 This module has no top-level import of kvorum's modules, because their compiled versions, if there are any, must be
 located first (native/compile.py).
@@ -49,6 +50,7 @@ def serve(control: socket.socket) -> list[str]:
     signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler is written to the pipe
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])  # the mask is inherited
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # ignoring it would lose one for a new fork
     parent = os.getpid()
     while True:
         for key, _ in selector.select():
@@ -70,6 +72,7 @@ def serve(control: socket.socket) -> list[str]:
                         os.close(lock)
             if not pid:
                 signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
                 signal.set_wakeup_fd(-1)
                 os.close(wakeup_reader)
                 os.close(wakeup_writer)

@@ -31,7 +31,9 @@ def over_grpc(cluster):
     requests = queue.SimpleQueue()
     requests.put(pb.WatchRequest(create_request={"key": b"quiet"}).SerializeToString())
     with grpc.insecure_channel(cluster.gateway(0), [("grpc.enable_http_proxy", 0)]) as channel:
-        stream = channel.stream_stream(wire.METHODS[Method.WATCH].path)(iter(requests.get, None), wait_for_ready=True)
+        stream = channel.stream_stream(wire.METHODS[Method.WATCH].path)(
+            iter(requests.get, None), 2 * HANG_SECONDS, wait_for_ready=True
+        )
         try:
             for response in map(pb.WatchResponse.FromString, stream):
                 yield response.header.revision
@@ -76,6 +78,15 @@ def stop(cluster):
     assert cluster.stop(0) == 0
 
 
+def stop_every_process(cluster):
+    """As systemd does by default."""
+    for name, pid in sorted(cluster.pids(0).items()):
+        if name != "run_dir":
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGTERM)
+    assert cluster.wait(0) == 0
+
+
 def stop_watch(cluster):
     os.kill(cluster.pid(0, "watch"), signal.SIGTERM)
 
@@ -105,7 +116,9 @@ def await_ticks_of_watch(cluster):
 
 
 @pytest.mark.soak(except_for=["stop", "kill_watch"])
-@pytest.mark.parametrize("cause", [stop, stop_watch, kill_watch, freeze_watch, freeze_watch_and_stop_gateway])
+@pytest.mark.parametrize(
+    "cause", [stop, stop_every_process, stop_watch, kill_watch, freeze_watch, freeze_watch_and_stop_gateway]
+)
 def test_only_the_watches_that_a_compaction_has_overtaken_are_notified(tmp_path, cause):
     with Cluster(tmp_path, nodes=1) as cluster:
         overtaken = begin_watches(cluster)
