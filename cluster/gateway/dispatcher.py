@@ -310,6 +310,11 @@ class Dispatcher:
         if not except_keepalives:
             self._end_streams(self.keepalives.ids(), errors.Stopped())
 
+    def end_idle_streams(self) -> None:
+        """End the streams that would not finish by themselves. Whether a gRPC keep-alive stream would is not known."""
+        self.watches.dismiss_all(errors.Stopped())
+        self._end_streams(self.keepalives.idle_json_ids(), errors.Stopped())
+
     def end_all_streams(self) -> None:
         """End every stream now, and the calls that have not begun. The connections are about to close."""
         self.end_open_streams(except_keepalives=False)

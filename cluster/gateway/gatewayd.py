@@ -59,7 +59,7 @@ from cluster.runtime.process import Process
 from cluster.runtime.stop_times import DRAIN_SECONDS, STREAMS_SECONDS
 from cluster.scheduler import Scheduler
 from cluster.startup import certificates
-from kvorum import errors, wire
+from kvorum import wire
 from kvorum.errors import Code
 from kvorum.wire import Method
 from native import edge
@@ -236,11 +236,11 @@ class Gateway:
         self.dispatcher.stop()
 
     def _end_streams(self, *, is_last: bool) -> None:
-        """End streams during the stop. Keep-alive and range streams end last, because many finish by themselves."""
+        """End streams during the stop. Those that may finish by themselves end last."""
         if is_last:
             self.dispatcher.end_all_streams()
         else:
-            self.dispatcher.watches.dismiss_all(errors.Stopped())
+            self.dispatcher.end_idle_streams()
 
     # ---- events of the edge
 

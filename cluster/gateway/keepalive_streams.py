@@ -14,7 +14,7 @@ from __future__ import annotations
 from cluster.gateway.certificate_users import CertificateUsers
 from cluster.gateway.internal_calls import InternalCalls
 from cluster.gateway.outgoing import Outgoing
-from cluster.gateway.responses import Responses
+from cluster.gateway.responses import INTERNAL, Responses
 from kvorum import wire
 from kvorum.wire import Kind, Method
 
@@ -37,6 +37,10 @@ class KeepAliveStreams:
 
     def ids(self) -> list[int]:
         return [*self._direct, *self._handled]
+
+    def idle_json_ids(self) -> list[int]:
+        """The JSON streams without a renewal in flight."""
+        return [id for id, pending in self._handled.items() if id & INTERNAL and not pending]
 
     def begin(self, id: int, token: bytes, *, direct: bool) -> None:
         if direct:

@@ -1,6 +1,7 @@
 """Every stream ends with its reason, and a watch stream first gets its final notifications or its bookmarks."""
 
 import json
+import re
 
 import pytest
 from wsproto.events import CloseConnection
@@ -133,6 +134,17 @@ def test_a_json_stream_ends_as_a_complete_response(path, request_text):
     assert head.startswith(b"HTTP/1.1 503")
     assert b"Content-Length: %d" % len(body) in head
     assert (json.loads(body)["error"]["message"], client.closed) == (errors.Stopped.text, True)
+
+
+def test_a_json_keep_alive_stream_ends_after_its_renewal_in_flight():
+    world = World()
+    client = Client(world)
+    client.send(b"POST /v3/lease/keepalive HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n")
+    stop(world)
+    assert not client.closed
+    world.applied(world.link.apply[-1], pb.LeaseKeepAliveResponse(TTL=5).SerializeToString())
+    assert re.search(rb'"TTL":"5".*server stopped.*\r\n0\r\n\r\n$', client.got(), re.DOTALL)
+    assert client.closed
 
 
 def test_a_json_watch_gets_its_bookmark_its_reason_and_the_last_chunk():
