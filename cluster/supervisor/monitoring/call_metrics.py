@@ -81,8 +81,8 @@ def families(counts: Counts) -> Iterator[Metric]:
     yield failures
 
 
-def by_method(counts: Counts) -> str:
-    """The per-method series, in Prometheus's text format."""
+def by_method(counts: Counts, *, is_extensive: bool = False) -> str:
+    """The per-method series, in Prometheus's text format. `is_extensive`: every method has buckets."""
     rows = [(_labels(*key[1:]), row) for key, row in counts.items() if key[0] == "method"]
     parts = []
     for name, help, column in (
@@ -104,7 +104,7 @@ def by_method(counts: Counts) -> str:
             continue
         type, path = key
         labels = _labels(type, path)
-        if path.rpartition("/")[2] not in _WITHOUT_BUCKETS:
+        if is_extensive or path.rpartition("/")[2] not in _WITHOUT_BUCKETS:
             buckets = zip(_BOUNDS, accumulate(row[LASTED]), strict=True)
             parts += [f'{name}_bucket{{{labels},le="{bound}"}} {n}\n' for bound, n in buckets]
         parts.append(f"{name}_count{{{labels}}} {sum(row[LASTED])}\n{name}_sum{{{labels}}} {row[LASTED_MS] / 1000}\n")

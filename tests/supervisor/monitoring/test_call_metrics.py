@@ -26,6 +26,7 @@ def test_methods_that_are_slow_by_nature_have_a_count_and_a_sum_but_no_buckets()
     assert values("_sum") == dict.fromkeys(names, 30)
     assert names - values("_bucket").keys() == set(SLOW_METHODS) - {"Defragment", "Snapshot"}
     assert set(values("_bucket").values()) == {2}, "the last bucket is the count"
+    assert by_method(counts, is_extensive=True).count('le="+Inf"') == len(counts)
 
 
 def test_methods_that_are_not_logged_as_slow_are_no_measure_of_latency_either() -> None:
