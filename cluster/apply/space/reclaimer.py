@@ -44,8 +44,8 @@ _LIVE_DATA: Final = (
     "some, or raise --quota-backend-bytes"
 )
 _TOO_YOUNG: Final = (
-    "the history that fills the quota is not yet known to be older than --auto-reclaim-min-age ({:g}s); wait, lower "
-    "that setting, or raise --quota-backend-bytes"
+    "the history that fills the quota is not yet known to be older than --auto-reclaim-min-age ({:.15g}s); wait, "
+    "lower that setting, or raise --quota-backend-bytes"
 )
 _NOT_OURS: Final = (
     "an operator or an earlier release raised NOSPACE, so --auto-reclaim does not clear it; run `kvorumctl alarm "

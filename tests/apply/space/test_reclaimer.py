@@ -250,3 +250,10 @@ def test_the_alarm_of_an_absent_member_ends_when_the_data_fits_its_smaller_quota
     assert not member.put(), "it is that member's turn first"
     member.wait(ELECTION)
     assert member.put()
+
+
+def test_a_long_minimum_age_is_reported_as_the_flag_takes_it() -> None:
+    member = Member(min_age=30 * 86400.0)
+    member.fill()
+    member.wait(3)
+    assert "--auto-reclaim-min-age (2592000s)" in member.report()
