@@ -49,7 +49,7 @@ def create(console: Console, secret: str) -> Guard:
         typed=_typed,
         preview=view.preview,
         size=size,
-        commas="{:,}".format,
+        commas="{:,}".format,  # only for counts: a command takes the revision 2,105 for a list
         count_of=_count_of,
         duration=durations.show,
         time=lambda seconds: times.show(seconds).replace("T", " "),

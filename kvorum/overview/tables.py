@@ -113,7 +113,7 @@ def _title(now: Survey) -> str:
     leader = now.leader
     term = max((status.raftTerm for _, status in now.answering), default=0)
     led = f"leader {leader.name} (term {term})" if leader else "NO LEADER"
-    return f"Cluster {now.cluster_id:x}   {len(now.members)} members   {led}   revision {now.revision:,}"
+    return f"Cluster {now.cluster_id:x}   {len(now.members)} members   {led}   revision {now.revision}"
 
 
 def _facts(now: Survey, changes: Sequence[Change]) -> list[str]:

@@ -59,7 +59,7 @@ def test_prefixes_in_hexadecimal() -> None:
 
 def test_the_numbers_follow_from_two_surveys() -> None:
     shown = example()
-    assert shown.title == "Cluster c1   3 members   leader n1 (term 2)   revision 70,000"
+    assert shown.title == "Cluster c1   3 members   leader n1 (term 2)   revision 70000"
     assert shown.facts[0].startswith("2,100 puts/s   0 deletes/s")
     assert [row[:3] for row in shown.members.rows] == [
         ["n1", "leader", "0"],

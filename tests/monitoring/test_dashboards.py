@@ -26,6 +26,11 @@ def test_a_dashboard_is_current_and_matches_grafanas_schema(dashboard: Path) -> 
     assert violations(json.loads(dashboard.read_text())) == []
 
 
+def test_a_revision_is_shown_with_all_its_digits_and_no_separator() -> None:
+    shown = [panel for dashboard in DASHBOARDS for panel in panels(dashboard) if "revision" in panel["title"].lower()]
+    assert {panel["fieldConfig"]["defaults"]["unit"] for panel in shown} == {"none"}
+
+
 @pytest.mark.parametrize(
     ("path", "value"),
     [
