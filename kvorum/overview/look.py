@@ -35,7 +35,7 @@ code { font: .92em var(--mono) }
 main { max-width: 1200px; margin: 0 auto; padding: 24px }
 h1 { margin: 0; font-size: 22px; line-height: 1.3; overflow-wrap: anywhere }
 h2 { margin: 28px 0 10px; font-size: 16px }
-.facts, .faint { color: var(--faint) } .facts { margin: 4px 0 16px }
+.facts, .faint { color: var(--faint) } .facts { margin: 4px 0 16px; overflow-wrap: anywhere }
 .card { margin-bottom: 16px; background: var(--card); border: 1px solid var(--line); border-radius: 8px }
 .wide { overflow-x: auto }
 table { width: 100%; border-collapse: collapse; font-variant-numeric: tabular-nums }
@@ -51,9 +51,10 @@ th { color: var(--faint); font-size: 11.5px; font-weight: 600; letter-spacing: .
 .legend { display: grid; grid-template-columns: repeat(auto-fit, minmax(min(330px, 100%), 1fr)); gap: 2px 24px }
 .legend { margin: 0; color: var(--faint); font-size: 12.5px }
 .legend dt, .legend dd { display: inline; margin: 0 } .legend dt { margin-right: 6px; font-weight: 600 }
-#note { position: sticky; top: 0; z-index: 1; margin: 0; padding: 10px 24px; font-weight: 600 }
+#note { margin: 0; padding: 10px 24px; font-weight: 600 }
 #note { color: #fff; background: #b3261e } #note:empty { display: none }
 #note:not(:empty) + main { opacity: .5 } #note:not(:empty) + main .well { display: none }
+@media (min-width: 701px) { #note { position: sticky; top: 0; z-index: 1 } }
 @media (max-width: 700px) { main { padding: 16px 12px } .bar { padding: 0 12px; gap: 0 8px } th, td { padding: 8px } }
 """
 
