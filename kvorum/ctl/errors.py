@@ -26,6 +26,11 @@ class Failure(Exception):
         super().__init__(text)
 
 
+def note(text: str) -> None:
+    """Print a remark to stderr."""
+    print(f"Note: {text}", file=sys.stderr, flush=True)
+
+
 def warn(text: str) -> None:
     """Print a warning to stderr without ending the command."""
     print(f"Warning: {text}", file=sys.stderr, flush=True)

@@ -12,7 +12,7 @@ from kvorum._shared.bounded_read import read_at_most
 from kvorum._shared.cli import progress, times
 from kvorum._shared.printable import printable
 from kvorum.ctl import advice, plans, prune_check
-from kvorum.ctl.errors import Exit, Failure, warn
+from kvorum.ctl.errors import Exit, Failure, note, warn
 from kvorum.ctl.import_conflict import ConflictRecord
 from kvorum.ctl.key_selection import SelectingCommand, prefix_words
 from kvorum.ctl.moments import Moment, RevisionOrTime, revision_of
@@ -24,6 +24,8 @@ from kvorum.keyfiles.exporting import Export
 from kvorum.keyfiles.tree import FileError
 from kvorum.keyfiles.writing import FORMATS
 from kvorum.overview.addresses import is_etcd
+from kvorum.recipes.steps import run
+from kvorum.undo import list_leftovers
 from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.results import Conflict, UndoError
@@ -43,13 +45,9 @@ _IMPORT = plans.Wording(
 )
 
 
-def _note(text: str) -> None:
-    print(f"Note: {text}", file=sys.stderr, flush=True)
-
-
 def _note_leases(count: int) -> None:
     if count:
-        _note(f"{key_count(count)} with a lease left out, because an import makes keys permanent. See --with-leases")
+        note(f"{key_count(count)} with a lease left out, because an import makes keys permanent. See --with-leases")
 
 
 # ---- export
@@ -92,7 +90,7 @@ def export(
             raise Failure(Exit.IO, f"cannot write the export: {error.strerror}") from None
     _note_leases(keys.left_out)
     if not keys.written and not keys.left_out:
-        _note(f'no key starts with "{printable(prefix)}" at revision {keys.revision}')
+        note(f'no key starts with "{printable(prefix)}" at revision {keys.revision}')
 
 
 # ---- import
@@ -106,6 +104,7 @@ def export(
 @click.option("--document", type=click.IntRange(min=1), metavar="N", help="Of several documents, import the Nth.")
 @plans.yes_option
 @plans.dry_run_option
+@plans.diff_option
 @click.option("--exit-code", is_flag=True, help=f"With --dry-run: exit with {DIFFERS} if anything differs.")
 @click.option("--with-leases", is_flag=True, help="Include the keys that had a lease in etcdctl's output.")
 @click.option(
@@ -132,6 +131,7 @@ def import_keys(
     document: int | None,
     yes: bool,
     dry_run: bool,
+    with_diff: bool,
     exit_code: bool,
     with_leases: bool,
     live_leases: str,
@@ -156,7 +156,9 @@ def import_keys(
     if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
-    content = _read(file, prefix or b"", with_leases, document)
+    with_values = plans.may_show_values(sys.stdout, yes=yes, with_diff=with_diff)
+    with_excerpts = plans.may_show_values(sys.stderr, yes=yes, with_diff=with_diff)
+    content = _read(file, prefix or b"", with_leases, document, with_excerpts=with_excerpts)
     if prune and not content.values:
         raise Failure(Exit.INVALID_INPUT, "the file has no keys, so it does not prune. To delete all, use `del`")
     if prune and content.has_only_empty_collections and not force:
@@ -176,16 +178,19 @@ def import_keys(
         record = ConflictRecord(plan, wanted, state_file)
         if skip_conflicts and not restart:
             record.skip_changes()
-        _print_plan(out, plan, wanted, whole=dry_run)
+        _print_plan(out, plan, wanted, whole=dry_run, with_values=with_values)
+        if not prune:
+            _warn_of_leftovers(out, plan, wanted, content.lists, whole=dry_run)
         if dry_run:
             raise click.exceptions.Exit(DIFFERS if exit_code and differs else Exit.OK)
         if plan.remaining and not yes:
             plans.confirm(has_read_stdin=file == "-")
         _remove_saved_plan(plan.cluster_id, wanted)
-        _apply(out, plan, wanted, record, skip_conflicts, has_undo=not is_etcd(client.hello()))
+        has_undo = not is_etcd(client.hello())
+        _apply(out, plan, wanted, record, skip_conflicts, has_undo=has_undo, with_values=with_values)
 
 
-def _read(file: str, prefix: bytes, with_leases: bool, document: int | None) -> reading.Content:
+def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, with_excerpts: bool) -> reading.Content:
     source = "standard input" if file == "-" else file
     try:
         if file != "-":
@@ -201,12 +206,15 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None) -> 
         with progress.clock("Reading"):
             content = reading.read(raw, prefix, with_leases=with_leases, document=document)
     except FileError as error:
-        raise Failure(Exit.INVALID_INPUT, f"{source}: {error}") from None
+        problem = str(error)
+        if error.excerpt and not with_excerpts:
+            problem = f"{error.with_excerpt('<hidden>')}. --diff shows the hidden text"
+        raise Failure(Exit.INVALID_INPUT, f"{source}: {problem}") from None
     for warning in content.warnings:
         warn(f"{source}: {warning}")
     _note_leases(len(content.leased))
     if content.flagged:
-        _note(f"Consul's flags of {key_count(content.flagged)} are not imported")
+        note(f"Consul's flags of {key_count(content.flagged)} are not imported")
     first = next(iter(content.values), b"")
     if prefix[-1:].isalnum() and first[len(prefix) : len(prefix) + 1].isalnum():
         warn(f'the prefix does not end with a separator, so the first key is "{printable(first, 100)}"')
@@ -224,20 +232,43 @@ def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
             warn(f"the plan of an earlier import is not removed: {error}")
 
 
-def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: bool) -> None:
+def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: bool, with_values: bool) -> None:
     place = f' into "{out.text(wanted.prefix)}"' if wanted.prefix else ""
     title = f"Import of {key_count(len(wanted.values))}{place} at revision {plan.base_revision}:"
-    plans.print_plan(out, plan, _IMPORT, title, whole=whole)
+    plans.print_plan(out, plan, _IMPORT, title, whole=whole, with_values=with_values)
+
+
+def _warn_of_leftovers(out: plans.Output, plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
+    """Name the keys that stay inside the file's lists."""
+    keys: list[bytes] = []
+    run(plan._client, list_leftovers.find(lists, wanted.values, keys.append))
+    if not keys:
+        return
+    shown = keys if whole else keys[: plans.SHOWN_KEYS]
+    lines = [f"the file lacks {key_count(len(keys))} inside its lists. They stay, and merge with its elements:"]
+    lines += [f"  {out.text(key)}" for key in shown]
+    if len(shown) < len(keys):
+        lines.append(f"  ... and {len(keys) - len(shown)} more, which --dry-run lists")
+    scope = "the prefix" if wanted.prefix else "a --prefix"
+    lines.append(f"--prune deletes them, and every other key of {scope} that the file lacks.")
+    warn("\n".join(lines))
 
 
 def _apply(
-    out: plans.Output, plan: ImportPlan, wanted: Wanted, record: ConflictRecord, skip_conflicts: bool, *, has_undo: bool
+    out: plans.Output,
+    plan: ImportPlan,
+    wanted: Wanted,
+    record: ConflictRecord,
+    skip_conflicts: bool,
+    *,
+    has_undo: bool,
+    with_values: bool,
 ) -> None:
     resume = "To resume it, repeat the command"
     if has_undo:
         plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=record.save)
         revert = plans.revert_of(plan)
-        plans.print_result(out, plan, revert.text, undo=revert.command)
+        plans.print_result(out, plan, revert.text, with_values=with_values, undo=revert.command)
     else:
         command = advice.command("export", *prefix_words(wanted.keys.key), "--rev", str(plan.base_revision))
         way_back = f"`{command}` prints the keys as they were"
@@ -247,7 +278,8 @@ def _apply(
             return f"{record.save(conflict)} {way_back}."
 
         plans.apply(plan, _IMPORT, skip_conflicts, resume=resume, after_conflict=after_conflict, has_undo=False)
-        plans.print_result(out, plan, f"`undo` needs kvorum. This prints the keys as they were:\n  {command}")
+        revert_text = f"`undo` needs kvorum. This prints the keys as they were:\n  {command}"
+        plans.print_result(out, plan, revert_text, with_values=with_values)
     record.remove()
     if plan.withheld:
         raise Failure(

@@ -1,4 +1,7 @@
-"""What undo and import share at the terminal: they show a plan, ask, apply it, and report."""
+"""What undo and import share at the terminal: they show a plan, ask, apply it, and report.
+
+Values may be secret, and the output of a job goes to its log. So they are shown only to a person, or with --diff.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import islice
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TextIO
 
 import click
 
@@ -38,11 +41,18 @@ SHOWN_ROWS = 20
 """Of an update's difference, except with --dry-run."""
 REVISIONS_CHARACTERS_MAX = 2000
 """A longer list goes into a file, because a terminal's line holds 4,096 bytes."""
+_PUTS = ("create", "update")
 SETTLE_SECONDS = 3.0
 """How long a command that has been stopped looks for the outcome of its last transaction."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
+diff_option = click.option(
+    "--diff",
+    "with_diff",
+    is_flag=True,
+    help="Show the values, which may be secret.  [default: only on a terminal, and without --yes]",
+)
 skip_conflicts_option = click.option(
     "--skip-conflicts", is_flag=True, help="Continue after keys that others change, and leave those alone."
 )
@@ -83,6 +93,11 @@ class Output:
         return [str(row) for row in difference(old, new, limit=limit, hex=self._hex)]
 
 
+def may_show_values(stream: TextIO, *, yes: bool, with_diff: bool) -> bool:
+    """Whether values may go to the stream: the user has asked for them, or a person reads it to decide."""
+    return with_diff or (stream.isatty() and not yes)
+
+
 def lease_name(id: int) -> str:
     return f"lease {id % 2**64:016x}" if id else "no lease"
 
@@ -111,7 +126,7 @@ def make_directory(path: Path) -> None:
         raise Failure(Exit.IO, f"cannot create {path}: {error.strerror}. Choose a file with --state-file") from None
 
 
-def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: bool) -> None:
+def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: bool, with_values: bool) -> None:
     counts = plan.counts
     if out.json:
         for change in plan.changes():
@@ -122,20 +137,27 @@ def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: 
         listed = plan.changes() if whole else plan._first_changes(SHOWN_KEYS)
         rows_max = ROWS if whole else SHOWN_ROWS
         for change, present in plan._with_present(listed):
-            out.line(_describe(out, change))
-            if present is not None and present != change.value:
+            out.line(_describe(out, change, with_values, present))
+            if with_values and present is not None and present != change.value:
                 for row in out.difference(present, change.value, rows_max):
                     out.line(f"    {row}")
         if not whole and (hidden := sum(max(count - SHOWN_KEYS, 0) for count in counts.values())):
             out.line(f"  ... and {hidden} more, which --dry-run lists")
+        if not with_values and counts.keys() & _PUTS:
+            out.line("Values are hidden. --diff shows them.")
         _print_totals(out, plan, wording)
     sys.stdout.flush()
 
 
-def _describe(out: Output, change: Change) -> str:
+def _describe(out: Output, change: Change, with_value: bool, present: bytes | None = None) -> str:
+    """The line of a key. `present` is the value that an update replaces, if that is known."""
     text = f"  {change.action if change.action in WRITES else 'skip':6} {out.text(change.key)}"
-    if change.action in ("create", "update"):
+    if change.action in _PUTS and with_value:
         text += f" = {out.text(change.value, SHOWN_VALUE_BYTES)}"
+    elif change.action in _PUTS:
+        size = len(change.value)
+        old_size = "" if present is None else f"{len(present)} -> "
+        text += f" ({old_size}{size} {'byte' if size == 1 else 'bytes'})"
     if change.action in ("too-large", "conflict"):
         text += f" ({change.action.replace('-', ' ')})"
     elif change.action == "lease-live":
@@ -144,7 +166,7 @@ def _describe(out: Output, change: Change) -> str:
         text += f" ({lease_name(change.lease)} has ended{'' if change.action == 'lease-ended' else ': never expires'})"
     elif change.lease:
         text += f" ({lease_name(change.lease)})"
-    return f"{text} (done)" if change.done else text
+    return f"{text} (done)" if change.done and change.action in WRITES else text
 
 
 def _print_totals(out: Output, plan: Plan, wording: Wording) -> None:
@@ -241,27 +263,33 @@ def revert_of(plan: Plan) -> Revert:
 
 
 class _Terminated(KeyboardInterrupt):
-    """SIGTERM has arrived."""
+    """SIGTERM or SIGHUP has arrived. Its argument is the signal."""
 
 
 @contextmanager
-def _sigterm_as_interrupt() -> Iterator[None]:
-    """The signal still ends the process, but only after the block has handled the interruption."""
-    if threading.current_thread() is not threading.main_thread() or signal.getsignal(signal.SIGTERM) != signal.SIG_DFL:
+def signals_as_interrupts() -> Iterator[None]:
+    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt. They still end the process, but only after the block has
+    handled the interruption, and has removed a plan that is not needed."""
+    if threading.current_thread() is not threading.main_thread():
         yield
         return
+    known = [number for number in signal.Signals if number.name in ("SIGTERM", "SIGHUP")]  # Windows has no SIGHUP
+    numbers = [number for number in known if signal.getsignal(number) == signal.SIG_DFL]
 
-    def interrupt(*_: object) -> None:
-        raise _Terminated
+    def interrupt(number: int, _: object) -> None:
+        raise _Terminated(number)
 
-    signal.signal(signal.SIGTERM, interrupt)
+    for number in numbers:
+        signal.signal(number, interrupt)
     try:
         try:
             yield
         finally:
-            signal.signal(signal.SIGTERM, signal.SIG_DFL)
-    except _Terminated:
-        signal.raise_signal(signal.SIGTERM)
+            for number in numbers:
+                signal.signal(number, signal.SIG_DFL)
+    except _Terminated as terminated:
+        if terminated.args[0] in numbers:  # otherwise an enclosing block has caught the signal
+            signal.raise_signal(terminated.args[0])
         raise
 
 
@@ -297,7 +325,7 @@ def apply(
         doubt = ", and perhaps one more transaction" if plan.in_doubt is True else ""
         return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
 
-    with _sigterm_as_interrupt():
+    with signals_as_interrupts():
         try:
             with progress.bar(wording.activity) as update:
                 plan.apply(
@@ -317,7 +345,7 @@ def _exceptions(plan: Plan) -> Iterator[Change]:
     return plan._changes("action = 'conflict' OR lease_ended")
 
 
-def print_result(out: Output, plan: Plan, revert: str, **more: object) -> None:
+def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **more: object) -> None:
     """Also names the keys whose action has changed since the plan was shown. `more` are fields for JSON."""
     if out.json:
         for change in _exceptions(plan):
@@ -328,7 +356,8 @@ def print_result(out: Output, plan: Plan, revert: str, **more: object) -> None:
         skipped = sum(plan.counts.values()) - written
         text = f"Wrote {key_count(written)} and skipped {skipped}." if skipped else f"Wrote {key_count(written)}."
         exceptions = _exceptions(plan)
-        lines = [text, *(_describe(out, change._replace(done=False)) for change in islice(exceptions, SHOWN_KEYS))]
+        listed = islice(exceptions, SHOWN_KEYS)
+        lines = [text, *(_describe(out, change._replace(done=False), with_values) for change in listed)]
         if hidden := sum(1 for _ in exceptions):
             lines.append(f"  ... and {hidden} more")
         separator = "\n" if len(lines) > 1 else " "

@@ -15,9 +15,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.cli import progress, times
 from kvorum._shared.values.difference import LINE_BYTES
 from kvorum.core.interfaces import SyncClient
-from kvorum.ctl import advice, archives, plans
-from kvorum.ctl.errors import Exit, Failure, warn
-from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, selection
+from kvorum.ctl import advice, archives, plans, saved_plans
+from kvorum.ctl.errors import Exit, Failure, note, warn
+from kvorum.ctl.key_selection import SelectingCommand, key_argument, prefix_option, prefix_words, selection
 from kvorum.ctl.moments import Moment, RevisionOrTime, announce
 from kvorum.ctl.options import Settings, with_settings
 from kvorum.ctl.parameter_types import Revision
@@ -146,6 +146,7 @@ def _fields(kv: pb.KeyValue | None) -> dict[str, Any] | None:
 @click.option("--to-time", type=times.Time(), help=f"Put the keys back as they were at {times.HELP}.")
 @plans.yes_option
 @plans.dry_run_option
+@plans.diff_option
 @click.option(
     "--ended-leases",
     type=click.Choice(["skip", "detach"]),
@@ -173,6 +174,7 @@ def undo(
     revisions: tuple[str, ...],
     yes: bool,
     dry_run: bool,
+    with_diff: bool,
     skip_conflicts: bool,
     **options: Any,
 ) -> None:
@@ -191,12 +193,16 @@ def undo(
     archives.check(options["archive"], options["age_identities"], options["history"])
     if options["to_time"] is not None:
         times.announce("--to-time", options["to_time"])
-    with settings.connected() as client:
-        path = options["state_file"] or plans.state_file("undo", client.hello().header.cluster_id, keys, reverted)
+    with_values = plans.may_show_values(sys.stdout, yes=yes, with_diff=with_diff)
+    with settings.connected() as client, plans.signals_as_interrupts(), ExitStack() as stack:
+        cluster_id = client.hello().header.cluster_id
+        path = options["state_file"] or plans.state_file("undo", cluster_id, keys, reverted)
         if dry_run and (options["restart"] or not os.path.exists(path)):
             path = None
         elif not options["state_file"]:
             plans.make_directory(path.parent)
+        else:
+            stack.enter_context(saved_plans.linked(path, cluster_id))
         options.update(state_file=path, revision=reverted and str(reverted), check_writes=not dry_run)
         try:
             with progress.clock("Planning"):
@@ -204,18 +210,26 @@ def undo(
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
         with plan:
-            _print_plan(out, plan, keys, reverted, whole=dry_run)
+            if reverted and plan._selects_nothing:
+                raise _nothing_selected(out, keys, reverted)
+            _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
             if not any(plan.counts.values()):
                 _mention_prefix(out, keys)
+            if not (reverted or keys.exact or plan._file.count("1")):
+                note(f'no key starts with "{out.text(keys.key)}", now or at revision {plan.revision}')
             if dry_run:
                 return
             if not skip_conflicts:
                 _refuse_known_conflicts(plan)
             if plan.remaining and not yes:
                 plans.confirm()
-            _apply(plan, skip_conflicts, by_time=options["to_time"] is not None, is_revert=bool(reverted))
+            try:
+                _apply(plan, skip_conflicts, by_time=options["to_time"] is not None, is_revert=bool(reverted))
+            finally:
+                if reverted:
+                    saved_plans.report_revert(plan, reverted)
             revert = plans.revert_of(plan)
-            plans.print_result(out, plan, revert.text, undo=revert.command)
+            plans.print_result(out, plan, revert.text, with_values=with_values, undo=revert.command)
             if too_large := plan.counts.get("too-large"):
                 raise Failure(Exit.ERROR, f"{key_count(too_large)} not restored: {_UNDO.reasons['too-large']}")
 
@@ -227,6 +241,18 @@ def _read_revisions(arguments: tuple[str, ...]) -> Revisions:
         raise Failure(Exit.IO, f"cannot read {error.filename}: {error.strerror}") from None
     except ValueError as error:
         raise Failure(Exit.BAD_ARGS, f"--revision: {error}") from None
+
+
+def _nothing_selected(out: Output, keys: Selection, reverted: Revisions) -> Failure:
+    """The error for revisions that have written none of the keys."""
+    problem = f"nothing was changed: {_name_revisions(reverted)} wrote no key"
+    if keys.exact:
+        problem += f' "{out.text(keys.key)}". For all keys that start with this text, add --prefix'
+    elif keys.key:
+        problem += f' that starts with "{out.text(keys.key)}"'
+    selected: list[str | bytes] = ["--", keys.key] if keys.exact else prefix_words(keys.key)
+    history = advice.command("history", *selected)
+    return Failure(Exit.ERROR, f"{problem}. This lists the revisions that did:\n  {history}")
 
 
 def _refuse_known_conflicts(plan: Plan) -> None:
@@ -246,7 +272,9 @@ def _name_revisions(revisions: Revisions) -> str:
     return f"revision {revisions}" if count == 1 else f"{count} revisions from {revisions.first} to {revisions.last}"
 
 
-def _print_plan(out: Output, plan: Plan, keys: Selection, reverted: Revisions | None, *, whole: bool) -> None:
+def _print_plan(
+    out: Output, plan: Plan, keys: Selection, reverted: Revisions | None, *, whole: bool, with_values: bool
+) -> None:
     if not plan.verified:
         warn(f"nothing shows whether {plan.source} is a backup of this cluster: check the plan")
     source = f", read from {plan.source}" if plan.source else ""
@@ -257,7 +285,7 @@ def _print_plan(out: Output, plan: Plan, keys: Selection, reverted: Revisions | 
         title += f" of {_name_revisions(reverted)}{place}, at revision {plan.base_revision}{source}:"
     else:
         title += f" of {subject} from revision {plan.base_revision} to {plan.revision}{source}:"
-    plans.print_plan(out, plan, _UNDO, title, whole=whole)
+    plans.print_plan(out, plan, _UNDO, title, whole=whole, with_values=with_values)
 
 
 def _apply(plan: Plan, skip_conflicts: bool, *, by_time: bool, is_revert: bool = False) -> None:

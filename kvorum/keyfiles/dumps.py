@@ -15,7 +15,8 @@ class Entry(NamedTuple):
     has_lease: bool = False
     has_flags: bool = False
     is_empty_collection: bool = False
-    is_in_list: bool = False
+    list_prefix: bytes | None = None
+    """Of the elements of the outermost list that it is in, or that it is."""
 
 
 def _fields(node: Node | None) -> dict[str | bytes, Node]:

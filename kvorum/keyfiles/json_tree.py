@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import re
 
-from kvorum.keyfiles.tree import Document, FileError, Items, Limits, Map, Node, Scalar, check_choice
+from kvorum.keyfiles.tree import EXCERPT, Document, FileError, Items, Limits, Map, Node, Scalar, check_choice
 
 _SPACE = re.compile(r"(?:[ \t\n]+|//[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 _LITERAL = re.compile(r"true|false|null|[-+]?[0-9][-+.0-9eE]*")
@@ -126,4 +126,4 @@ class _Parser:
         if self._at == len(self._text):
             return FileError(self._text.rstrip().count("\n") + 1, "the file ends too early, so it is incomplete")
         rest_of_line = self._text[self._at : self._at + 20].partition("\n")[0]
-        return FileError(self.line, f"expected {expected}, but found {rest_of_line!r}")
+        return FileError(self.line, f"expected {expected}, but found {EXCERPT}", repr(rest_of_line))

@@ -29,6 +29,8 @@ class Content(NamedTuple):
     """As in `{"data": {}}`, which a generator writes when it has found nothing."""
     has_only_lists: bool
     """As in `{"errors": ["permission denied"]}`, or in a dump of an unknown format."""
+    lists: set[bytes]
+    """The prefixes of the elements of the outermost lists, also of empty ones."""
 
 
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
@@ -38,13 +40,16 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
     lines: dict[bytes, int] = {}
     values: dict[bytes, bytes] = {}
     leased = []
+    lists = set()
     flagged = size = 0
     has_only_empty_collections = True
     has_only_lists = True
     root, warnings = _parse(_decode(raw), document)
     for entry in _entries(root):
         has_only_empty_collections &= entry.is_empty_collection
-        has_only_lists &= entry.is_in_list or entry.is_empty_collection
+        has_only_lists &= entry.list_prefix is not None or entry.is_empty_collection
+        if entry.list_prefix is not None:
+            lists.add(prefix + entry.list_prefix)
         key = prefix + entry.key
         if not key:
             raise FileError(entry.line, "the key is empty. It stands for the prefix itself, so it needs --prefix")
@@ -61,7 +66,7 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
             values[key] = entry.value
     del root  # sorting needs its memory
     ordered = {key: values[key] for key in sorted(values)}
-    return Content(ordered, leased, flagged, warnings, has_only_empty_collections, has_only_lists)
+    return Content(ordered, leased, flagged, warnings, has_only_empty_collections, has_only_lists, lists)
 
 
 def _decode(raw: bytes) -> str:
@@ -95,10 +100,11 @@ def _entries(root: Node) -> Iterator[Entry]:
     return _flattened(root, b"", 1)
 
 
-def _flattened(node: Map | Items, parent: bytes, depth: int, is_in_list: bool = False) -> Iterator[Entry]:
+def _flattened(node: Map | Items, parent: bytes, depth: int, list_prefix: bytes | None = None) -> Iterator[Entry]:
     if depth > tree.DEPTH_MAX:  # through aliases
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
-    is_in_list |= isinstance(node, Items)
+    if list_prefix is None and isinstance(node, Items):
+        list_prefix = parent
     levels: dict[bytes, int] = {}
     for name, child in _children(node):
         key = parent + _key(name)
@@ -106,13 +112,16 @@ def _flattened(node: Map | Items, parent: bytes, depth: int, is_in_list: bool = 
             raise _duplicate(key, name.line, levels[key])
         levels[key] = name.line
         if isinstance(child, Scalar):
-            yield Entry(name.line, key, _encoded(child), is_in_list=is_in_list)
-        elif next(_children(child), None) is None:  # its presence can matter, as with `tls: {}`
-            yield Entry(name.line, key, b"", is_empty_collection=True)
+            yield Entry(name.line, key, _encoded(child), list_prefix=list_prefix)
+            continue
+        below = key.removesuffix(SEPARATOR) + SEPARATOR
+        if next(_children(child), None) is None:  # its presence can matter, as with `tls: {}`
+            outermost = below if list_prefix is None and isinstance(child, Items) else list_prefix
+            yield Entry(name.line, key, b"", is_empty_collection=True, list_prefix=outermost)
         elif (binary := _binary_value(child)) is not None:
-            yield Entry(name.line, key, binary, is_in_list=is_in_list)
+            yield Entry(name.line, key, binary, list_prefix=list_prefix)
         else:
-            yield from _flattened(child, key.removesuffix(SEPARATOR) + SEPARATOR, depth + 1, is_in_list)
+            yield from _flattened(child, below, depth + 1, list_prefix)
 
 
 def _children(node: Map | Items) -> Iterator[tuple[Scalar, Node]]:

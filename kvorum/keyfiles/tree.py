@@ -22,11 +22,24 @@ _BOOLEAN_OR_NUMBER = re.compile("true|True|TRUE|[0-9]+")
 """Those that can pass for base64."""
 
 
-class FileError(ValueError):
-    """The file cannot be imported. A `line` of 0 means the file as a whole."""
+EXCERPT = "\0"
+"""The place of a FileError's excerpt in its problem."""
 
-    def __init__(self, line: int, problem: str) -> None:
-        super().__init__(f"line {line}: {problem}" if line else problem)
+
+class FileError(ValueError):
+    """The file cannot be imported. A `line` of 0 means the file as a whole.
+
+    excerpt: text of the file that may be part of a value. It replaces EXCERPT in the message.
+    """
+
+    def __init__(self, line: int, problem: str, excerpt: str = "") -> None:
+        self._template = f"line {line}: {problem}" if line else problem
+        self.excerpt = excerpt
+        super().__init__(self.with_excerpt(excerpt))
+
+    def with_excerpt(self, excerpt: str) -> str:
+        """The message, with this text in place of the excerpt."""
+        return self._template.replace(EXCERPT, excerpt)
 
 
 class Scalar(NamedTuple):
@@ -91,7 +104,7 @@ def base64_field(scalar: Scalar) -> bytes:
     if scalar.is_null:
         return b""
     if scalar.is_unquoted and isinstance(scalar.text, str) and _BOOLEAN_OR_NUMBER.fullmatch(scalar.text):
-        raise FileError(scalar.line, f"expected base64 in quotes, but found {scalar.text[:40]}")
+        raise FileError(scalar.line, f"expected base64 in quotes, but found {EXCERPT}", scalar.text[:40])
     return from_base64(scalar.line, scalar.text)
 
 
@@ -102,4 +115,4 @@ def from_base64(line: int, text: str | bytes) -> bytes:
     try:
         return base64.b64decode("".join(text.split()), validate=True)
     except ValueError:
-        raise FileError(line, f"{text[:40]!r} is not base64") from None
+        raise FileError(line, f"{EXCERPT} is not base64", repr(text[:40])) from None

@@ -12,7 +12,7 @@ from typing import Any
 
 import yaml
 
-from kvorum.keyfiles.tree import FileError, Map
+from kvorum.keyfiles.tree import EXCERPT, FileError, Map
 
 _SPACE = "[\xa0\xad\u1680\u2000-\u200b\u200e\u200f\u202a-\u202f\u205f\u2060\u3000\ufeff]"
 FALSE_SPACE = re.compile(_SPACE)
@@ -55,8 +55,9 @@ class Pitfalls:
         if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
             return
         if not self._after(key.end_mark).lstrip().startswith(":"):
-            problem = f"{name[:100]!r} within braces has no value: write `key: value`, with the space"
-            raise FileError(key.start_mark.line + 1, f"{problem}. If the braces are part of a value, quote that")
+            problem = f"{EXCERPT} within braces has no value: write `key: value`, with the space"
+            advice = "If the braces are part of a value, quote that"
+            raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
 
     def check_merges(self, node: Map, merges: list[Map]) -> None:
         """`merges` are what each `<<` of the map offers. Parsers disagree on which of several takes precedence."""

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from kvorum.keyfiles import tree
-from kvorum.keyfiles.tree import Document, FileError, Items, Limits, Map, Node, Scalar
+from kvorum.keyfiles.tree import EXCERPT, Document, FileError, Items, Limits, Map, Node, Scalar
 from kvorum.keyfiles.yaml_pitfalls import FALSE_SPACE, Pitfalls, false_space_advice
 
 ALIASED_NODES_MAX = 1_000_000
@@ -21,6 +21,8 @@ _TYPES = ("str", "int", "float", "bool", "null", "timestamp", "map", "seq", "mer
 _AS_TYPED = {None, "!", *(_STANDARD + name for name in _TYPES)}
 _FORBIDDEN = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufffe\uffff]")
 """YAML refuses these characters, or turns them into line breaks."""
+_QUOTED_TEXT = re.compile(r"""(?:(?<=found )|(?<=character )|(?<=handle ))['"].*['"]""")
+"""What PyYAML's errors quote from the file if its C parser is missing."""
 _BLANK_WITH_TAB = re.compile(r"^ *+\t[ \t]*+$", re.MULTILINE)
 _INDENTATION = re.compile(r"^ *+(?=.)", re.MULTILINE)
 
@@ -85,7 +87,11 @@ def _file_error(error: yaml.MarkedYAMLError, text: str) -> FileError:
         if mark and (space := FALSE_SPACE.search(lines[mark.line])):
             hint += f". In line {mark.line + 1}, {false_space_advice(space[0])}"
             break
-    return FileError(line, f"not valid YAML: {error.problem}{context}{hint}")
+    problem = error.problem or ""
+    quote = _QUOTED_TEXT.search(problem)
+    if quote:
+        problem = problem.replace(quote[0], EXCERPT)
+    return FileError(line, f"not valid YAML: {problem}{context}{hint}", quote[0] if quote else "")
 
 
 class _Parser:
@@ -124,7 +130,8 @@ class _Parser:
         if event.tag == f"{_STANDARD}binary" and isinstance(event, yaml.ScalarEvent):
             node = Scalar(line, tree.from_base64(line, event.value))
         elif event.tag not in _AS_TYPED:
-            raise FileError(line, f"the tag {event.tag!r} is not supported. If it is part of the value, quote that")
+            problem = f"the tag {EXCERPT} is not supported. If it is part of the value, quote that"
+            raise FileError(line, problem, repr(event.tag))
         elif isinstance(event, yaml.ScalarEvent):
             self._pitfalls.check_scalar(event, is_key=is_key)
             node = Scalar(line, event.value, not event.style and event.tag != f"{_STANDARD}str")
@@ -142,7 +149,7 @@ class _Parser:
 
     def _alias(self, anchor: str | None, line: int) -> Node:
         if anchor not in self._anchors:
-            raise FileError(line, f"*{anchor} refers to no finished anchor. If it is text, quote it")
+            raise FileError(line, f"*{EXCERPT} refers to no finished anchor. If it is text, quote it", anchor or "")
         self._pitfalls.note_alias(anchor)
         node, size = self._anchors[anchor]
         self._nodes += size

@@ -37,7 +37,8 @@ class Plan(BasePlan):
         self._client = client
 
     def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
-        """Make the writes. After any error, a new call continues where this one has stopped.
+        """Make the writes. After any error, a new call continues where this one has stopped. A key that it
+        has written, and that somebody has changed since, then counts as a conflict.
 
         Args:
           skip_conflicts: leave the keys that others have changed as they are, and continue.

@@ -3,7 +3,8 @@
     check the whole range ──▶ [ record "pending" ──▶ transaction ──▶ record "done" ] ... ──▶ check ──▶ last transaction
 
 The comparisons alone guarantee that nobody's write is overwritten. The checks find changes to the other keys of the
-range, and find conflicts before anything is written.
+range, and find conflicts before anything is written. A run counts the writes of earlier runs only if they are still
+there.
 
 A crash is harmless at any point. A transaction is recorded as pending before it is sent, and only one is pending. The
 next run finds out from the cluster whether it took effect (settle). If it is still on its way, it and its repetition
@@ -25,9 +26,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.recipes.steps import Steps, WatchOnce
 from kvorum.undo import batches, leases
-from kvorum.undo.plan_file import UNWRITTEN, Head, PlanFile, Row
+from kvorum.undo.plan_file import UNWRITTEN, WRITTEN, Head, PlanFile, Row
 from kvorum.undo.planning import warn
-from kvorum.undo.reading import Merge, Stream, look_up, newest
+from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
 from kvorum.undo.results import Conflict, UndoError, name
 from kvorum.undo.selection import Selection
 
@@ -68,16 +69,21 @@ class Applier:
         self._seen = (yield from newest(self._start)).revision
         yield from self.settle()
         yield from self.check()
-        after, done, last, check_due = 0, file.count("done"), file.last_unwritten(), False
+        yield from self._discount_lost_writes()
+        after, done, last, check_due = 0, file.count(WRITTEN), file.last_unwritten(), False
         total = done + file.count(UNWRITTEN)
         while batch := self._next_batch(after):
             if progress is not None:
                 progress(done, total)
+            is_repeated = self._head.pending is not None  # rows before it can be unwritten (kvorum/undo/reopening.py)
             if check_due and batch[-1].id == last:
                 check_due = False
                 yield from self.check()  # it can settle the batch
             elif (yield from self._write(batch)):
-                after, done, check_due = batch[-1].id, done + len(batch), True
+                if not is_repeated:
+                    after = batch[-1].id
+                done += len(batch)
+                check_due = True
         if progress is not None:
             progress(total, total)
 
@@ -173,6 +179,24 @@ class Applier:
                 return
             if not (yield from self.settle()):  # the pending transaction can have arrived late
                 raise conflict
+
+    def _discount_lost_writes(self) -> Steps[None]:
+        """Count the written keys as skipped that somebody has changed since, or whose lease has ended."""
+        written = self._file.rows(WRITTEN)
+        while rows := list(islice(written, LOOKUP_KEYS)):
+            found = yield from look_up([row.key for row in rows], 0, keys_only=True)
+            lost = []
+            for row, kv in zip(rows, found, strict=True):
+                if row.mod_revision == (kv.mod_revision if kv else 0):
+                    continue
+                if kv is None and row.attached and not (yield from leases.granted_ttl(row.attached)):
+                    lost.append(leases.without_lease(row, detach=False))
+                elif not self._skip_conflicts:
+                    raise Conflict(row.key, row.mod_revision, kv.mod_revision if kv else 0)
+                elif not (kv and row.action != "delete" and (yield from self._have_values([row], kv.mod_revision, 0))):
+                    lost.append(row._replace(action="conflict"))
+            if lost:
+                self._file.update(lost)
 
     def _first_conflict(self, revision: int) -> Steps[Conflict | None]:
         rows = self._file.rows()

@@ -39,11 +39,14 @@ def content(kv: pb.KeyValue | None) -> bytes | None:
 class Effects:
     def __init__(self, db: sqlite3.Connection) -> None:
         self._db = db
+        self.has_writes = False
+        """Whether any change was added, even one that has only repeated a key's content."""
         db.execute("CREATE TABLE effects (key BLOB PRIMARY KEY, before BLOB, after BLOB, is_mixed INT)")
 
     def add(self, changes: Iterable[Difference]) -> None:
         """The changes of a key must come in the order of their revisions."""
-        rows = ((key, content(old), content(new)) for key, old, new in changes)
+        rows = [(key, content(old), content(new)) for key, old, new in changes]
+        self.has_writes |= bool(rows)
         self._db.executemany(_ADD, ((key, before, after) for key, before, after in rows if before != after))
 
     def __iter__(self) -> Iterator[Effect]:

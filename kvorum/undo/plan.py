@@ -132,6 +132,7 @@ class BasePlan:
         self._guarded = Guarded(b"", b"")
         self._finished = self._closed = False
         self._is_partial = False  # the user may not read all selected keys
+        self._selects_nothing = False  # the reverted revisions have written none of the keys
         self.resumed = False
         """Whether the plan comes from the state file of an earlier run."""
         self.transactions = 0
@@ -151,7 +152,7 @@ class BasePlan:
             elif target.reverted:
                 parts = yield from readable.parts_of(target.keys)
                 self._guard_only_planned(parts[0].start)
-                yield from reverting.make(file, target, parts, request_bytes)
+                self._selects_nothing = not (yield from reverting.make(file, target, parts, request_bytes))
                 if parts != [target.keys]:
                     self._is_partial = True
                     planning.warn("the plan covers only the keys that the user may read")
@@ -229,7 +230,7 @@ class BasePlan:
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
         if not skip_conflicts:
             self._refuse_known_conflicts()
-        if not self._finished and self.remaining:
+        if not self._finished and (self.remaining or self.resumed):
             if not self._head.started:
                 self._file.update(started=True)
             yield from Applier(self._file, self._limits, skip_conflicts, self._guarded).run(progress)

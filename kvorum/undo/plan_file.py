@@ -26,6 +26,8 @@ FORMAT = 1
 WRITES = ("create", "update", "delete")
 UNCHANGED = "unchanged"
 UNWRITTEN = f"NOT done AND action IN {WRITES}"
+WRITTEN = f"done AND action IN {WRITES}"
+"""A row that is done has another action once its write is known to be gone."""
 UNKNOWN_REVISION = 1
 """No write has this revision. Releases up to 0.6.0 mark every written row with it."""
 _PAGE_ROWS = 130
@@ -77,17 +79,24 @@ class Row(NamedTuple):
         return 0 if self.lease_ended or self.action == "delete" else self.lease
 
 
-def _make_private(path: str) -> None:
-    """Create the file, or restrict an empty one, for its owner alone: values may be secret. SQLite gives its journal
-    the same mode."""
+class InUse(UndoError):
+    """Another plan has the state file open."""
+
+
+def _create(path: str) -> None:
+    """Create the file for its owner alone, unless it exists. SQLite gives its journal the same mode."""
     if not os.path.exists(path):
         os.close(os.open(path, os.O_CREAT | os.O_RDWR, 0o600))
         return
-    status = os.stat(path)
-    if not stat.S_ISREG(status.st_mode):  # a finished undo removes its file
+    if not stat.S_ISREG(os.stat(path).st_mode):  # a finished undo removes its file
         raise UndoError(f"cannot use the state file {path}: it is not a regular file")
-    if not status.st_size and status.st_mode & 0o077:
-        os.chmod(path, 0o600)
+
+
+def _make_private(path: str) -> None:
+    """Restrict a state file and its journal to their owner, because values may be secret."""
+    for name in (path, f"{os.path.realpath(path)}-journal"):
+        if os.path.exists(name) and os.stat(name).st_mode & 0o077:
+            os.chmod(name, 0o600)
 
 
 class PlanFile:
@@ -103,10 +112,12 @@ class PlanFile:
         self._saved_head: Head | None = None  # without the changes of record()
         with self._errors():
             if self.path:
-                _make_private(self.path)
+                _create(self.path)
             self._db = sqlite3.connect(self.path, timeout=0, check_same_thread=False)
             try:
                 self._load()
+                if self.path:
+                    _make_private(self.path)  # only now, because it could have been any other file
             except BaseException:
                 self._db.close()
                 raise
@@ -127,9 +138,10 @@ class PlanFile:
         try:
             yield
         except (sqlite3.Error, OSError) as error:
-            busy = getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY"
-            reason = "another undo is using it, or an import" if busy else error
-            raise UndoError(f"cannot use the state file {self.path or 'in $TMPDIR'}: {reason}") from error
+            problem = f"cannot use the state file {self.path or 'in $TMPDIR'}"
+            if getattr(error, "sqlite_errorname", "") == "SQLITE_BUSY":
+                raise InUse(f"{problem}: another undo is using it, or an import") from error
+            raise UndoError(f"{problem}: {error}") from error
 
     def _query(self, sql: str, *arguments: object) -> list[Any]:
         with self._errors():

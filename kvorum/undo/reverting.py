@@ -25,7 +25,7 @@ from kvorum.undo.backups import State
 from kvorum.undo.effects import Effect, Effects, content
 from kvorum.undo.plan_file import UNCHANGED, WRITES, PlanFile
 from kvorum.undo.planning import Planner, Target
-from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, look_up, newest
+from kvorum.undo.reading import LOOKUP_KEYS, Merge, Stream, differs, look_up, newest
 from kvorum.undo.results import Difference, UndoError
 from kvorum.undo.revisions import Revisions
 from kvorum.undo.selection import Selection
@@ -36,8 +36,9 @@ WATCH_SECONDS = 10.0
 """After this silence of a watch, a read checks for an outage. The next watch gets twice as long."""
 
 
-def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[None]:
-    """Replace the content of `file` with a new plan. `parts` are the target's keys that the user may read."""
+def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[bool]:
+    """Replace the content of `file` with a new plan. Returns whether the chosen revisions have written any of `parts`,
+    which are the target's keys that the user may read."""
     chosen = target.reverted
     assert chosen is not None
     for _ in range(planning.ATTEMPTS):
@@ -62,7 +63,7 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
             except errors.Compacted:
                 continue
             planner.save()
-            return
+            return found.has_writes
     raise UndoError("the cluster compacts its history faster than the revisions can be read")
 
 
@@ -98,8 +99,12 @@ def _compare(found: Effects, target: Target, first: int, last: int, before: Stat
         else:
             after = Stream(*target.keys.range, last).page
         merge = Merge(backups.pages(before), after)
-        while changes := (yield from merge.differences()):
-            found.add(changes)
+        while pairs := (yield from merge.page()):
+            found.add(pair for pair in pairs if _is_written(pair))
+
+
+def _is_written(pair: Difference) -> bool:
+    return pair.old is None or pair.new is None or pair.old.mod_revision != pair.new.mod_revision or differs(pair)
 
 
 def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int]]:

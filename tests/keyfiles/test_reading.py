@@ -159,8 +159,8 @@ def test_reading_allocates_for_the_file_and_not_for_the_limit(tmp_path, limit):
 
 def test_what_a_dump_loses_is_counted():
     dump = HEADER + ',"kvs":[{"key":"YQ==","value":"MQ==","lease":7}],"count":1}'
-    assert read(dump) == ({}, [b"a"], 0, [], False, False)
-    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0, [], False, False)
+    assert read(dump) == ({}, [b"a"], 0, [], False, False, set())
+    assert read(dump, with_leases=True) == ({b"a": b"1"}, [], 0, [], False, False, set())
     assert read('[{"key": "a", "flags": 42, "value": ""}]').flagged == 1
 
 

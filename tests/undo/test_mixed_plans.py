@@ -1,21 +1,35 @@
-"""Random imports and reverts, with interruptions and other writers: nothing changes that a plan did not list."""
+"""Random imports and reverts, with interruptions and other writers: nothing changes that a plan did not list.
+
+Trial drives the plans. CommandTrial drives the commands, and follows the reverts and remedies that they print.
+"""
 
 from __future__ import annotations
 
+import re
+import shlex
+import sqlite3
 from collections import Counter
 from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.ctl.main import main
+from kvorum.ctl.options import Settings
 from kvorum.recipes.steps import Step
-from kvorum.undo import Conflict
+from kvorum.undo import Conflict, plan_undo
 from kvorum.undo.importing import ImportPlan, Wanted
 from kvorum.undo.plan import BasePlan
 from kvorum.undo.plan_file import WRITES
+from kvorum.undo.revisions import Revisions
 from tests.undo.world import Copy, World, is_write
 
 KEYS = [folder + name for folder in (b"app/", b"stock/", b"web/") for name in (b"", b"1", b"2", b"\xff")]
@@ -191,3 +205,211 @@ def test_nothing_changes_that_the_plan_did_not_list(seeds: range, tmp_path: Path
             error.add_note(f"seed {seed}")
             raise
     assert set(+seen) == RARE
+
+
+class Killed(BaseException):
+    """Ends a command without a message, and leaves its last transaction in doubt."""
+
+
+@dataclass
+class Job:
+    """A command, and what its runs have shown and done since its last new plan."""
+
+    words: list[str]
+    reverts: Job | None = None
+    base_revision: int = 0
+    actions: dict[bytes, str] = field(default_factory=dict)
+    own: list[int] = field(default_factory=list)
+    taken_back: set[int] = field(default_factory=set)
+    """The revisions of its printed reverts."""
+    unreported: set[int] = field(default_factory=set)
+    """Those of them that it may not know, because the revert was killed."""
+    remedies: list[list[str]] = field(default_factory=lambda: [[]])
+
+
+class CommandTrial:
+    """Other clients write only between the commands, so that a reported count can be compared with the store."""
+
+    KEYS = tuple(b"app/%d" % number for number in range(8))
+
+    def __init__(self, seed: int, directory: Path, seen: Counter[str], monkeypatch, capsys) -> None:
+        self.random = Random(seed)
+        self.directory = directory
+        self.seen = seen
+        self.capsys = capsys
+        self.world = world = World(self.random.choice([1, 2, 3]), 2000)
+        self.open: list[Job] = []
+        client = SimpleNamespace(hello=lambda: pb.HelloResponse(version="0", request_bytes_max=2000))
+        client.plan_undo = partial(plan_undo, client)
+        monkeypatch.setattr(Settings, "connected", lambda _: nullcontext(client))
+        monkeypatch.setattr("kvorum.recipes.steps._do", lambda _, step, deadline: self.perform(step))
+        monkeypatch.setenv("XDG_STATE_HOME", str(directory))
+        for key in self.random.sample(self.KEYS, 6):
+            world.put(key, b"secret %d" % world.revision)
+
+    def perform(self, step: Step) -> Any:
+        if is_write(step) and self.random.random() < 0.25:
+            if self.random.random() < 0.7:
+                self.world._perform(step)
+            raise self.random.choice([KeyboardInterrupt, errors.TimedOut, errors.TimedOut, Killed])
+        return self.world._perform(step)
+
+    def run(self) -> None:
+        world = self.world
+        target = world.revision
+        world.delete(b"app/", b"app/4")
+        for key in self.KEYS[4:]:
+            world.put(key, b"secret mistake")
+        file = self.directory / "keys.yaml"
+        file.write_text("".join(f"{number}: secret file\n" for number in range(1, 7)))
+        words = self.random.choice(
+            [
+                ["undo", "--revision", f"{target + 1}-{world.revision}"],
+                ["undo", "--revision", f"{target + 1}-{world.revision}", "--state-file", f"{self.directory}/plan"],
+                ["undo", "--prefix", "app/", "--to-revision", str(target)],
+                ["import", str(file), "--prefix", "app/", "--prune"],
+            ]
+        )
+        self.execute(Job(words))
+        for _ in range(10):
+            dice = self.random.random()
+            if dice < 0.15:
+                self.write_as_another()
+            elif dice < 0.2 and world.store.keyspace.compacted < world.revision:
+                world.store.compact(world.revision)
+            elif self.open:
+                self.execute(self.open.pop(self.random.choice([-1, -1, 0])))
+
+    def write_as_another(self) -> None:
+        key = self.random.choice(self.KEYS)
+        if self.random.random() < 0.5:
+            self.world.delete(key)
+        else:
+            self.world.put(key, b"secret other %d" % self.world.revision)
+
+    def execute(self, job: Job) -> None:
+        world = self.world
+        world.own.clear()
+        remedy = self.random.choice(job.remedies)
+        try:
+            code = main([*job.words, *remedy, "--yes"])
+        except Killed:
+            code = None
+        out, err = self.capsys.readouterr()
+        assert "secret" not in out + err
+        if not out:
+            assert "compacted" in err
+            assert job.actions == {} or "--restart" in remedy or not job.own, "an undo that has begun can finish"
+            return
+        self.note_plan(job, out)
+        job.own += world.own
+        if job.reverts:
+            job.reverts.taken_back.update(world.own)
+            job.reverts.unreported.update(world.own[-1:] if code is None else [])
+        self.check_preserved(job)
+        if code == 0:
+            self.check_result(job, out)
+        else:
+            self.check_stop(job, err)
+            self.open.append(job)
+        if printed := re.search(r"To revert .*, run:\n  kvorumctl (.*)", out + err):
+            words = shlex.split(printed[1])
+            if all(one.words != words for one in self.open) and self.random.random() < 0.6:
+                self.open.append(Job(words, job))
+
+    def note_plan(self, job: Job, out: str) -> None:
+        listing = out.partition("\nWrote ")[0]
+        actions = {key.encode(): action for action, key in re.findall(r"^  (\w+) +(app/\d)", listing, re.M)}
+        if out.startswith("Resuming"):
+            assert actions.keys() == job.actions.keys()
+            self.seen["resumed after a compaction"] += self.world.store.keyspace.compacted > job.base_revision
+            return
+        job.base_revision = int(re.search(r"(?:at|from) revision (\d+)", out)[1])
+        job.actions = actions
+        job.own = []
+        job.taken_back = set()
+
+    def changes_of(self, key: bytes, job: Job) -> list[int]:
+        """The revisions that have written the key since the plan was made."""
+        states = self.world.states
+        revisions = range(job.base_revision + 1, self.world.revision + 1)
+        return [one for one in revisions if states[one].get(key) != states[one - 1].get(key)]
+
+    def check_preserved(self, job: Job) -> None:
+        """A plan overwrites nothing that was written after it, except by itself or by an undo of its writes."""
+        for key in self.KEYS:
+            changes = self.changes_of(key, job)
+            for earlier, revision in zip([0, *changes], changes, strict=False):
+                if revision in self.world.own:
+                    assert job.actions[key] != "skip"
+                    is_repeated = earlier in job.taken_back
+                    self.seen["repeated after a revert"] += is_repeated
+                    assert not earlier or is_repeated or self.is_recreated(key, job, revision)
+
+    def is_recreated(self, key: bytes, job: Job, revision: int) -> bool:
+        """A missing key has no revision to compare, so a plan cannot tell that it has existed in between."""
+        return key not in self.world.states[revision - 1] and key not in self.world.states[job.base_revision]
+
+    def is_as_planned(self, key: bytes, job: Job) -> bool:
+        world = self.world
+        if job.actions[key] == "delete":
+            return key not in world.now
+        if job.words[0] == "import":
+            planned = b"secret file"
+        elif job.words[1] == "--revision":
+            chosen = Revisions.of(job.words[2])
+            states = world.states
+            first = next(one for one in states if one in chosen and states[one].get(key) != states[one - 1].get(key))
+            planned = states[first - 1][key].value
+        else:
+            planned = world.states[int(job.words[-1])][key].value
+        return key in world.now and world.now[key].value == planned
+
+    def check_result(self, job: Job, out: str) -> None:
+        result = re.search(r"^Wrote (\d+) keys?(?: and skipped (\d+))?\.", out, re.M)
+        if result is None:
+            assert not job.actions
+            return
+        skipped = {key.encode() for key in re.findall(r"^  skip +(app/\d)", out[result.end() :], re.M)}
+        assert (int(result[1]), int(result[2] or 0)) == (len(job.actions) - len(skipped), len(skipped))
+        assert all(self.is_as_planned(key, job) for key in job.actions.keys() - skipped)
+        for key in skipped:
+            changes = self.changes_of(key, job)
+            self.seen["lost a write"] += bool(set(changes) & set(job.own))
+            known = {*job.own, *job.taken_back} - job.unreported
+            is_certain = self.world.store.keyspace.compacted <= job.base_revision
+            assert job.actions[key] == "skip" or not is_certain or set(changes) - known
+
+    def check_stop(self, job: Job, err: str) -> None:
+        job.remedies = [[], ["--skip-conflicts"]]
+        if "--skip-conflicts" in err:
+            self.seen["conflict"] += 1
+            job.remedies = [["--skip-conflicts"]] * 3 + [["--restart"]] * ("--restart" in err)
+        if stop := re.search(r"stopped after (\d+) of (\d+) keys?(, and perhaps)?", err):
+            writes = [key for key, action in job.actions.items() if action != "skip"]
+            changed = [key for key in writes if self.changes_of(key, job)]
+            latest = [key for key in changed if self.changes_of(key, job)[-1] in self.world.own]
+            assert len(latest) <= int(stop[1]) <= len(changed)
+            assert int(stop[1]) <= int(stop[2]) <= len(writes)
+
+
+@pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 600), marks=pytest.mark.soak)])
+def test_the_commands_report_what_is_in_the_store(seeds: range, tmp_path: Path, monkeypatch, capsys) -> None:
+    connect = sqlite3.connect
+
+    def without_fsync(*arguments, **options):
+        db = connect(*arguments, **options)
+        db.execute("PRAGMA synchronous = OFF")
+        return db
+
+    monkeypatch.setattr(sqlite3, "connect", without_fsync)
+    seen: Counter[str] = Counter()
+    for seed in seeds:
+        directory = tmp_path / str(seed)
+        directory.mkdir()
+        try:
+            CommandTrial(seed, directory, seen, monkeypatch, capsys).run()
+        except BaseException as error:
+            error.add_note(f"seed {seed}")
+            raise
+    assert set(+seen) == {"conflict", "lost a write", "repeated after a revert", "resumed after a compaction"}

@@ -35,3 +35,11 @@ def test_a_special_file_is_refused(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     with pytest.raises(UndoError, match="not a regular file"):
         PlanFile(tmp_path / "pipe")
+
+
+def test_a_saved_plan_that_others_can_read_is_made_private(tmp_path: Path) -> None:
+    path = tmp_path / "state"
+    PlanFile(path).close(remove=False)
+    path.chmod(0o644)
+    PlanFile(path).close(remove=False)
+    assert path.stat().st_mode & 0o777 == 0o600

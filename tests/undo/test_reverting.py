@@ -130,3 +130,43 @@ def test_the_journal_of_a_killed_process_is_removed_with_the_state_file(tmp_path
     (tmp_path / "state-journal").write_bytes(bytes(512) + b"old pages")
     PlanFile(tmp_path / "state").close(remove=True)
     assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_only_revisions_that_wrote_no_selected_key_select_nothing(is_compacted: bool) -> None:
+    world = World()
+    world.put(b"b")
+    world.put(b"a")
+    repetition = world.put(b"a")
+    if is_compacted:
+        world.store.compact(world.put(b"c"))
+    for prefix, selects_nothing in (b"a", False), (b"b", True):
+        with world.revert(repetition, prefix=prefix, backup=Copy(world)) as plan:
+            assert (plan.counts, plan._selects_nothing) == ({}, selects_nothing)
+
+
+def test_a_resumed_plan_counts_only_the_writes_that_are_still_there(tmp_path) -> None:
+    world = World(operations=4)
+    world.grant(7)
+    for key in (b"changed", b"expired", b"kept", b"repeated", b"unwritten"):
+        target = world.put(key, lease=7 if key == b"expired" else 0)
+    world.delete(b"a", b"z")
+
+    def stop_after_one(step, perform):
+        if is_write(step) and world.own:
+            raise errors.NoLeader
+        return perform()
+
+    usual, world.intercept = world.intercept, stop_after_one
+    with world.plan(b"", target, tmp_path / "state") as plan, pytest.raises(errors.NoLeader):
+        world.apply(plan)
+    world.intercept = usual
+    world.put(b"changed", b"theirs")
+    world.revoke(7)
+    world.store.compact(world.put(b"repeated"))
+    with world.plan(b"", target, tmp_path / "state") as plan:
+        world.apply(plan, skip_conflicts=True)
+        assert [one.action for one in plan.changes()] == ["conflict", "lease-ended", "create", "create", "create"]
+    assert contents(world.now) == {b"changed": (b"theirs", 0)} | dict.fromkeys(
+        (b"kept", b"repeated", b"unwritten"), (b"v", 0)
+    )

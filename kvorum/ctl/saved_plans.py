@@ -1,0 +1,69 @@
+"""Finds the plans of this user's unfinished undos, so that an undo of their writes can tell them.
+
+Such a plan is in the state directory, or has a symbolic link there if --state-file has named another place.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from kvorum import errors
+from kvorum.ctl.errors import note, warn
+from kvorum.ctl.plans import state_directory
+from kvorum.recipes.steps import run
+from kvorum.undo import Plan
+from kvorum.undo.plan_file import InUse, PlanFile
+from kvorum.undo.reopening import reopen
+from kvorum.undo.revisions import Revisions
+
+
+@contextmanager
+def linked(state_file: str, cluster_id: int) -> Iterator[None]:
+    """Link to the file for as long as it exists. Without a usable state directory there is no link, and writes that
+    are taken back count as another client's changes."""
+    target = os.path.abspath(state_file)
+    digest = hashlib.sha256(os.fsencode(target)).hexdigest()[:16]
+    link = state_directory() / f"undo-{cluster_id:x}-link-{digest}.db"
+    with suppress(OSError):
+        link.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        link.symlink_to(target)
+    try:
+        yield
+    finally:
+        if not os.path.exists(target):
+            with suppress(OSError):
+                link.unlink()
+
+
+def report_revert(revert: Plan, reverted: Revisions) -> None:
+    """Record in each unfinished plan which of its writes `revert` has taken back so far."""
+    if not revert.last_revision:
+        return
+    for path in state_directory().glob(f"undo-{revert._head.cluster_id:x}-*.db"):
+        try:
+            if count := _report_to(path.resolve(), revert, reverted):
+                note(
+                    f"the unfinished undo would write {count} of these keys again. Its plan holds values, so unless "
+                    f"you want to repeat it, delete {path.resolve()}"
+                )
+        except (InUse, FileNotFoundError):
+            pass  # it is running, as `revert` is, or has ended
+        except (errors.KvorumError, OSError) as error:
+            warn(f"if you resume the undo in {path}, it may take these writes for another client's: {error}")
+
+
+def _report_to(path: Path, revert: Plan, reverted: Revisions) -> int:
+    """Returns the number of the plan's writes that `revert` has taken back."""
+    if not path.stat().st_size or str(path) == os.path.realpath(revert._file.path):
+        return 0  # an empty file is being created, and a lock would make its command fail
+    file = PlanFile(path)
+    try:
+        if file.head is None or file.head.cluster_id != revert._head.cluster_id:
+            return 0
+        return run(revert._client, reopen(file, revert._file, reverted))
+    finally:
+        file.close(remove=file.head is not None and not file.head.started)

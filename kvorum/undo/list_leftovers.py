@@ -1,0 +1,63 @@
+"""Finds the keys that an import without a prune leaves inside the file's lists.
+
+An element of a list is named by its position. If the file drops one, the following elements move up, and each inherits
+the fields that only its predecessor had.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable, Container, Iterable
+
+from kvorum import errors, txn
+from kvorum.recipes.steps import Steps
+from kvorum.undo.reading import Stream
+
+__all__: list[str] = []
+
+Range = tuple[bytes, bytes]
+
+
+def find(lists: Iterable[bytes], in_file: Container[bytes], on_key: Callable[[bytes], None]) -> Steps[None]:
+    """Call `on_key` for each key inside the lists that is not `in_file`, in key order.
+
+    `lists` are the prefixes of their elements. One range over all of them is the fastest to read. If the user may not
+    read that, each list is read by itself, and those that the user may not read are left out.
+    """
+    ranges = _disjoint(map(_range_of, lists))
+    if not ranges:
+        return
+    starts = [start for start, _ in ranges]
+
+    def visit(stream: Stream) -> Steps[bool]:
+        """Returns whether the user may read the stream."""
+        try:
+            while (kvs := (yield from stream.page())) is not None:
+                for kv in kvs:
+                    if kv.key not in in_file and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
+                        on_key(kv.key)
+        except errors.PermissionDenied:
+            return False
+        return True
+
+    whole = Stream(starts[0], ranges[-1][1], 0, keys_only=True)
+    if not (yield from visit(whole)):
+        for start, end in ranges:
+            if whole.start < end:
+                yield from visit(Stream(max(start, whole.start), end, 0, keys_only=True))
+
+
+def _range_of(prefix: bytes) -> Range:
+    """The keys inside a list. If the whole file is one, its prefix can lack the separator; then only numbers count."""
+    return txn.prefix_range(prefix) if prefix.endswith(b"/") else (prefix + b"0", prefix + b":")
+
+
+def _disjoint(ranges: Iterable[Range]) -> list[Range]:
+    """The ranges in order, without those inside another. Ranges of prefixes cannot overlap otherwise."""
+    kept: list[Range] = []
+    for start, end in sorted(ranges):
+        if not kept or kept[-1][1] <= start:
+            kept.append((start, end))
+    return kept

@@ -1,0 +1,64 @@
+"""Records in an unfinished plan that its user has taken back some of its writes, so that resuming it repeats them.
+
+The cluster does not show who has put a key back, and a resumed plan must leave another client's change alone. So the
+undo that takes the writes back says so itself, after it has made them. A crash before that is harmless: the keys then
+count as changed by somebody else.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from kvorum.recipes.steps import Steps
+from kvorum.undo import batches
+from kvorum.undo.applying import Applier, Guarded
+from kvorum.undo.plan_file import WRITTEN, PlanFile, Row
+from kvorum.undo.revisions import Revisions
+
+__all__: list[str] = []
+
+
+def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps[int]:
+    """Mark the rows of `unfinished` as unwritten that `revert` has put back. Returns their number.
+
+    `reverted` are the revisions that `revert` takes back.
+    """
+    head = unfinished.head
+    assert head is not None
+    if head.pending is not None and head.pending[2] < reverted.last:
+        readable = Guarded(next(unfinished.rows()).key, b"")
+        yield from Applier(unfinished, batches.Limits(1, 0), False, readable).settle()
+    assert unfinished.head is not None
+    first, last, _ = unfinished.head.pending or (0, 0, 0)  # its transaction has exactly the unwritten rows in between
+    rows = []
+    for row, put_back in _common_keys(unfinished.rows(WRITTEN), revert.rows(WRITTEN)):
+        is_taken_back = max(row.done, row.mod_revision) in reverted
+        is_owned = put_back.attached and not head.overwrite_live
+        is_still_deleted = row.action == "delete" == put_back.action
+        if is_taken_back and not (is_owned or is_still_deleted or first <= row.id <= last):
+            rows.append(_unwritten(row, unfinished.value(row), put_back.mod_revision))
+    if rows:
+        unfinished.update(rows)
+    return len(rows)
+
+
+def _unwritten(row: Row, value: bytes, mod_revision: int) -> Row:
+    """The row for a key that has `mod_revision` now."""
+    if row.action == "delete":
+        size = batches.request_bytes(row.key, None, mod_revision, 0)
+        return row._replace(done=0, mod_revision=mod_revision, request_bytes=size)
+    size = batches.request_bytes(row.key, value, mod_revision, row.attached)
+    action = "update" if mod_revision else "create"
+    return row._replace(done=0, mod_revision=mod_revision, request_bytes=size, action=action)
+
+
+def _common_keys(left: Iterator[Row], right: Iterator[Row]) -> Iterator[tuple[Row, Row]]:
+    """The pairs of rows with the same key. Both sides are in key order."""
+    other = next(right, None)
+    for row in left:
+        while other is not None and other.key < row.key:
+            other = next(right, None)
+        if other is not None and other.key == row.key:
+            yield row, other

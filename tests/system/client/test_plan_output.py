@@ -1,0 +1,213 @@
+"""What import and undo reveal, leave behind and report, on a real node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pty
+import shlex
+import signal
+import subprocess
+import threading
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+
+import pytest
+
+import kvorum
+from tests.conftest import environment
+from tests.support import manual
+from tests.support.children import Child
+from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.commands import kvorumctl, kvorumctl_command
+from tests.timing import HANG_SECONDS
+
+HIDDEN = "Values are hidden. --diff shows them."
+
+
+@pytest.fixture(autouse=True)
+def state_home(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state" / "kvorum"
+
+
+@pytest.fixture(scope="module")
+def endpoint(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("plans"), nodes=1, settings={"bcrypt-cost": "4"}, shared=True) as cluster:
+        yield cluster.endpoint(0)
+
+
+@pytest.fixture
+def client(endpoint):
+    with kvorum.client(endpoint, timeout=30) as client:
+        client.delete_prefix(b"")
+        yield client
+
+
+@pytest.fixture
+def ctl(endpoint):
+    return lambda line, stdin="": kvorumctl(endpoint, "--command-timeout=30s", *shlex.split(line), stdin=stdin.encode())
+
+
+@contextlib.contextmanager
+def at_terminal(endpoint, line):
+    """Yields the process, and a function that reads its terminal up to a text."""
+    keyboard, terminal = pty.openpty()
+    command = kvorumctl_command(endpoint, *shlex.split(line))
+
+    def read_until(text):
+        shown = b""
+        while text not in shown:
+            shown += os.read(keyboard, 1000)
+        return shown.decode()
+
+    with Child(command, cwd=ROOT, stdin=terminal, stdout=terminal, stderr=terminal) as process:
+        os.close(terminal)
+        yield process, read_until
+        process.wait(HANG_SECONDS)
+    os.close(keyboard)
+
+
+@pytest.mark.parametrize("command", ["import", "undo"])
+def test_a_log_gets_sizes_in_place_of_values(ctl, client, command):
+    lease = client.lease_grant(600).ID
+    client.put("p/gone", "secret", lease)
+    target = client.put("p/key", "secret-new").header.revision
+    client.revoke_lease(lease)
+    client.put("p/key", "secret")
+    line = {"import": "import --prefix p/", "undo": f"undo --prefix p/ --to-revision {target} --ended-leases detach"}
+    run = partial(ctl, stdin="{gone: secret, key: secret-new}")
+    assert "    - secret\n    + secret-new\n" in run(f"{line[command]} --dry-run --diff").out
+    for flags in ("--dry-run", "", "--yes"):
+        _, out, err = run(f"{line[command]} {flags}")
+        assert ("secret" in out + err, out.count(HIDDEN)) == (False, 1)
+        assert "  create p/gone (6 bytes)" in out
+        assert "  update p/key (6 -> 10 bytes)\n" in out
+
+
+@pytest.mark.parametrize(("flags", "is_shown"), [("--dry-run", True), ("--yes", False)])
+def test_a_terminal_gets_values_unless_nobody_is_asked(endpoint, client, flags, is_shown):
+    target = client.put("key", "secret").header.revision
+    client.delete("key")
+    with at_terminal(endpoint, f"undo key --to-revision {target} {flags}") as (_, read_until):
+        shown = read_until(b"in one transaction")
+    assert ("secret" in shown, HIDDEN in shown) == (is_shown, not is_shown)
+
+
+@pytest.mark.parametrize(
+    "file",
+    [
+        '{"a": secret}',
+        '{"a": "b" secret}',
+        '{"a": {"$base64": "secret?"}}',
+        "a: !!binary secret?",
+        "a: !secret",
+        "a: *secret",
+        "a: {secret}",
+    ],
+)
+def test_an_error_quotes_a_value_only_on_request(ctl, file):
+    hidden, shown = ctl("import --dry-run", file), ctl("import --dry-run --diff", file)
+    assert (hidden.code, "secret" in hidden.err, "line 1: " in hidden.err, "--diff" in hidden.err) == (
+        3,
+        False,
+        True,
+        True,
+    )
+    assert (shown.code, "secret" in shown.err) == (3, True)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+def test_a_plan_that_is_not_confirmed_is_private_and_does_not_outlast_a_signal(endpoint, client, state_home, number):
+    target = client.put("key", "secret").header.revision
+    client.delete("key")
+    with at_terminal(endpoint, f"undo key --to-revision {target}") as (process, read_until):
+        read_until(b"[y/N]")
+        assert {one.stat().st_mode & 0o777 for one in state_home.iterdir()} == {0o600}
+        process.send_signal(number)
+    assert (process.returncode, list(state_home.iterdir())) == (-number, [])
+
+
+def test_revisions_that_wrote_no_selected_key_fail_and_a_repetition_succeeds(ctl, client, state_home):
+    revision = client.put("app/key", "v").header.revision
+    for keys in ("--prefix ap/", "app/", "--prefix ap/ --dry-run", "--prefix ap/ -w json"):
+        code, out, err = ctl(f"undo --revision {revision} {keys} --yes")
+        assert (code, out, f"revision {revision} wrote no key" in err) == (1, "", True)
+        assert ctl("history " + err.rpartition(" history ")[2]).code == 0
+    assert [ctl(f"undo --revision {revision} --prefix app/ --yes")[::2] for _ in range(2)] == [(0, "")] * 2
+    assert ctl(f"undo --revision {revision}-{revision + 1} --prefix app/ --yes").code == 0, "they cancel each other"
+    assert 'no key starts with "ap/"' in ctl(f"undo --to-revision {revision} --prefix ap/ --yes").err
+    assert list(state_home.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "left"),
+    [
+        ("u: [{name: alice, admin: true}, {name: bob}]", "u: [{name: bob}]", ["u/0/admin", "u/1/name"]),
+        ("{u: [a], v: x, w: [b]}", "{u: [], w: []}", ["u/0", "w/0"]),
+        ("u: [{tags: [a, b]}]", "u: [{tags: [a]}]", ["u/0/tags/1"]),
+        ("u: {alice: a}", "u: [b]", ["u/alice"]),
+        ("[a, b]", "[a]", ["1"]),
+        ("{u: [a], u2: x, map: {a: 1, b: 2}}", "{u: [b, c], map: {a: 1}}", []),
+    ],
+)
+def test_keys_that_stay_inside_a_list_are_named(ctl, client, before, after, left):
+    assert ctl("import --prefix p/ --yes", before)[::2] == (0, "")
+    code, _, err = ctl("import --prefix p/ --yes", after)
+    assert (code, [line.strip() for line in err.splitlines()[1:-1]]) == (0, [f"p/{key}" for key in left])
+    assert ("--prune deletes them" in err) == bool(left)
+    assert all(client.get(f"p/{key}")[0] is not None for key in left)
+    assert ctl("import --prefix p/ --prune --force --yes", after)[::2] == (0, "")
+    assert all(client.get(f"p/{key}")[0] is None for key in left)
+
+
+def test_lists_need_no_further_permission(ctl, client):
+    assert ctl("import --yes", "{a: [x, y], b: [x, y]}").code == 0
+    for line in (
+        *("user add root:r", "user grant-role root root", "user add ada:p", "role add app", "user grant-role ada app"),
+        *("role grant-permission app readwrite a/0", "role grant-permission app readwrite b/ --prefix", "auth enable"),
+    ):
+        assert ctl(line).code == 0
+    try:
+        code, _, err = ctl("--user ada:p import --yes", "{a: [y], b: [y]}")
+    finally:
+        assert ctl("--user root:r auth disable").code == 0
+    assert (code, err.splitlines()[1:-1]) == (0, ["  b/1"])
+
+
+@pytest.fixture
+def from_manual(endpoint, tmp_path):
+    """Runs the shell block of a section, and returns its exit code."""
+    program = tmp_path / "kvorumctl"
+    program.write_text(f'#!/bin/sh\nexec {shlex.join(kvorumctl_command(endpoint))} "$@"\n')
+    program.chmod(0o700)
+
+    def run(title, **variables):
+        (block,) = manual.blocks(manual.section(title), "sh")
+        variables |= {"PATH": f"{tmp_path}:{os.environ['PATH']}", "PYTHONPATH": str(ROOT), "no_proxy": "*"}
+        done = subprocess.run(["sh", "-c", block], cwd=tmp_path, env=environment() | variables)
+        return done.returncode
+
+    return run
+
+
+def test_the_manuals_download_imports_no_error_page(client, from_manual, tmp_path):
+    client.put("prod/old", "v")
+    (tmp_path / "served.yaml").write_text("new: v\n")
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as server:
+        threading.Thread(target=server.serve_forever).start()
+        try:
+            for name, is_imported, key in ("missing", False, b"prod/old"), ("served", True, b"prod/new"):
+                code = from_manual("Import a download", URL=f"http://127.0.0.1:{server.server_port}/{name}.yaml")
+                assert (code == 0, [meta.key for _, meta in client.get_prefix("prod/")]) == (is_imported, [key])
+        finally:
+            server.shutdown()
+
+
+def test_the_manuals_drift_job_notices_a_surplus_key(client, from_manual, tmp_path):
+    assert from_manual("Detect drift") == 6, "there is no file"
+    (tmp_path / "app.yaml").write_text("a: 1\n")
+    client.put("prod/a", "1")
+    assert from_manual("Detect drift") == 0
+    client.put("prod/surplus", "1")
+    assert (from_manual("Detect drift"), client.get("prod/surplus")[0]) == (10, b"1")
