@@ -131,9 +131,9 @@ class ImportPlan(Plan):
         if not hello.request_bytes_max:
             yield from self._find_raised_limit()
         if row := self._largest_oversized():
-            limit = f"{hello.request_bytes_max:,}" if hello.request_bytes_max else "lower"
+            limit = hello.request_bytes_max or "lower"
             raise UndoError(
-                f"the key {name(row.key)} needs a transaction of {row.request_bytes:,} bytes, but the "
+                f"the key {name(row.key)} needs a transaction of {row.request_bytes} bytes, but the "
                 f"cluster's --max-request-bytes is {limit}. Nothing was written"
             )
         yield from self._check_transactions(check_writes=not dry_run)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-ACCEPTED = r"(?:revision|revision\.number|rev|pinned|first|last|version|index|term|ttl|id|lease)"
+ACCEPTED = r"(?:revision|revision\.number|rev|pinned|first|last|version|index|term|ttl|id|lease|request_bytes\w*)"
 END = rf"{ACCEPTED}(?:\"?\)|\"\]| [-+] 1\)?)?"
 FILTER = r"\|\s*(?:commas|count_of)"
 FORMAT = r":[<>\d]*[,_][.\w]*\}"
