@@ -241,7 +241,7 @@ def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: b
 def _warn_of_leftovers(out: plans.Output, plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
     """Name the keys that stay inside the file's lists."""
     keys: list[bytes] = []
-    run(plan._client, list_leftovers.find(lists, wanted.values, keys.append))
+    run(plan._client, list_leftovers.find(lists, wanted, keys.append))
     if not keys:
         return
     shown = keys if whole else keys[: plans.SHOWN_KEYS]

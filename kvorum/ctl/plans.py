@@ -14,7 +14,7 @@ import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple, TextIO
@@ -267,23 +267,37 @@ class _Terminated(KeyboardInterrupt):
 
 
 @contextmanager
-def signals_as_interrupts() -> Iterator[None]:
-    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt. They still end the process, but only after the block has
-    handled the interruption, and has removed a plan that is not needed."""
+def signals_as_interrupts() -> Iterator[ExitStack]:
+    """Turn the first SIGTERM or SIGHUP into a KeyboardInterrupt. It still ends the process, but only after the block
+    has handled the interruption.
+
+    Yields a context manager after whose end these signals are ignored, so that none can interrupt a clean-up. A
+    terminal that is closed first fails the read of an answer, and then sends SIGHUP.
+    """
+    is_over = False
+
+    def ignore() -> None:
+        nonlocal is_over
+        is_over = True
+
+    interruptible = ExitStack()
+    interruptible.callback(ignore)
     if threading.current_thread() is not threading.main_thread():
-        yield
+        yield interruptible
         return
     known = [number for number in signal.Signals if number.name in ("SIGTERM", "SIGHUP")]  # Windows has no SIGHUP
     numbers = [number for number in known if signal.getsignal(number) == signal.SIG_DFL]
 
     def interrupt(number: int, _: object) -> None:
-        raise _Terminated(number)
+        if not is_over:
+            ignore()
+            raise _Terminated(number)
 
     for number in numbers:
         signal.signal(number, interrupt)
     try:
         try:
-            yield
+            yield interruptible
         finally:
             for number in numbers:
                 signal.signal(number, signal.SIG_DFL)
@@ -325,6 +339,13 @@ def apply(
         doubt = ", and perhaps one more transaction" if plan.in_doubt is True else ""
         return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
 
+    def changed_since() -> str:
+        """Empty also if the cluster does not tell."""
+        with suppress(errors.KvorumError):
+            if count := run(plan._client, plan._count_changed_writes()):
+                return f" Of the written keys, {count} changed since."
+        return ""
+
     with signals_as_interrupts():
         try:
             with progress.bar(wording.activity) as update:
@@ -333,8 +354,8 @@ def apply(
                 )
         except errors.KvorumError as error:
             _settle(plan)
-            way_on = after_conflict(error) if isinstance(error, Conflict) else f"{resume}."
-            raise Failure(Exit.ERROR, f"{error.text}\n{status()}. {way_on}{way_back()}") from None
+            way_on = f"{changed_since()} {after_conflict(error)}" if isinstance(error, Conflict) else f" {resume}."
+            raise Failure(Exit.ERROR, f"{error.text}\n{status()}.{way_on}{way_back()}") from None
         except KeyboardInterrupt:
             _settle(plan)
             print(f"\nInterrupted. {resume}.{way_back()}", file=sys.stderr, flush=True)

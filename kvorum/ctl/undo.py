@@ -5,6 +5,7 @@ from __future__ import annotations
 import functools
 import os
 import sys
+from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, cast
@@ -194,7 +195,7 @@ def undo(
     if options["to_time"] is not None:
         times.announce("--to-time", options["to_time"])
     with_values = plans.may_show_values(sys.stdout, yes=yes, with_diff=with_diff)
-    with settings.connected() as client, plans.signals_as_interrupts(), ExitStack() as stack:
+    with settings.connected() as client, plans.signals_as_interrupts() as interruptible, ExitStack() as stack:
         cluster_id = client.hello().header.cluster_id
         path = options["state_file"] or plans.state_file("undo", cluster_id, keys, reverted)
         if dry_run and (options["restart"] or not os.path.exists(path)):
@@ -202,14 +203,14 @@ def undo(
         elif not options["state_file"]:
             plans.make_directory(path.parent)
         else:
-            stack.enter_context(saved_plans.linked(path, cluster_id))
+            stack.enter_context(saved_plans.linked(options["state_file"], cluster_id))
         options.update(state_file=path, revision=reverted and str(reverted), check_writes=not dry_run)
         try:
             with progress.clock("Planning"):
                 plan = client.plan_undo(keys.key, exact=keys.exact, **options)
         except ValueError as error:
             raise Failure(Exit.BAD_ARGS, str(error)) from None
-        with plan:
+        with plan, interruptible:
             if reverted and plan._selects_nothing:
                 raise _nothing_selected(out, keys, reverted)
             _print_plan(out, plan, keys, reverted, whole=dry_run, with_values=with_values)
@@ -250,7 +251,7 @@ def _nothing_selected(out: Output, keys: Selection, reverted: Revisions) -> Fail
         problem += f' "{out.text(keys.key)}". For all keys that start with this text, add --prefix'
     elif keys.key:
         problem += f' that starts with "{out.text(keys.key)}"'
-    selected: list[str | bytes] = ["--", keys.key] if keys.exact else prefix_words(keys.key)
+    selected: Sequence[str | bytes] = ["--", keys.key] if keys.exact else prefix_words(keys.key)
     history = advice.command("history", *selected)
     return Failure(Exit.ERROR, f"{problem}. This lists the revisions that did:\n  {history}")
 
@@ -277,6 +278,8 @@ def _print_plan(
 ) -> None:
     if not plan.verified:
         warn(f"nothing shows whether {plan.source} is a backup of this cluster: check the plan")
+    if plan.resumed and (count := run(plan._client, plan._count_changed_writes())):
+        warn(f"{key_count(count)} marked as done changed after the earlier run. Only those still as planned will count")
     source = f", read from {plan.source}" if plan.source else ""
     title = "Resuming the undo" if plan.resumed else "Undo"
     subject = f'the key "{out.text(keys.key)}"' if keys.exact else f'"{out.text(keys.key)}"'

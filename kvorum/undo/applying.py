@@ -49,6 +49,22 @@ class Guarded(NamedTuple):
     only_planned: bool = False
 
 
+def count_changed_writes(file: PlanFile) -> Steps[int]:
+    """The number of the plan's written keys that have been changed or deleted since."""
+    count = 0
+    written = file.rows(WRITTEN)
+    while rows := list(islice(written, LOOKUP_KEYS)):
+        count += len((yield from _changed(rows)))
+    return count
+
+
+def _changed(rows: list[Row]) -> Steps[list[tuple[Row, pb.KeyValue | None]]]:
+    """The rows whose key has another mod revision now, each with the present key."""
+    found = yield from look_up([row.key for row in rows], 0, keys_only=True)
+    pairs = zip(rows, found, strict=True)
+    return [(row, kv) for row, kv in pairs if row.mod_revision != (kv.mod_revision if kv else 0)]
+
+
 class Applier:
     """One run of a plan."""
 
@@ -75,13 +91,11 @@ class Applier:
         while batch := self._next_batch(after):
             if progress is not None:
                 progress(done, total)
-            is_repeated = self._head.pending is not None  # rows before it can be unwritten (kvorum/undo/reopening.py)
             if check_due and batch[-1].id == last:
                 check_due = False
                 yield from self.check()  # it can settle the batch
             elif (yield from self._write(batch)):
-                if not is_repeated:
-                    after = batch[-1].id
+                after = batch[-1].id
                 done += len(batch)
                 check_due = True
         if progress is not None:
@@ -184,11 +198,8 @@ class Applier:
         """Count the written keys as skipped that somebody has changed since, or whose lease has ended."""
         written = self._file.rows(WRITTEN)
         while rows := list(islice(written, LOOKUP_KEYS)):
-            found = yield from look_up([row.key for row in rows], 0, keys_only=True)
             lost = []
-            for row, kv in zip(rows, found, strict=True):
-                if row.mod_revision == (kv.mod_revision if kv else 0):
-                    continue
+            for row, kv in (yield from _changed(rows)):
                 if kv is None and row.attached and not (yield from leases.granted_ttl(row.attached)):
                     lost.append(leases.without_lease(row, detach=False))
                 elif not self._skip_conflicts:

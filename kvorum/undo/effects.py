@@ -17,13 +17,15 @@ __all__: list[str] = []
 
 _ADD = """
 INSERT INTO effects VALUES (?, ?, ?, 0)
-ON CONFLICT (key) DO UPDATE SET is_mixed = is_mixed OR after IS NOT excluded.before, after = excluded.after
+ON CONFLICT (key) DO UPDATE SET
+    is_mixed = is_mixed OR (after IS NOT excluded.before AND before IS NOT excluded.before),
+    after = excluded.after
 """
 
 
 class Effect(NamedTuple):
     """A key's content before the first chosen change and after the last. `is_mixed` says that another revision has
-    changed it between two of them."""
+    changed it between two of them, and not back to `before`."""
 
     key: bytes
     before: bytes | None

@@ -9,10 +9,11 @@ Private (docs/reference/python.md).
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Iterable
 
 from kvorum import errors, txn
 from kvorum.recipes.steps import Steps
+from kvorum.undo.importing import Wanted
 from kvorum.undo.reading import Stream
 
 __all__: list[str] = []
@@ -20,8 +21,8 @@ __all__: list[str] = []
 Range = tuple[bytes, bytes]
 
 
-def find(lists: Iterable[bytes], in_file: Container[bytes], on_key: Callable[[bytes], None]) -> Steps[None]:
-    """Call `on_key` for each key inside the lists that is not `in_file`, in key order.
+def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]) -> Steps[None]:
+    """Call `on_key` for each key inside the lists that a prune would delete, in key order.
 
     `lists` are the prefixes of their elements. One range over all of them is the fastest to read. If the user may not
     read that, each list is read by itself, and those that the user may not read are left out.
@@ -36,7 +37,9 @@ def find(lists: Iterable[bytes], in_file: Container[bytes], on_key: Callable[[by
         try:
             while (kvs := (yield from stream.page())) is not None:
                 for kv in kvs:
-                    if kv.key not in in_file and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
+                    is_kept = kv.key in wanted.values or kv.key in wanted.spared
+                    is_owned = kv.lease and not wanted.overwrite_live
+                    if not (is_kept or is_owned) and kv.key < ranges[bisect_right(starts, kv.key) - 1][1]:
                         on_key(kv.key)
         except errors.PermissionDenied:
             return False

@@ -18,7 +18,7 @@ from kvorum._iterators import guarded
 from kvorum.core import api
 from kvorum.recipes.steps import Steps
 from kvorum.undo import batches, leases, planning, readable, reverting
-from kvorum.undo.applying import Applier, Guarded, Progress
+from kvorum.undo.applying import Applier, Guarded, Progress, count_changed_writes
 from kvorum.undo.backups import ArchiveBackup, Backup, Path, SnapshotBackup
 from kvorum.undo.plan_file import UNCHANGED, UNKNOWN_REVISION, UNWRITTEN, Head, PlanFile
 from kvorum.undo.planning import Target
@@ -239,6 +239,9 @@ class BasePlan:
     def _settle(self) -> Steps[None]:
         """Find out whether the transaction in doubt has taken effect. Writes no key."""
         yield from Applier(self._file, self._limits, False, self._guarded).settle()
+
+    def _count_changed_writes(self) -> Steps[int]:
+        return count_changed_writes(self._file)
 
     @property
     def _keys(self) -> Selection:

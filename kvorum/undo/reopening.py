@@ -4,6 +4,9 @@ The cluster does not show who has put a key back, and a resumed plan must leave 
 undo that takes the writes back says so itself, after it has made them. A crash before that is harmless: the keys then
 count as changed by somebody else.
 
+Every release assumes that no unwritten row precedes a pending transaction. So if that has not taken effect, it is
+forgotten. Should it still arrive, its keys also count as changed by somebody else.
+
 Private (docs/reference/python.md).
 """
 
@@ -27,21 +30,23 @@ def reopen(unfinished: PlanFile, revert: PlanFile, reverted: Revisions) -> Steps
     """
     head = unfinished.head
     assert head is not None
-    if head.pending is not None and head.pending[2] < reverted.last:
+    if head.pending is not None and (head.pending[2] < reverted.last or _has_written(unfinished, reverted)):
         readable = Guarded(next(unfinished.rows()).key, b"")
         yield from Applier(unfinished, batches.Limits(1, 0), False, readable).settle()
-    assert unfinished.head is not None
-    first, last, _ = unfinished.head.pending or (0, 0, 0)  # its transaction has exactly the unwritten rows in between
     rows = []
     for row, put_back in _common_keys(unfinished.rows(WRITTEN), revert.rows(WRITTEN)):
         is_taken_back = max(row.done, row.mod_revision) in reverted
         is_owned = put_back.attached and not head.overwrite_live
         is_still_deleted = row.action == "delete" == put_back.action
-        if is_taken_back and not (is_owned or is_still_deleted or first <= row.id <= last):
+        if is_taken_back and not (is_owned or is_still_deleted):
             rows.append(_unwritten(row, unfinished.value(row), put_back.mod_revision))
     if rows:
-        unfinished.update(rows)
+        unfinished.update(rows, pending=None)
     return len(rows)
+
+
+def _has_written(plan: PlanFile, revisions: Revisions) -> bool:
+    return any(revision in revisions for revision in plan.written_revisions())
 
 
 def _unwritten(row: Row, value: bytes, mod_revision: int) -> Row:

@@ -2,7 +2,8 @@
 
 A watch replays what they have changed. For compacted ones, the states before and after them are compared instead.
 As in git, content decides: a key is put back if it still has the value and the lease that the chosen revisions left,
-and no other revision has changed it between them. So changes can be taken back one after the other, newest first.
+and no other revision between them has given it anything but its content from before them. So changes can be taken back
+one after the other, newest first.
 The exception is a key whose newest write has only repeated its content: no undo does that, so somebody wants it kept.
 
 Private (docs/reference/python.md).

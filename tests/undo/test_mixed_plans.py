@@ -13,6 +13,7 @@ from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -130,7 +131,7 @@ class Trial:
                 spans.append([revision - 1, revision])
         steps = [(self.value(key, before), self.value(key, after)) for before, after in spans]
         steps = [(old, new) for old, new in steps if old != new]
-        if [new for _, new in steps[:-1]] != [old for old, _ in steps[1:]]:
+        if any(old not in (previous, steps[0][0]) for (_, previous), (old, _) in pairwise(steps)):
             self.seen["changed between"] += 1
             return "conflict", b""
         if not steps or steps[0][0] == steps[-1][1]:
@@ -239,6 +240,7 @@ class CommandTrial:
         self.capsys = capsys
         self.world = world = World(self.random.choice([1, 2, 3]), 2000)
         self.open: list[Job] = []
+        self.by_commands: list[int] = []
         client = SimpleNamespace(hello=lambda: pb.HelloResponse(version="0", request_bytes_max=2000))
         client.plan_undo = partial(plan_undo, client)
         monkeypatch.setattr(Settings, "connected", lambda _: nullcontext(client))
@@ -302,7 +304,10 @@ class CommandTrial:
             assert job.actions == {} or "--restart" in remedy or not job.own, "an undo that has begun can finish"
             return
         self.note_plan(job, out)
+        if job.reverts and "a later revision has changed" in err:
+            assert self.has_other_writers(job), "the printed revert works as printed"
         job.own += world.own
+        self.by_commands += world.own
         if job.reverts:
             job.reverts.taken_back.update(world.own)
             job.reverts.unreported.update(world.own[-1:] if code is None else [])
@@ -314,8 +319,16 @@ class CommandTrial:
             self.open.append(job)
         if printed := re.search(r"To revert .*, run:\n  kvorumctl (.*)", out + err):
             words = shlex.split(printed[1])
+            if job.reverts:  # a transaction in doubt is recognized by its writes, which another command can make too
+                job.reverts.taken_back.update(one for one in self.by_commands if one in Revisions.of(words[2]))
             if all(one.words != words for one in self.open) and self.random.random() < 0.6:
                 self.open.append(Job(words, job))
+
+    def has_other_writers(self, revert: Job) -> bool:
+        """Whether a revision follows that the command does not name. Earlier reverts do not count."""
+        chosen = Revisions.of(revert.words[2])
+        later = {one for one in range(chosen.first, self.world.revision + 1) if one not in chosen}
+        return bool(later - revert.reverts.taken_back) or self.world.store.keyspace.compacted >= chosen.first
 
     def note_plan(self, job: Job, out: str) -> None:
         listing = out.partition("\nWrote ")[0]
@@ -391,6 +404,9 @@ class CommandTrial:
             latest = [key for key in changed if self.changes_of(key, job)[-1] in self.world.own]
             assert len(latest) <= int(stop[1]) <= len(changed)
             assert int(stop[1]) <= int(stop[2]) <= len(writes)
+            if "--skip-conflicts" in err:
+                lost = re.search(r"Of the written keys, (\d+) changed since", err)
+                assert int(stop[1]) - int(lost[1] if lost else 0) <= sum(self.is_as_planned(key, job) for key in writes)
 
 
 @pytest.mark.parametrize("seeds", [range(25), pytest.param(range(25, 600), marks=pytest.mark.soak)])

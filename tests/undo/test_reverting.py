@@ -31,6 +31,16 @@ def test_changes_are_taken_back_one_after_the_other() -> None:
         assert contents(world.now) == contents(world.states[revision - 1])
 
 
+@pytest.mark.parametrize(("between", "action"), [(b"former", "update"), (b"other", "conflict")])
+def test_a_change_between_the_revisions_is_a_conflict_unless_it_restored_the_former_value(between, action) -> None:
+    world = World()
+    _, first, _, repetition = (world.put(b"a", value) for value in (b"former", b"new", between, b"new"))
+    with world.revert([first, repetition]) as plan:
+        assert plan.counts == {action: 1}
+        world.apply(plan, skip_conflicts=True)
+    assert world.now[b"a"].value == (b"former" if action == "update" else b"new")
+
+
 @pytest.mark.parametrize("is_compacted", [False, True])
 def test_a_key_that_another_client_has_put_with_the_same_value_is_a_conflict(is_compacted: bool) -> None:
     world = World()

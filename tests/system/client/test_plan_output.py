@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 import threading
+import time
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 
@@ -49,21 +50,21 @@ def ctl(endpoint):
     return lambda line, stdin="": kvorumctl(endpoint, "--command-timeout=30s", *shlex.split(line), stdin=stdin.encode())
 
 
+def read_terminal(keyboard, text):
+    shown = b""
+    while text not in shown:
+        shown += os.read(keyboard, 1000)
+    return shown.decode()
+
+
 @contextlib.contextmanager
 def at_terminal(endpoint, line):
     """Yields the process, and a function that reads its terminal up to a text."""
     keyboard, terminal = pty.openpty()
     command = kvorumctl_command(endpoint, *shlex.split(line))
-
-    def read_until(text):
-        shown = b""
-        while text not in shown:
-            shown += os.read(keyboard, 1000)
-        return shown.decode()
-
     with Child(command, cwd=ROOT, stdin=terminal, stdout=terminal, stderr=terminal) as process:
         os.close(terminal)
-        yield process, read_until
+        yield process, partial(read_terminal, keyboard)
         process.wait(HANG_SECONDS)
     os.close(keyboard)
 
@@ -128,6 +129,22 @@ def test_a_plan_that_is_not_confirmed_is_private_and_does_not_outlast_a_signal(e
     assert (process.returncode, list(state_home.iterdir())) == (-number, [])
 
 
+def test_a_plan_does_not_outlast_its_terminal(endpoint, client, state_home):
+    """The read of the answer fails, and SIGHUP follows at any time during the clean-up."""
+    target = client.put("key", "secret").header.revision
+    client.delete("key")
+    keyboard, terminal = pty.openpty()
+    command = kvorumctl_command(endpoint, "undo", "key", "--to-revision", str(target))
+    with Child(command, cwd=ROOT, stdin=terminal, stdout=terminal, stderr=terminal) as process:
+        os.close(terminal)
+        read_terminal(keyboard, b"[y/N]")
+        os.close(keyboard)
+        while process.poll() is None:
+            time.sleep(0.0001)
+            process.send_signal(signal.SIGHUP)
+    assert list(state_home.iterdir()) == []
+
+
 def test_revisions_that_wrote_no_selected_key_fail_and_a_repetition_succeeds(ctl, client, state_home):
     revision = client.put("app/key", "v").header.revision
     for keys in ("--prefix ap/", "app/", "--prefix ap/ --dry-run", "--prefix ap/ -w json"):
@@ -159,6 +176,12 @@ def test_keys_that_stay_inside_a_list_are_named(ctl, client, before, after, left
     assert all(client.get(f"p/{key}")[0] is not None for key in left)
     assert ctl("import --prefix p/ --prune --force --yes", after)[::2] == (0, "")
     assert all(client.get(f"p/{key}")[0] is None for key in left)
+
+
+def test_a_leased_key_in_a_list_is_named_only_if_a_prune_would_delete_it(ctl, client):
+    client.put("p/u/9", "registered", lease=client.lease(600))
+    assert ctl("import --prefix p/ --yes", "u: [a]")[::2] == (0, "")
+    assert "  p/u/9\n" in ctl("import --prefix p/ --live-leases overwrite --yes", "u: [a]").err
 
 
 def test_lists_need_no_further_permission(ctl, client):
@@ -194,12 +217,14 @@ def from_manual(endpoint, tmp_path):
 def test_the_manuals_download_imports_no_error_page(client, from_manual, tmp_path):
     client.put("prod/old", "v")
     (tmp_path / "served.yaml").write_text("new: v\n")
+    (tmp_path / "moved.yaml").mkdir()  # the server redirects to moved.yaml/
+    (tmp_path / "moved.yaml" / "index.html").write_text("login: required\n")
     with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=tmp_path)) as server:
         threading.Thread(target=server.serve_forever).start()
         try:
-            for name, is_imported, key in ("missing", False, b"prod/old"), ("served", True, b"prod/new"):
+            for name, key in {"missing": b"prod/old", "moved": b"prod/old", "served": b"prod/new"}.items():
                 code = from_manual("Import a download", URL=f"http://127.0.0.1:{server.server_port}/{name}.yaml")
-                assert (code == 0, [meta.key for _, meta in client.get_prefix("prod/")]) == (is_imported, [key])
+                assert (code == 0, [meta.key for _, meta in client.get_prefix("prod/")]) == (name == "served", [key])
         finally:
             server.shutdown()
 
