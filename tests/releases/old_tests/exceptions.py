@@ -10,6 +10,27 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 
 FAILING = (
     Excepted(
+        ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"),
+        "client/test_top.py::test_the_numbers_follow_from_two_surveys",
+        Reason.CORRECTED,
+        "The revision had separators, with which --revision takes it for a list.",
+        "revision 70,000",
+    ),
+    Excepted(
+        ("0.7.0",),
+        "system/client/test_files.py::test_the_commands_of_the_manual",
+        Reason.CORRECTED,
+        "A plan printed its values into logs. Without a terminal or --diff, it now prints their sizes.",
+        "manual.blocks",
+    ),
+    Excepted(
+        ("0.7.0",),
+        "system/client/test_undo.py::test_the_commands_of_the_manual",
+        Reason.CORRECTED,
+        "A plan printed its values into logs. Without a terminal or --diff, it now prints their sizes.",
+        "manual.blocks",
+    ),
+    Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
         "client/test_ctl_undo.py::test_the_advice_to_resume_gives_a_valid_command",
         Reason.INTERNALS,
