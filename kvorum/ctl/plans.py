@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
 from pathlib import Path
+from time import monotonic
 from typing import Any, NamedTuple, TextIO
 
 import click
@@ -44,6 +45,8 @@ REVISIONS_CHARACTERS_MAX = 2000
 _PUTS = ("create", "update")
 SETTLE_SECONDS = 3.0
 """How long a command that has been stopped looks for the outcome of its last transaction."""
+CLEAN_UP_SECONDS = 1.0
+"""How long no signal interrupts the removal of a plan. A later one ends a command whose output is blocked."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
@@ -268,17 +271,17 @@ class _Terminated(KeyboardInterrupt):
 
 @contextmanager
 def signals_as_interrupts() -> Iterator[ExitStack]:
-    """Turn the first SIGTERM or SIGHUP into a KeyboardInterrupt. It still ends the process, but only after the block
-    has handled the interruption.
+    """Turn SIGTERM and SIGHUP into a KeyboardInterrupt. They still end the process, but only after the block has
+    handled the interruption.
 
-    Yields a context manager after whose end these signals are ignored, so that none can interrupt a clean-up. A
-    terminal that is closed first fails the read of an answer, and then sends SIGHUP.
+    They are ignored for CLEAN_UP_SECONDS after one of them, and after the end of the context manager that this yields.
+    A terminal that is closed first fails the read of an answer, and then sends SIGHUP.
     """
-    is_over = False
+    ignored_until = 0.0
 
     def ignore() -> None:
-        nonlocal is_over
-        is_over = True
+        nonlocal ignored_until
+        ignored_until = monotonic() + CLEAN_UP_SECONDS
 
     interruptible = ExitStack()
     interruptible.callback(ignore)
@@ -289,7 +292,7 @@ def signals_as_interrupts() -> Iterator[ExitStack]:
     numbers = [number for number in known if signal.getsignal(number) == signal.SIG_DFL]
 
     def interrupt(number: int, _: object) -> None:
-        if not is_over:
+        if monotonic() >= ignored_until:
             ignore()
             raise _Terminated(number)
 
@@ -340,8 +343,8 @@ def apply(
         return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
 
     def changed_since() -> str:
-        """Empty also if the cluster does not tell."""
-        with suppress(errors.KvorumError):
+        """Empty also if the count fails or is interrupted: the error to report is the conflict."""
+        with suppress(errors.KvorumError, KeyboardInterrupt):
             if count := run(plan._client, plan._count_changed_writes()):
                 return f" Of the written keys, {count} changed since."
         return ""

@@ -8,6 +8,7 @@ import pty
 import shlex
 import signal
 import subprocess
+import sys
 import threading
 import time
 from functools import partial
@@ -19,7 +20,7 @@ import kvorum
 from tests.conftest import environment
 from tests.support import manual
 from tests.support.children import Child
-from tests.system.harness.cluster import ROOT, Cluster
+from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl, kvorumctl_command
 from tests.timing import HANG_SECONDS
 
@@ -143,6 +144,23 @@ def test_a_plan_does_not_outlast_its_terminal(endpoint, client, state_home):
             time.sleep(0.0001)
             process.send_signal(signal.SIGHUP)
     assert list(state_home.iterdir()) == []
+
+
+def test_a_repeated_signal_ends_a_clean_up_that_hangs():
+    program = """if True:
+        import signal, time
+        from kvorum.ctl.plans import signals_as_interrupts
+        with signals_as_interrupts():
+            try:
+                signal.raise_signal(signal.SIGTERM)
+            finally:
+                signal.raise_signal(signal.SIGHUP)
+                print("cleaning up", flush=True)
+                time.sleep(3600)
+    """
+    with Child([sys.executable, "-c", program], cwd=ROOT, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline() == b"cleaning up\n"
+        eventually(lambda: process.terminate() or process.poll() == -signal.SIGTERM, what="the end of the process")
 
 
 def test_revisions_that_wrote_no_selected_key_fail_and_a_repetition_succeeds(ctl, client, state_home):
