@@ -361,7 +361,7 @@ def test_every_module_has_a_docstring() -> None:
     [
         ("storage.mvcc.reads", "from storage.state import txn", ["storage.state.txn"]),
         ("storage.state.txn", "from storage.mvcc import reads\nfrom storage.state import leases", []),
-        ("cluster.raft.core", "def late():\n    import cluster.replica.raftd", ["cluster.replica.raftd"]),
+        ("cluster.raft.core", "def late():\n    import cluster.replica.loop.raftd", ["cluster.replica.loop.raftd"]),
         (
             "cluster.apply.reads.reader",
             "from cluster.apply.writes import admission",

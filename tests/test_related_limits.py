@@ -13,7 +13,7 @@ import pytest
 from cluster.apply.snapshots.sender import MEMBER_SNAPSHOTS_MAX
 from cluster.config.node import resolve
 from cluster.config.settings import ConfigError
-from cluster.replica.link_limits import FETCHERS_MAX, SOURCES_NEEDED
+from cluster.replica.links.link_limits import FETCHERS_MAX, SOURCES_NEEDED
 from cluster.runtime.stop_times import GATEWAYS_MAX, node_stop_seconds
 from cluster.supervisor import fork_server, forks
 from cluster.watch.link import UNUSED_TICK_MS

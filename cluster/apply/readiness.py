@@ -4,8 +4,8 @@ A member is *ready* if it has applied a read index, and can write. /readyz, the 
 that once the other processes' ports serve too (cluster/runtime/health_checks.py).
 
 The read index must be applied within an election timeout of its request, because a long catch-up leaves a new backlog.
-A member that has been out of touch (cluster/replica/leader_contact.py) needs another. A learner that promotes itself
-(--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
+A member that has been out of touch (cluster/replica/health/leader_contact.py) needs another. A learner that promotes
+itself (--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
 
 cluster/serving/availability.py decides from the trouble whether clients should use other members. Native clients move
 on after an error, so they get one if this member cannot apply their calls: it *refuses*. Status and serializable reads

@@ -31,7 +31,7 @@ from kvorum.wire import Method
 
 CALL_SECONDS, METRICS_SECONDS = 2.0, 10.0
 CONTACT_SECONDS = 6.0
-"""Every running member sends a message to every other within this time (cluster/replica/raft_link.py)."""
+"""Every running member sends a message to every other within this time (cluster/replica/links/raft_link.py)."""
 TURN_LEASE = int.from_bytes(b"kv-stop!")
 TURN_SECONDS = 60
 """Longer than a survey and the stop of a node."""

@@ -1,8 +1,8 @@
 """DATA-DIR/contacts.json: the running clusters that an empty node has seen, until it is admitted.
 
 The file outlasts a change of the settings, because the clusters exist whatever those say. It has the evidence, so that
-cluster/replica/known_clusters.py can judge it again for another token or list. A crash before a write is durable is
-like a message that was lost.
+cluster/replica/identity/known_clusters.py can judge it again for another token or list. A crash before a write is
+durable is like a message that was lost.
 """
 
 from __future__ import annotations

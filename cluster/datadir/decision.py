@@ -4,7 +4,7 @@ docs/internals/architecture.md shows the decision as a table, and tests/datadir/
 of the inputs. A start carries it out (cluster/startup/opening.py); the other commands only ask. Three things remain to
 be found out afterwards, because they need other programs' data or other machines: whether etcd's files are complete
 (etcd/etcd_data.py), whether a cluster runs (cluster/ipc/join.py), and whether the peers admit an empty log
-(cluster/replica/participation.py). Pure.
+(cluster/replica/identity/participation.py). Pure.
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ FILES = (
     File(CONTACTS, Meaning.NOTHING),  # contacts.py
     File(ATTEMPTS, Meaning.NOTHING),  # attempts.py
     # What it has recorded.
-    File(TOKENS, Meaning.NOTHING, is_record=True),  # cluster/replica/cluster_tokens.py
+    File(TOKENS, Meaning.NOTHING, is_record=True),  # cluster/replica/identity/cluster_tokens.py
     File(PEERS, Meaning.MEMBER_DATA, is_record=True),  # peer_logs.py
     File("quorum.json", Meaning.NOTHING, is_record=True),  # cluster/runtime/last_quorum.py
     File(RESERVE, Meaning.NOT_EMPTY, is_record=True),  # cluster/apply/space/reserve_file.py

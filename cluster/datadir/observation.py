@@ -71,7 +71,8 @@ class Observation(NamedTuple):
     wal: Wal = Wal.VACANT
     etcd: Etcd = Etcd.NONE
     was_contacted: bool = False
-    """A member with data has contacted this provisional one, and may still admit it (cluster/replica/lookout.py)."""
+    """A member with data has contacted this provisional one, and may still admit it
+    (cluster/replica/identity/lookout.py)."""
     has_other_backup: bool = False
     """This provisional member has restored another --initial-backup, or another point, than the settings name."""
     content: tuple[str, ...] = ()

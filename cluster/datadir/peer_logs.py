@@ -5,7 +5,7 @@ been synced and renamed over the old one, and the directory synced. A crash befo
 peer, which has no response, introduces itself again.
 
 The member's own log is listed once a member with data has contacted it before its admission
-(cluster/replica/lookout.py).
+(cluster/replica/identity/lookout.py).
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ class PeerReconnected(NamedTuple):
 
 class DurableIndex(NamedTuple):
     """Between raft processes: the store of `sender` has all entries up to `upto` on disk, so it will not need them
-    again. `can_lead`: see cluster/replica/handover.py."""
+    again. `can_lead`: see cluster/replica/health/handover.py."""
 
     sender: int
     upto: int
@@ -57,7 +57,7 @@ class DurableIndex(NamedTuple):
 
 class QuorumSilence(NamedTuple):
     """Between raft processes: no majority has responded to the leader `sender` for this many ticks
-    (cluster/replica/leader_contact.py)."""
+    (cluster/replica/health/leader_contact.py)."""
 
     sender: int
     ticks: int
@@ -190,7 +190,7 @@ class JoinRequest(NamedTuple):
 
 
 class ApplicationRequest(NamedTuple):
-    """An empty member asks to be added (cluster/replica/auto_join/). It waits on the connection `identity`."""
+    """An empty member asks to be added (cluster/replica/identity/auto_join/). It waits on the connection `identity`."""
 
     identity: bytes
     data: bytes
@@ -366,19 +366,19 @@ WAITING_LONG: Final = 5
 """Like WAITING, but clients should not wait."""
 
 ADMITTED: Final = 0
-"""The member participates in Raft (cluster/replica/participation.py)."""
+"""The member participates in Raft (cluster/replica/identity/participation.py)."""
 AWAITS_PEERS: Final = 1
 """Its log is empty, and its peers may still admit it under its present ID."""
 AWAITS_NEW_ID: Final = 2
-"""Its log is empty, and it can join its cluster only under a new ID (cluster/replica/auto_join/)."""
+"""Its log is empty, and it can join its cluster only under a new ID (cluster/replica/identity/auto_join/)."""
 
 
 class Status(NamedTuple):
     """The state of this member's core, sent when it changes and every tick. `leader` is 0 if there is none. `commit`
     can be ahead of the entries that Committed has delivered. `full` is 1 while the disk of the log is full, and `alone`
     is 1 while this is a single-member cluster according to both the core and the store. `out_of_touch` is in
-    ticks (cluster/replica/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest membership
-    that raft has heard of; both are 0 until a new member has heard of its own addition.
+    ticks (cluster/replica/health/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest
+    membership that raft has heard of; both are 0 until a new member has heard of its own addition.
 
     For cluster/serving/availability.py: `leaderless` counts the ticks since the last contact with a leader that has a
     majority, and `age` those since this raft process started. `others_can_serve` is 1 unless the other voters that can

@@ -1,4 +1,4 @@
-"""The cluster's clock (cluster/replica/cluster_clock.py), which the raft process determines and apply reads."""
+"""The cluster's clock (cluster/replica/links/cluster_clock.py), which the raft process determines and apply reads."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 The cluster's ID cannot decide that: the node derives another one from a shorter or a longer --initial-cluster, and a
 restore can keep the ID or change it. A cluster's identity is the set of tokens with which its members have run, and the
-members send it with their membership (cluster/replica/cluster_tokens.py):
+members send it with their membership (cluster/replica/identity/cluster_tokens.py):
 
     OWN        the cluster has the node's --initial-cluster-token
     FOREIGN    it has named all of its tokens, and the node's is not among them

@@ -135,7 +135,7 @@ def peer_listener(
 
 def peer_dealer(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, notify: bool = False) -> Dealer:
     """`notify`: report new and lost connections, and refused attempts, which come 5, 15, 35, 75 ms and so on after a
-    loss (cluster/replica/crash_detector.py)."""
+    loss (cluster/replica/health/crash_detector.py)."""
     return peer_request_socket(url, tls, network)._replace(
         queue_max=256,
         discard_input=True,

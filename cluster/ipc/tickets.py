@@ -1,6 +1,6 @@
 """Tickets, with which a member's fetcher proves to a peer that it belongs to that member.
 
-cluster/replica/snapshot_relay.py describes their use.
+cluster/replica/links/snapshot_relay.py describes their use.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A link reads everything that has arrived, decodes it into the messages of cluster/ipc/messages.py, and adds ticks from
 the clock. It makes no decisions. A malformed message from a client is passed on, and the process responds with an
-error. The links are in cluster/replica/raft_link.py, cluster/apply/link.py and cluster/watch/link.py.
+error. The links are in cluster/replica/links/raft_link.py, cluster/apply/link.py and cluster/watch/link.py.
 """
 
 from __future__ import annotations

@@ -20,7 +20,8 @@ added knows the voters only when a peer has sent it the membership. Until then (
 
 If all peers that have responded are empty, the member is about to bootstrap a new cluster. It must not do that if it
 was added to a cluster, or knows of a membership change. It first listens for members that its --initial-cluster does
-not list (cluster/replica/listening.py), and founds nothing once one has contacted it (cluster/replica/lookout.py).
+not list (cluster/replica/identity/listening.py), and founds nothing once one has contacted it
+(cluster/replica/identity/lookout.py).
 
 Rule (a) never admits a member that has lost a log. Two sets that each hold more than half of the voters have a peer in
 common. That peer has recorded the first log and responds to the second with REPLACED.

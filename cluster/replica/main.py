@@ -1,4 +1,5 @@
-"""Entry point of the raft process: opens the log and sockets, runs cluster/replica/raftd.py, picks the exit code."""
+"""Entry point of the raft process: opens the log and sockets, runs cluster/replica/loop/raftd.py, picks the exit
+code."""
 
 from __future__ import annotations
 
@@ -22,20 +23,20 @@ from cluster.ipc.join import RestoreCheck
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
-from cluster.replica import cluster_tokens
-from cluster.replica.apply_feed import SLICE_BYTES
-from cluster.replica.auto_join.applicant import Applicant
-from cluster.replica.auto_join.messages import token_digest
-from cluster.replica.auto_join.sponsor import Policy
-from cluster.replica.known_clusters import KnownClusters
-from cluster.replica.listening import LISTEN_SECONDS, Listening
-from cluster.replica.lookout import Lookout
-from cluster.replica.member_changes import MemberRemoved
-from cluster.replica.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
-from cluster.replica.peer_calls import PeerCalls
-from cluster.replica.raft_link import RaftLink
-from cluster.replica.raftd import MembersFound, Raftd
-from cluster.replica.second_cluster import SecondCluster
+from cluster.replica.identity import cluster_tokens
+from cluster.replica.identity.auto_join.applicant import Applicant
+from cluster.replica.identity.auto_join.messages import token_digest
+from cluster.replica.identity.auto_join.sponsor import Policy
+from cluster.replica.identity.known_clusters import KnownClusters
+from cluster.replica.identity.listening import LISTEN_SECONDS, Listening
+from cluster.replica.identity.lookout import Lookout
+from cluster.replica.identity.member_changes import MemberRemoved
+from cluster.replica.identity.participation import PATIENCE_ELECTIONS, REMEDY, LogLost, check_log
+from cluster.replica.identity.peer_calls import PeerCalls
+from cluster.replica.identity.second_cluster import SecondCluster
+from cluster.replica.links.raft_link import RaftLink
+from cluster.replica.loop.apply_feed import SLICE_BYTES
+from cluster.replica.loop.raftd import MembersFound, Raftd
 from cluster.runtime import last_quorum, memory_limit
 from cluster.runtime import log as logger
 from cluster.runtime.exits import Exit, exit_for_setting

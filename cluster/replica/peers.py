@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.raft.membership import ChangeKind
-from cluster.replica.link_limits import LINKS_MAX
+from cluster.replica.links.link_limits import LINKS_MAX
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import decode
 

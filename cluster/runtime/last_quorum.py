@@ -1,4 +1,4 @@
-"""What a member records to recognize a second cluster with its ID (cluster/replica/second_cluster.py).
+"""What a member records to recognize a second cluster with its ID (cluster/replica/identity/second_cluster.py).
 
     DATA-DIR/quorum.json       when this member last had a leader, and its peers at that time
     RUN-DIR/second-cluster     the members of a second cluster that it hears now, for `kvorumctl check health`

@@ -8,8 +8,8 @@ asks the peers of its last quorum (cluster/runtime/last_quorum.py) for their mem
     the voters that do not respond are a majority, and may have had one ──▶ it keeps asking
     otherwise                                                           ──▶ it exits
 
-cluster/replica/second_cluster.py explains the rule. Only ages are compared, each measured by one clock. A refusal
-changes no file, so a crash is harmless, and the member starts again once a false survivor is stopped.
+cluster/replica/identity/second_cluster.py explains the rule. Only ages are compared, each measured by one clock. A
+refusal changes no file, so a crash is harmless, and the member starts again once a false survivor is stopped.
 """
 
 from __future__ import annotations

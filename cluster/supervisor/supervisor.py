@@ -15,7 +15,8 @@ don't pass through it.
 It reports a process that keeps crashing (cluster/runtime/crash_loops.py). If the run directory or a file in it is
 removed, it stops all processes and starts them in a new one. If another node on the machine needs one of this node's
 default ports, the supervisor chooses another port and restarts the affected processes (cluster/startup/ports.py).
-With --auto-join, it restarts an empty member under the ID that the cluster has given it (cluster/replica/auto_join/).
+With --auto-join, it restarts an empty member under the ID that the cluster has given it
+(cluster/replica/identity/auto_join/).
 
 To stop the node, it stops all gateways, then watch, apply and raft, and gives each time to finish its work.
 Safety doesn't depend on that: if the supervisor is killed, its processes are killed too, and no acknowledged write is

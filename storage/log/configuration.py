@@ -19,7 +19,7 @@ VERSION = 1
 _HEAD = struct.Struct("<BBHHHH")
 _AUTO_LEAVE = 1
 MEMBERS_MAX = 40
-"""The limit on voters plus learners. The raft process has a socket for each (cluster/replica/link_limits.py)."""
+"""The limit on voters plus learners. The raft process has a socket for each (cluster/replica/links/link_limits.py)."""
 
 
 class Configuration(NamedTuple):

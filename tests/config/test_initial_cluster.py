@@ -10,7 +10,7 @@ import pytest
 from cluster.config import initial_cluster
 from cluster.config.initial_cluster import PEER_URLS_MAX, InitialCluster, Unresolved, member_id
 from cluster.config.settings import ConfigError
-from cluster.replica.peer_route import PeerRoute
+from cluster.replica.links.peer_route import PeerRoute
 
 A, A2, B = "tcp://10.0.0.1:2380", "tcp://10.1.0.1:2380", "tcp://10.0.0.2:2380"
 HOSTS = {"a.test": "10.0.0.1", "alias.test": "10.0.0.1", "b.test": "10.0.0.2"}

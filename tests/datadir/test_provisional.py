@@ -16,7 +16,7 @@ from cluster.datadir.restore import target_dirs
 from cluster.ipc import join
 from cluster.ipc.sighting import Relation
 from cluster.replica import main as raft_main
-from cluster.replica.known_clusters import KnownClusters
+from cluster.replica.identity.known_clusters import KnownClusters
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 

@@ -11,8 +11,8 @@ import pytest
 from cluster.config.node import resolve
 from cluster.ipc.tickets import make_ticket
 from cluster.ipc.transport import Ticker
-from cluster.replica.link_limits import FETCHERS_MAX, LINKS_MAX, REMOVED_LINKS_MAX
-from cluster.replica.raft_link import RaftLink
+from cluster.replica.links.link_limits import FETCHERS_MAX, LINKS_MAX, REMOVED_LINKS_MAX
+from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import wire
 from kvorum.wire import Kind, Method

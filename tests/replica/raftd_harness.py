@@ -15,11 +15,11 @@ from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType
-from cluster.replica.auto_join.applicant import Applicant
-from cluster.replica.auto_join.sponsor import Policy
-from cluster.replica.listening import Listening
-from cluster.replica.lookout import Lookout
-from cluster.replica.raftd import Raftd
+from cluster.replica.identity.auto_join.applicant import Applicant
+from cluster.replica.identity.auto_join.sponsor import Policy
+from cluster.replica.identity.listening import Listening
+from cluster.replica.identity.lookout import Lookout
+from cluster.replica.loop.raftd import Raftd
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import etcd_pb2 as pb
 from storage.log.entry import Entry, HardState
@@ -34,7 +34,7 @@ LOG = 77
 
 
 class Wal:
-    """cluster.replica.raftd.Wal: a journal whose syncs end when the test calls `sync()`."""
+    """cluster.replica.loop.raftd.Wal: a journal whose syncs end when the test calls `sync()`."""
 
     log_id = LOG
     newest = 0
@@ -159,7 +159,7 @@ class RaftdHarness:
             nonce=nonce,
         )
 
-    # cluster.replica.raftd.Link
+    # cluster.replica.loop.raftd.Link
 
     def receive(self) -> list[object]:
         items, self._incoming = self._incoming, []
@@ -230,7 +230,7 @@ class RaftdHarness:
     def reply(self, message: Message) -> None:
         self.strangers.append(message)
 
-    # cluster.replica.raftd.PeerNotes
+    # cluster.replica.loop.raftd.PeerNotes
 
     def record(self, peer: int, log_id: int) -> int | None:
         return None if self.full else self.peer_logs.setdefault(peer, log_id)

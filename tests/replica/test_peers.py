@@ -18,8 +18,8 @@ from cluster.ipc.message_types import (
 )
 from cluster.raft.membership import ChangeKind
 from cluster.raft.message import Message, MessageType
-from cluster.replica.link_limits import LINKS_MAX
-from cluster.replica.member_changes import LEADERLESS_ELECTIONS, MemberRemoved
+from cluster.replica.identity.member_changes import LEADERLESS_ELECTIONS, MemberRemoved
+from cluster.replica.links.link_limits import LINKS_MAX
 from cluster.replica.peers import Peers, read_membership
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import MEMBERS_MAX, Configuration, encode

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.replica.cluster_log import ClusterLog
+from cluster.replica.health.cluster_log import ClusterLog
 from cluster.runtime import log
 from tests.timing import HANG_SECONDS
 

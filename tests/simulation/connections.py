@@ -1,4 +1,4 @@
-"""What raft processes notice of their connections, as cluster/replica/raft_link.py reports it.
+"""What raft processes notice of their connections, as cluster/replica/links/raft_link.py reports it.
 
     open ──reset, or the other process dies──▶ lost ──5, 15, 35 ... ms──▶ an attempt ──▶ open, refused, or no response
 

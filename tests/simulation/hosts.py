@@ -18,11 +18,11 @@ from cluster.datadir.contacts import Contact
 from cluster.ipc.join import parse_response
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting
-from cluster.replica.auto_join.applicant import Applicant
-from cluster.replica.auto_join.messages import Application, Response, unpack_response
-from cluster.replica.known_clusters import KnownClusters
-from cluster.replica.lookout import Lookout
-from cluster.replica.participation import PATIENCE_ELECTIONS
+from cluster.replica.identity.auto_join.applicant import Applicant
+from cluster.replica.identity.auto_join.messages import Application, Response, unpack_response
+from cluster.replica.identity.known_clusters import KnownClusters
+from cluster.replica.identity.lookout import Lookout
+from cluster.replica.identity.participation import PATIENCE_ELECTIONS
 from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.log.entry import RESTORED, HardState

@@ -1,4 +1,4 @@
-"""The connections of a simulated node's processes, as cluster.replica.raftd, cluster.apply.applyd and
+"""The connections of a simulated node's processes, as cluster.replica.loop.raftd, cluster.apply.applyd and
 cluster.watch.watchd want them."""
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from cluster.ipc.sighting import Sighting, token_fingerprint
 from cluster.ipc.transport import ClientFrame
 from cluster.raft import message as peer
 from cluster.raft.bootstrap import Verdict
-from cluster.replica import peer_codec as codec
-from cluster.replica.links import FromPeer
-from cluster.replica.peer_codec import Encoded, LinkMessage, encode_control
+from cluster.replica.links import peer_codec as codec
+from cluster.replica.links.interface import FromPeer
+from cluster.replica.links.peer_codec import Encoded, LinkMessage, encode_control
 from storage.log.configuration import decode
 from tests.simulation.pipes import joined, parted
 
@@ -45,7 +45,7 @@ INQUIRY, ROSTER = b"inquiry", b"roster"
 
 
 class RaftLink:
-    """cluster.replica.raftd.Link."""
+    """cluster.replica.loop.raftd.Link."""
 
     def __init__(self, node: Node) -> None:
         self.node = node

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from cluster.apply.applyd import Applyd
 from cluster.raft.core import Raft
 from cluster.raft.log import Log
-from cluster.replica.raftd import Raftd
+from cluster.replica.loop.raftd import Raftd
 from cluster.watch.watchd import Watchd
 from kvorum.core.watch_channel import WatchChannel
 from storage.keyspace import Keyspace

@@ -28,14 +28,14 @@ from cluster.ipc.message_types import Status
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
-from cluster.replica.auto_join.applicant import Applicant
-from cluster.replica.auto_join.messages import token_digest
-from cluster.replica.auto_join.sponsor import Policy
-from cluster.replica.listening import Listening
-from cluster.replica.lookout import Lookout
-from cluster.replica.member_changes import MemberRemoved
-from cluster.replica.participation import LogLost
-from cluster.replica.raftd import MembersFound, Raftd
+from cluster.replica.identity.auto_join.applicant import Applicant
+from cluster.replica.identity.auto_join.messages import token_digest
+from cluster.replica.identity.auto_join.sponsor import Policy
+from cluster.replica.identity.listening import Listening
+from cluster.replica.identity.lookout import Lookout
+from cluster.replica.identity.member_changes import MemberRemoved
+from cluster.replica.identity.participation import LogLost
+from cluster.replica.loop.raftd import MembersFound, Raftd
 from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.broadcast import TOPIC_BYTES
@@ -277,7 +277,7 @@ class Node:
             self._start_watch(actor)
 
     def _start_raft(self, actor: Actor) -> None:
-        """Like cluster.replica.raftd.build. The simulated process knows the store without waiting for apply."""
+        """Like cluster.replica.loop.raftd.build. The simulated process knows the store without waiting for apply."""
         wal, found = self.disk.open(self._disk_said, self._writes)
         self.heard = False
         if self.disk.lost is not None:
@@ -525,7 +525,7 @@ class Node:
 
     def _disk_said(self) -> None:
         """The disk has finished a sync. This wakes the process only if it waits for the disk, as in the loop of
-        cluster.replica.raftd."""
+        cluster.replica.loop.raftd."""
         wal, shell = self.disk.wal, self.raftd
         if wal is not None and wal.said and shell is not None and shell.core.waits_for_disk:
             self.raft.wake()

@@ -22,10 +22,10 @@ import cluster.apply.space.flushes
 import cluster.apply.space.sweeper
 import cluster.apply.writes.client_sessions
 import cluster.apply.writes.entries
-import cluster.replica.apply_feed
-import cluster.replica.auto_join.applicant
-import cluster.replica.auto_join.sponsor
-import cluster.replica.raftd
+import cluster.replica.identity.auto_join.applicant
+import cluster.replica.identity.auto_join.sponsor
+import cluster.replica.loop.apply_feed
+import cluster.replica.loop.raftd
 import cluster.watch.broadcast
 import cluster.watch.catch_up
 import cluster.watch.delivery
@@ -188,12 +188,12 @@ class Knobs:
             (cluster.apply.proposer.raft_client, "BACKLOG_ENTRIES_MAX", self.backlog_entries),
             (cluster.apply.applyd, "REPORT_BYTES", self.window_bytes // 8),
             (cluster.apply.applyd, "hit", hit),
-            (cluster.replica.raftd, "DURABLE_INDEX_TICKS", self.floor_ticks),
+            (cluster.replica.loop.raftd, "DURABLE_INDEX_TICKS", self.floor_ticks),
             (SIZES, "entry_window", self.window_bytes),
-            (cluster.replica.apply_feed, "SLICE_BYTES", self.slice_bytes),
-            (cluster.replica.raftd, "hit", hit),
-            (cluster.replica.auto_join.applicant, "hit", hit),
-            (cluster.replica.auto_join.sponsor, "hit", hit),
+            (cluster.replica.loop.apply_feed, "SLICE_BYTES", self.slice_bytes),
+            (cluster.replica.loop.raftd, "hit", hit),
+            (cluster.replica.identity.auto_join.applicant, "hit", hit),
+            (cluster.replica.identity.auto_join.sponsor, "hit", hit),
             (cluster.apply.leases.lease_timer, "EXPIRE_WORK", self.expire_leases),
             (cluster.apply.leases.lease_timer, "SLICE", self.lessor_slice),
             (cluster.apply.leases.lease_timer, "CHECKPOINT_SECONDS", self.checkpoint_seconds),

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 import pytest
 
 from cluster.raft.bootstrap import Bootstrap
-from cluster.replica.auto_join import applicant, sponsor
+from cluster.replica.identity.auto_join import applicant, sponsor
 from tests.simulation.calm import calm
 from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Probe, Run

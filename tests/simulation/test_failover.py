@@ -1,5 +1,5 @@
 """A crashed leader is replaced at once, and no failure of connections deposes a live one
-(cluster/replica/crash_detector.py)."""
+(cluster/replica/health/crash_detector.py)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Emptied hosts beside a running cluster, whose settings would let them found another (cluster/replica/lookout.py).
+"""Emptied hosts beside a running cluster, whose settings would let them found another
+(cluster/replica/identity/lookout.py).
 
 hosts.py reports an empty founder that participates. The mutants show that it does so for each rule that was too weak.
 """
@@ -10,7 +11,7 @@ from typing import NamedTuple
 import pytest
 
 from cluster.config.initial_cluster import cluster_id
-from cluster.replica.lookout import Lookout
+from cluster.replica.identity.lookout import Lookout
 from tests.simulation.calm import calm
 from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Run

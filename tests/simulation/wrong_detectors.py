@@ -6,8 +6,8 @@ from typing import Any
 
 from cluster.raft.core import Raft
 from cluster.raft.quorum import VoteResult
-from cluster.replica.crash_detector import REFUSALS, CrashDetector
-from cluster.replica.raftd import Raftd
+from cluster.replica.health.crash_detector import REFUSALS, CrashDetector
+from cluster.replica.loop.raftd import Raftd
 
 
 class _NeedsNoRefusal(CrashDetector):

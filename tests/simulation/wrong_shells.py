@@ -19,9 +19,9 @@ from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
 from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.membership import NEVER
 from cluster.raft.ready import SnapshotMetadata
-from cluster.replica.participation import Participation
-from cluster.replica.raftd import Raftd
-from cluster.replica.snapshots import Snapshots
+from cluster.replica.identity.participation import Participation
+from cluster.replica.loop.raftd import Raftd
+from cluster.replica.loop.snapshots import Snapshots
 from cluster.runtime.metrics import ApplyMetrics
 from kvorum import wire
 from storage import proposal_format

@@ -4,7 +4,7 @@
 
 A *damaged* store keeps applying entries and serving requests. Only the work that needs the damaged bytes fails. A
 *stalled* store applies nothing more, so the member cannot lead and serves only serializable reads. Raft learns both
-states from Damaged, and has the store replaced when a better copy exists (cluster/replica/snapshots.py). Pure.
+states from Damaged, and has the store replaced when a better copy exists (cluster/replica/loop/snapshots.py). Pure.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@
                                                                          ├─ a peer's snapshot is durable: installed
                                                                          └─ the log begins at entry 1: replayed
 
-cluster/apply/proposer/store_health.py has the states of a damaged store, and cluster/replica/snapshots.py chooses its
-replacement. The Raft log is not touched, so the member keeps its votes and acknowledgements.
+cluster/apply/proposer/store_health.py has the states of a damaged store, and cluster/replica/loop/snapshots.py chooses
+its replacement. The Raft log is not touched, so the member keeps its votes and acknowledgements.
 
 A store that does not open stays where it is, too. The process then runs on an empty *stand-in*, which applies nothing
 and serves no data, so that the member can vote and fetch a snapshot. Every start of the node tries the store again. A

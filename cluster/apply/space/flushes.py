@@ -3,8 +3,8 @@
     applied ──▶ --snapshot-count entries, flush_bytes or FLUSH_TICKS, or a snapshot ──▶ engine.begin_flush ──▶ durable
 
 After a crash the store is in the state of its last flush, and the log is replayed from there. So flushes bound the
-length of the replay, and the logs can release entries that no store needs any more (cluster/replica/raftd.py). A failed
-flush ends the process. So no flush begins while the disk has little free space.
+length of the replay, and the logs can release entries that no store needs any more (cluster/replica/loop/raftd.py). A
+failed flush ends the process. So no flush begins while the disk has little free space.
 
 A new format is flushed at once, because `kvorum formats` reads the disk, and decides whether a member may go back to
 the previous release. Pure.

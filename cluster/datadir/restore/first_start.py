@@ -51,7 +51,8 @@ def restore_or_join(config: NodeConfig) -> None:
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source, bump = config.initial_backup, config.initial_backup_bump_revision
     running = join.running_cluster(config)
-    # A node that cannot join goes on: only a member can record that its cluster runs (cluster/replica/lookout.py).
+    # A node that cannot join goes on: only a member can record that its cluster runs
+    # (cluster/replica/identity/lookout.py).
     if running is not None and (config.auto_join or join.lists_members(config, running)):
         log.info(f"{source} is not restored: a member in --initial-cluster runs a cluster, which this one joins")
         return

@@ -63,7 +63,7 @@ def simulated(world: World) -> Iterator[None]:
         "cluster.datadir.restore.from_snapshot.Space": Idle,
         "cluster.ipc.passing.Passer": Idle,
         "cluster.ipc.sockets._listening": lambda url, **options: url,
-        "cluster.replica.raft_link.VersionPage": Idle,
+        "cluster.replica.links.raft_link.VersionPage": Idle,
         "cluster.runtime.log._line": lambda level, text, wait_ms=0: kernel.current().host.on_line(level, text),
         "cluster.runtime.log.inherit": lambda name: None,
         "cluster.runtime.memory_limit.fit": lambda config: None,

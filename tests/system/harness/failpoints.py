@@ -10,7 +10,7 @@ from cluster.datadir import files
 from tests.system.harness.cluster import ROOT, Cluster
 
 RUN_BY = {
-    "cluster/replica/raftd.py": "raft",
+    "cluster/replica/loop/raftd.py": "raft",
     "storage/log/wal.py": "raft",
     "cluster/apply/applyd.py": "apply",
     "cluster/apply/space/sweeper.py": "apply",
@@ -25,8 +25,8 @@ TESTED_ELSEWHERE = {
     "cluster/datadir/restore/target_dirs.py": "test_restore_refusals.py",
     "cluster/datadir/revision_bump.py": "test_revision_bump.py",
     "cluster/datadir/provisional.py": "tests/system/members/test_auto_join.py",
-    "cluster/replica/auto_join/applicant.py": "tests/simulation/test_auto_join.py",
-    "cluster/replica/auto_join/sponsor.py": "tests/simulation/test_auto_join.py",
+    "cluster/replica/identity/auto_join/applicant.py": "tests/simulation/test_auto_join.py",
+    "cluster/replica/identity/auto_join/sponsor.py": "tests/simulation/test_auto_join.py",
     "cluster/apply/snapshots/fetcher.py": "test_catch_up.py",
     "storage/engine/rocks_compactions.py": "tests/storage/engine/test_blob_crash.py",
     "storage/snapshot/checkpoint.py": "test_catch_up.py",

@@ -19,7 +19,7 @@ import pytest
 
 import kvorum
 from cluster.cli import local
-from cluster.replica.raftd import DURABLE_INDEX_TICKS
+from cluster.replica.loop.raftd import DURABLE_INDEX_TICKS
 from cluster.runtime.exits import Exit
 from kvorum import errors
 from kvorum import etcd_pb2 as pb

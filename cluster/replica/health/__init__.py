@@ -1,0 +1,1 @@
+"""Judges whether this member can serve and lead."""

@@ -1,0 +1,1 @@
+"""Decides whether this member may take part, and in which cluster."""

@@ -1,0 +1,237 @@
+"""An empty member's side of --auto-join: it asks the members, counts their consent, and says why it waits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, Protocol
+
+from cluster.config.initial_cluster import Member
+from cluster.config.node import NodeConfig
+from cluster.config.urls import peer_address
+from cluster.ipc.sighting import Sighting, is_own_cluster
+from cluster.replica.identity.auto_join.messages import Application, Consent, Response, token_digest
+from cluster.replica.identity.lookout import BEGIN_AGAIN
+from cluster.replica.links.interface import Logger
+from cluster.replica.peers import KnownMembership
+from storage.failpoint import hit
+
+ROUND_TICKS: Final = 2
+"""The time between two applications."""
+RESPONSE_TICKS: Final = 15
+"""A response counts for this long."""
+QUIET_TICKS: Final = 20
+"""A reason for waiting is logged once it has lasted this long, and then every REPEAT_TICKS."""
+REPEAT_TICKS: Final = 600
+
+_OBJECTIONS: Final = {
+    Consent.SETTING_IS_OFF: "does not have --auto-join",
+    Consent.OTHER_TOKEN: (
+        "has another --initial-cluster-token, so it may belong to another cluster. Use that token, or join by hand "
+        "with `kvorumctl member remove` for this peer URL and `kvorumctl member add`"
+    ),
+    Consent.BAD_URLS: "finds this member's peer URLs too long",
+    Consent.NOT_SILENT: "has recently had contact with a member at this member's peer URL",
+    Consent.TOO_MANY_LEARNERS: "allows no further learner (--max-learners)",
+    Consent.TOO_MANY_MEMBERS: "allows no further member",
+    Consent.VOTER_IS_MISSING: (
+        "misses a voter at another peer URL. To replace that one, use exactly its URL, or remove it first"
+    ),
+}
+
+
+class Calls(Protocol):
+    """The applicant's connections to the peer ports of others."""
+
+    def ask(self, addresses: Sequence[str], application: Application) -> None:
+        """Send the application to these addresses. It may get lost."""
+        ...
+
+    def responses(self) -> Iterable[Response]: ...
+    def close(self) -> None: ...
+
+
+class Records(Protocol):
+    """The data directory. Each call is durable when it returns."""
+
+    def record_refusal(self, reason: str) -> None: ...
+    def record_successor(self, successor: NodeConfig) -> None: ...
+
+
+class Applicant:
+    """Acts for a provisional member (cluster/datadir/provisional.py), until it is admitted or has a new identity.
+
+    Args:
+      new_id: random, and the same after a restart.
+      is_barred: the member must never be admitted under its present ID.
+    """
+
+    def __init__(
+        self, config: NodeConfig, calls: Calls, records: Records, logger: Logger, *, new_id: int, is_barred: bool
+    ) -> None:
+        self._config, self._calls, self._records, self._logger = config, calls, records, logger
+        self._new_id, self._is_barred = new_id, is_barred
+        self._own = next(member for member in config.members if member.id == config.member_id)
+        self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
+        self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
+        self._own_histories: set[int] = set()
+        self._ticks = 0
+        self._is_accepted = False
+        self._reason, self._reason_since = "", 0
+
+    @property
+    def is_founder(self) -> bool:
+        """Whether the present ID comes from --initial-cluster."""
+        return not self._config.joined
+
+    @property
+    def may_be_admitted(self) -> bool:
+        """Under the present ID. With --initial-cluster-state existing, a member never founds a cluster."""
+        return not self._is_barred and not (self.is_founder and self._config.initial_cluster_state == "existing")
+
+    def on_membership(self, membership: KnownMembership) -> None:
+        """Handle the membership that a running member sends to all others. It can name members that the settings lack,
+        because the cluster has grown."""
+        if membership.base > 0:
+            self._announced = membership.urls
+            self._bar()
+
+    def on_cluster(self, sighting: Sighting) -> None:
+        """Handle a sign of this node's cluster, which has no member with the present identity."""
+        self._own_histories.add(sighting.history_id)
+        self._announced = sighting.urls or self._announced
+        self._bar()
+
+    def tick(self, *, is_refused: bool, silent: Sequence[int]) -> None:
+        """`is_refused`: a peer knows another log of this member. `silent`: the peers that have not responded to its
+        introduction."""
+        self._ticks += 1
+        if self._is_accepted:
+            return
+        if is_refused:
+            self._bar()
+        responses = self._collect()
+        newest = max(responses, key=lambda response: (response.membership.base, response.is_leader), default=None)
+        approved, reason = None, ""
+        if newest is None:
+            reason = self._without_cluster(silent)
+        elif len({(response.cluster_id, response.snapshot_id) for response in responses}) > 1:
+            reason = (
+                "the members that respond belong to different clusters. Stop those of the cluster that was replaced"
+            )
+        elif self._new_id in newest.membership.learners:
+            self._accept(newest)
+            return
+        elif not self.may_be_admitted or self._is_outdated(newest):
+            self._bar()
+            reason = _obstacle(newest, responses)
+            approved = None if reason else self._approve(newest)
+        self._report(reason)
+        if self._ticks % ROUND_TICKS == 0:
+            token = token_digest(self._config.initial_cluster_token)
+            application = Application(self._new_id, token, tuple(self._own.peer_urls), approved)
+            self._calls.ask(self._addresses(newest), application)
+
+    def close(self) -> None:
+        self._calls.close()
+
+    def _collect(self) -> list[Response]:
+        """The recent responses of the members of this node's cluster that know its voters."""
+        for response in self._calls.responses():
+            if response.applicant == self._new_id and response.membership.voters and self._is_own(response):
+                self._responses[response.cluster_id, response.sender] = self._ticks, response
+        recent = {key: one for key, one in self._responses.items() if self._ticks - one[0] <= RESPONSE_TICKS}
+        self._responses = recent
+        return [response for _, response in recent.values()]
+
+    def _is_own(self, response: Response) -> bool:
+        """A member without a token would consent, although this node is meant to replace its cluster."""
+        history_id, membership = response.cluster_id ^ response.snapshot_id, response.membership
+        sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
+        return history_id in self._own_histories or is_own_cluster(self._config, sighting)
+
+    def _is_outdated(self, newest: Response) -> bool:
+        """Whether the cluster has no place for the present identity. A founder's is valid only as long as the cluster
+        has its first members, because later ones have not recorded its log."""
+        config, membership = self._config, newest.membership
+        if (newest.cluster_id, newest.snapshot_id) != (config.cluster_id, config.snapshot_id):
+            return True
+        return config.member_id not in membership.urls if config.joined else membership.base > 0
+
+    def _bar(self) -> None:
+        """Record that a cluster with data exists, so that this member founds no other when that one falls silent. The
+        bar is also durable before an approval is sent, after which the present ID may be removed at any time."""
+        if not self._is_barred:
+            self._records.record_refusal(
+                f"member {self._config.member_id:x} is empty, and has found its cluster running. Start it with "
+                "--auto-join. Or run `kvorumctl member remove` for the member at its peer URL, if there is one, and "
+                f"then `kvorumctl member add`, and start it with the settings that this prints. {BEGIN_AGAIN}"
+            )
+            self._is_barred = True
+            self._logger.warn("this member is empty, and its cluster exists: asking to join it")
+            hit("autoJoinAfterBar")
+
+    def _approve(self, newest: Response) -> tuple[int, int]:
+        while self._new_id in newest.membership.ids:  # an operator has removed the learner
+            self._new_id = (self._new_id + 1) % (1 << 64) or 1
+        return newest.cluster_id, newest.membership.base
+
+    def _accept(self, response: Response) -> None:
+        names = {address: member.name for member in self._config.members for address in member.addresses}
+        members = []
+        for id, urls in sorted(response.membership.urls.items()):
+            addresses = [peer_address(url) for url in urls.split(",")]
+            members.append(Member.at(id, names.get(addresses[0], f"{id:x}"), addresses))
+        successor = self._config._replace(
+            cluster_id=response.cluster_id,
+            snapshot_id=response.snapshot_id,
+            member_id=self._new_id,
+            members=tuple(members),
+            joined=True,
+        )
+        hit("autoJoinBeforeRecord")
+        self._records.record_successor(successor)
+        self._is_accepted = True
+        hit("autoJoinAfterRecord")
+
+    def _addresses(self, newest: Response | None) -> list[str]:
+        """Those of the listed members, and of the members that the cluster has got since."""
+        listed = [address for member in self._config.peers for address in member.addresses]
+        present = newest.membership.urls if newest else self._announced
+        known = [peer_address(url) for urls in present.values() for url in urls.split(",")]
+        return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
+
+    def _without_cluster(self, silent: Sequence[int]) -> str:
+        reason = "no member of a running cluster responds"
+        names = [member.name for member in self._config.peers if member.id in silent]
+        if self._is_barred or not self.is_founder:
+            return f"{reason}. One did before, so this member begins no new cluster. {BEGIN_AGAIN}"
+        if not self.may_be_admitted or not names:
+            return reason
+        return (
+            f"{reason}. A new one begins only if all members report that they are empty, also {', '.join(names)}. They "
+            "must have the same --initial-cluster and --initial-cluster-token"
+        )
+
+    def _report(self, reason: str) -> None:
+        if reason != self._reason:
+            self._reason, self._reason_since = reason, self._ticks
+        elif reason and (self._ticks - self._reason_since) % REPEAT_TICKS == QUIET_TICKS:
+            self._logger.warn(f"this member is empty and waits (--auto-join): {reason}")
+
+
+def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
+    """Why the application is not approved for the membership of `newest`; "" if it is."""
+    voters, base = newest.membership.voters, newest.membership.base
+    current = [response for response in responses if response.sender in voters and response.membership.base == base]
+    needed = len(voters) // 2 + 1
+    if len(current) < needed:
+        return (
+            f"cluster {newest.cluster_id:x} has no quorum: {len(current)} of its {len(voters)} voters responded, and "
+            f"{needed} must. Start the others, upgrade those before 0.5.0, or recover the cluster "
+            "if their data is lost"
+        )
+    consenting = [response for response in current if response.consent is Consent.GIVEN]
+    if len(consenting) >= needed and any(response.is_leader for response in consenting):
+        return ""
+    objections = [f"member {one.sender:x} {_OBJECTIONS[one.consent]}" for one in current if one not in consenting]
+    return "; ".join(sorted(objections)) or f"no leader of cluster {newest.cluster_id:x} responds"

@@ -1,0 +1,100 @@
+"""Notices that this follower lacks entries that it has acknowledged, as on an old copy of its log.
+
+The commit index of a heartbeat is at most what the follower has acknowledged, and a leader never sends those entries
+again. So a follower that has lost them cannot advance in this term:
+
+    a heartbeat assumes a lost entry ──▶ suspected ──such heartbeats in STOP_ELECTIONS election timeouts──▶ LogLost
+                                             └──a heartbeat that fits the log, or a new term──▶ healthy
+
+While it suspects a loss, the member does not respond to the leader. A leader that needs it for a majority then steps
+down, and the next one sends the entries. So the member stops only if the others can work without it, and can remove it.
+Each tick counts once, and the real leader's next heartbeat ends the suspicion, so a burst of false messages stops no
+member.
+
+An old copy can also hold entries that were replaced since. A heartbeat names no term for its commit index, so it must
+not commit entries that this process has not compared with the leader's. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.raft.core import Raft
+from cluster.raft.message import Message, MessageType
+from cluster.replica.identity.overwritten_entries import OverwrittenEntries
+from cluster.replica.identity.participation import REMEDY, LogLost
+
+STOP_ELECTIONS: Final = 4
+"""A leader without a majority steps down within two election timeouts."""
+
+
+class LostEntries:
+    def __init__(self, core: Raft) -> None:
+        self._core = core
+        self._overwritten = OverwrittenEntries(core, STOP_ELECTIONS * core.config.election_ticks)
+        self._term = 0  # the following attributes are about this term
+        self._mismatch = (0, 0)  # the index and term of the last entry of the leader that the log did not have
+        self._assumed = 0  # the lost entry that the last heartbeat assumed, or 0
+        self._has_new_evidence = False
+        self._suspected_ticks = 0
+
+    def attached(self, applied: int) -> None:
+        self._overwritten.applied = applied
+
+    def screen(self, m: Message) -> Message:
+        """What the core may get of a message. It must be valid, except that a commit index can be beyond the log."""
+        core = self._core
+        if m.term >= core.term and self._overwritten.withholds(m):
+            return sign_of_life(m)
+        is_append = m.type is MessageType.APPEND
+        if m.term < core.term or not (is_append or m.type is MessageType.HEARTBEAT or m.type is MessageType.COMMIT):
+            return m
+        if m.term != self._term:
+            self._term = m.term
+            self._mismatch = (0, 0)
+            self._end_suspicion()
+        if is_append:
+            if not self._lacks(m.index, m.log_term):
+                return m
+            self._mismatch = (m.index, m.log_term)
+            return sign_of_life(m) if self._assumed else m
+        index, term = self._mismatch
+        is_unverified = m.commit > core.agreed_index(m.term)
+        if m.commit > core.log.last_index or (is_unverified and index <= m.commit and self._lacks(index, term)):
+            self._assumed = m.commit
+            self._has_new_evidence = True
+            return sign_of_life(m)
+        if m.type is MessageType.HEARTBEAT:
+            self._end_suspicion()
+        if is_unverified:  # the leader has more entries to send, and their append commits these
+            return Message(m.type, m.to, m.sender, m.term, context=m.context, force=m.force)
+        return m
+
+    def tick(self) -> None:
+        """Raises LogLost."""
+        core = self._core
+        self._overwritten.tick()
+        if not self._has_new_evidence or core.term != self._term:
+            return
+        self._has_new_evidence = False
+        self._suspected_ticks += 1
+        if self._suspected_ticks >= STOP_ELECTIONS * core.config.election_ticks:
+            raise LogLost(
+                f"the log lacks entry {self._assumed}, and the leader knows that member {core.id:x} had it: this is an "
+                f"old copy of its data. {REMEDY}"
+            )
+
+    def _lacks(self, index: int, term: int) -> bool:
+        log = self._core.log
+        return index > log.committed and not log.matches(index, term)
+
+    def _end_suspicion(self) -> None:
+        self._assumed = 0
+        self._has_new_evidence = False
+        self._suspected_ticks = 0
+
+
+def sign_of_life(m: Message) -> Message:
+    """A message that only tells the core who leads, and gets no response. A member that has lost entries must not help
+    to replace the leader, which has them."""
+    return Message(MessageType.COMMIT, m.to, m.sender, m.term)

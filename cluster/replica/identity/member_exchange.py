@@ -1,0 +1,101 @@
+"""Exchanges the membership with the peers, and keeps the connections in step with it.
+
+    apply ──the store's membership──▶ ┐         ┌─▶ the connections, the metrics, and the parts that follow the members
+    peers ──their newest one────────▶ ┴─ Peers ─┴─▶ peers and joining nodes: the newest one; a removed member: a notice
+
+cluster/replica/peers.py keeps the memberships. One of another history is never adopted
+(cluster/replica/identity/divergence.py). Changes are proposed in cluster/replica/identity/member_changes.py.
+"""
+
+from __future__ import annotations
+
+from cluster.raft.core import Raft
+from cluster.replica.identity.cluster_tokens import ClusterTokens
+from cluster.replica.identity.divergence import is_foreign, proves_lost_log
+from cluster.replica.identity.member_changes import MemberChanges
+from cluster.replica.identity.participation import Participation, already_bootstrapped
+from cluster.replica.identity.second_cluster import SecondCluster
+from cluster.replica.links.interface import Link
+from cluster.replica.peers import Peers, read_membership
+from cluster.runtime.log import RateLimited
+from cluster.runtime.metrics import RaftMetrics
+from kvorum import etcd_pb2 as pb
+
+
+class MemberExchange:
+    """With `members_unknown`, the store's membership may be outdated, so a peer's is not checked against it."""
+
+    def __init__(
+        self,
+        core: Raft,
+        link: Link,
+        metrics: RaftMetrics,
+        *,
+        peers: Peers,
+        participation: Participation,
+        changes: MemberChanges,
+        second_cluster: SecondCluster,
+        tokens: ClusterTokens | None,
+        implausible: RateLimited,
+        members_unknown: bool,
+    ) -> None:
+        self._core = core
+        self._link = link
+        self._metrics = metrics
+        self._peers = peers
+        self._participation = participation
+        self._changes = changes
+        self._second_cluster = second_cluster
+        self._tokens = tokens
+        self._implausible = implausible
+        self._members_unknown = members_unknown
+
+    def on_applied(self, base: int, data: bytes) -> None:
+        """Handle the membership of this member's store."""
+        self._peers.applied(base, data)
+        self._use_members()
+
+    def membership_to_send(self) -> bytes:
+        data = self._peers.newest.data
+        if not self._participation.has_begun:
+            data += pb.Membership(is_founding=True).SerializeToString()
+        return data if self._tokens is None else data + self._tokens.field
+
+    def on_members(self, sender: int, base: int, data: bytes) -> None:
+        """Handle the newest membership that a peer has sent. Raises LogLost."""
+        core = self._core
+        peers = self._peers
+        if self._tokens is not None:
+            data = self._tokens.learn(data)
+        if base > 0:
+            self._participation.on_contact()
+        applicant = self._participation.applicant
+        if applicant is not None and applicant.is_founder:
+            applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
+            return
+        if base == peers.newest.base and data == peers.newest.data:
+            return
+        received = read_membership(base, data)
+        if self._members_unknown or not is_foreign(core, peers.store, received):
+            if peers.learn(received):
+                self._use_members()
+        elif proves_lost_log(core, peers.store, received):
+            evidence = f"member {sender:x} has it in a cluster with members that this log has never had"
+            raise already_bootstrapped(core.id, evidence, has_served=self._participation.participates)
+        else:
+            self._implausible.warn(f"ignored member {sender:x}: its membership of entry {base} is of another history")
+
+    def notify_removed(self, member: int) -> None:
+        peers = self._peers
+        if peers.up_to_date and not peers.was_removed:
+            if member in peers.newest.forced_ms:
+                self._link.send_forced_out(member, self._second_cluster.on_lost_member(peers, member))
+            self._link.send_removed(member, peers.newest.base)
+
+    def _use_members(self) -> None:
+        """Connect to the currently known members."""
+        peers = self._peers
+        self._participation.members_changed()
+        self._metrics.keep(peers.urls)
+        self._link.connect(peers.urls, peers.removed)
+        self._changes.changed()

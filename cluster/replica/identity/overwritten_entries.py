@@ -1,0 +1,86 @@
+"""Notices that the leader has other entries in the place of those that this follower has committed.
+
+That happens only if a majority has gone back to older copies than this member, and has elected a leader without it. The
+core takes committed entries to be equal in all logs. It would acknowledge the leader's, and serve another history.
+
+    an append contradicts the log ──▶ suspected ──heartbeats at `stop_ticks` ticks──▶ LogLost
+                                         └──a heartbeat commits that entry, or a new term──▶ healthy
+
+Meanwhile the member takes no append and no read index. A heartbeat commits only what the member has acknowledged to
+this leader, so the real leader's next one refutes a false message.
+
+The majority may also use a term again. Only the data of the entries shows that, and only if the leader sends one that
+this member has. The first leader after the rollback does so, because it begins at the start of its term. Pure.
+"""
+
+from __future__ import annotations
+
+from cluster.raft.core import Raft
+from cluster.raft.message import Message, MessageType
+from cluster.replica.identity.participation import LogLost
+
+
+class OverwrittenEntries:
+    def __init__(self, core: Raft, stop_ticks: int) -> None:
+        self._core = core
+        self._stop_ticks = stop_ticks
+        self.applied = 0
+        """The store's applied index at its start. The core's commit index can be lower after a restart."""
+        self._term = 0  # the following attributes are about this term
+        self._index = 0  # of the entry that was contradicted; 0 without a suspicion
+        self._has_new_heartbeat = False
+        self._suspected_ticks = 0
+
+    def withholds(self, m: Message) -> bool:
+        """Whether the core must not get this message, which is of the present term or a later one."""
+        if m.type is MessageType.APPEND:
+            if not self._index or m.term != self._term:
+                self._term = m.term
+                self._index = self._other_term(m) or self._other_data(m)
+                self._suspected_ticks = 0
+            return self._index != 0
+        if not self._index or m.term != self._term:
+            return False
+        if m.type is MessageType.HEARTBEAT:
+            self._has_new_heartbeat = True
+            if m.commit >= self._index:
+                self._index = 0
+        return m.type in (MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND) and m.sender == self._core.leader
+
+    def _other_term(self, m: Message) -> int:
+        """The index of the last committed entry that the append covers, if it has another term there; otherwise 0."""
+        log = self._core.log
+        committed = min(max(log.committed, self.applied), log.last_index)
+        if m.index > committed:
+            return 0
+        count = min(len(m.entries), committed - m.index)
+        index = m.index + count
+        term = m.entries[count - 1].term if count else m.log_term
+        released = log.first_index - 1
+        agrees = term <= log.term(released) if index < released else term == log.term(index)
+        return 0 if agrees else index
+
+    def _other_data(self, m: Message) -> int:
+        """The index of the last entry that both have, if it has the same term and other data; otherwise 0."""
+        log = self._core.log
+        count = min(len(m.entries), log.last_index - m.index)
+        if count <= 0:
+            return 0
+        entry = m.entries[count - 1]
+        if entry.index < log.first_index or entry.term != log.term(entry.index):
+            return 0
+        return 0 if log.slice(entry.index, entry.index, 0)[0].data == entry.data else entry.index
+
+    def tick(self) -> None:
+        """Raises LogLost."""
+        if not self._index or not self._has_new_heartbeat:
+            return
+        self._has_new_heartbeat = False
+        self._suspected_ticks += 1
+        if self._suspected_ticks >= self._stop_ticks:
+            raise LogLost(
+                f"the leader has another entry {self._index} than this member: the members run on copies of "
+                "their data from different times. This directory may have writes that the others lack, so keep it. To "
+                f"continue with the others' data, run `kvorumctl member remove {self._core.id:x}` and add a new one. "
+                "If they have no quorum, restore a backup"
+            )

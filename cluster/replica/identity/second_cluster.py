@@ -1,0 +1,78 @@
+"""Decides whether a running member that --force-new-cluster has removed must stop, and reports it if it does not.
+
+The flag claims that the other members are lost. Logs cannot verify that, because a real survivor can be as far behind
+as an old copy. Time can: if the old cluster has had a leader since the flag was used, it was not lost. So a member
+stops only if it has had no leader since then, and the other voters are too few to have had one without it. Otherwise
+both clusters continue, and each names the other. cluster/startup/lost_member.py applies this rule before a start.
+
+The survivor sends the age of the removal, so the clocks of the two need not agree. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from cluster.replica.identity.member_changes import MemberRemoved
+from cluster.replica.links.interface import Logger
+from cluster.replica.peers import Peers
+from cluster.runtime.last_quorum import UNKNOWN, LastQuorum
+from kvorum import etcd_pb2 as pb
+
+SILENCE_TICKS = 50
+"""A member of a second cluster is reported for this long after its last message."""
+
+
+class SecondCluster:
+    """With the default arguments it has no clock, and never stops the member.
+
+    Args:
+      led_ms: when this member last had a leader before this process started; 0 if that is unknown.
+      now_ms: the wall clock.
+      record: stores the last quorum, and the descriptions of the second cluster's members.
+    """
+
+    def __init__(
+        self,
+        logger: Logger,
+        led_ms: int = 0,
+        now_ms: Callable[[], int] = lambda: 0,
+        record: Callable[[LastQuorum, list[str]], None] = lambda quorum, heard: None,
+    ) -> None:
+        self._logger, self._now_ms, self._record = logger, now_ms, record
+        self._led_ms, self._quorum = led_ms, UNKNOWN
+        self._ticks = 0
+        self._heard: dict[int, tuple[int, str]] = {}  # the tick of each member's last message, and its description
+
+    def tick(self, peers: Peers, *, has_leader: bool) -> None:
+        self._ticks += 1
+        if has_leader:
+            self._led_ms = self._now_ms()
+            self._quorum = LastQuorum(self._led_ms, peers.newest.voters, peers.urls)
+        self._heard = {id: one for id, one in self._heard.items() if self._ticks - one[0] <= SILENCE_TICKS}
+        self._record(self._quorum, [text for _, text in self._heard.values()])
+
+    def times(self) -> bytes:
+        """The fields to append to the Membership of a JOIN response."""
+        return pb.Membership(now_ms=self._now_ms(), led_ms=self._led_ms).SerializeToString()
+
+    def on_lost_member(self, peers: Peers, sender: int) -> int:
+        """Handle a message from a member that this cluster has removed by force. Returns the removal's age in ms."""
+        self._report(sender, peers.newest.removed[sender], "was removed by --force-new-cluster, and still runs")
+        return max(self._now_ms() - peers.newest.forced_ms[sender], 0)
+
+    def on_forced_out(self, peers: Peers, sender: int, age_ms: int) -> None:
+        """Handle a survivor's report that it removed this member `age_ms` ago. Raises MemberRemoved."""
+        voters = peers.newest.voters
+        others = voters.intersection(peers.present) - {sender}
+        if 0 < self._led_ms < self._now_ms() - age_ms and len(others) <= len(voters) // 2:
+            raise MemberRemoved(
+                f"this member has been permanently removed from the cluster: member {sender:x} continues without it "
+                "after --force-new-cluster"
+            )
+        self._report(sender, peers.urls[sender], "has left this cluster with --force-new-cluster")
+
+    def _report(self, member: int, urls: str, what: str) -> None:
+        text = f"member {member:x} at {urls} {what}"
+        if member not in self._heard:
+            self._logger.error(f"a second cluster has this cluster's ID: {text}. Stop one of the two clusters")
+        self._heard[member] = self._ticks, text

@@ -1,0 +1,1 @@
+"""The links of the raft process to the other members and to apply."""

@@ -1,0 +1,140 @@
+"""The two connections on which this member sends to another one.
+
+    main      entries, proposals, votes and everything else; on a slow link, seconds of them can be queued
+    express   heartbeats, acknowledgements, read indexes and lease calls, which are small and must not wait for those
+
+Both lead to the same port, where members of all releases accept any message on any connection. Raft tolerates the
+reordering, and no message is sent on both. A message that the express connection refuses takes the main one.
+
+The express connection is closed when the connection that carries the entries is lost, and is opened again once the main
+one has worked for a probation time. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
+example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that has not
+joined a cluster yet sees one connection of each member, as cluster/replica/identity/listening.py expects.
+
+Each connection resolves the member's name by itself, and DNS servers can disagree. So the express connection carries
+messages only after its own probe has confirmed it (cluster/replica/links/peer_probe.py).
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.config.peer_network import PeerNetwork
+from cluster.ipc.peer_protocol import OFFERS_RETURN
+from cluster.ipc.transport import Sockets
+from cluster.raft.message import MessageType
+from cluster.replica.links.peer_probe import Probe
+from native.poller import Dealer
+
+EXPRESS_TYPES: Final = frozenset(
+    {
+        MessageType.HEARTBEAT,
+        MessageType.HEARTBEAT_REPLY,
+        MessageType.APPEND_REPLY,
+        MessageType.READ_INDEX,
+        MessageType.READ_INDEX_REPLY,
+        MessageType.READ_BOUND,
+        MessageType.REPORT,
+    }
+)
+_NONE: Final = -1
+
+
+def is_suspect(network: PeerNetwork, sockets: Sockets, socket: int, identity: bytes = b"") -> bool:
+    """Whether this connection is open, and has been silent for longer than a working one."""
+    return (sockets.poller.silence_ms(socket, identity) or 0) >= network.suspect_ms
+
+
+class PeerConnections:
+    """`dealer` describes the main connection, which is offered as a return path unless it discards its input.
+    `ping_head` is the header of a PING to the member. Times are seconds of a monotonic clock."""
+
+    def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes, network: PeerNetwork) -> None:
+        self._network = network
+        self._sockets, self._dealer = sockets, dealer
+        self.probe = Probe(sockets, ping_head, 0 if dealer.discard_input else OFFERS_RETURN)
+        """The probe of the main connection. The owner sends it."""
+        self._express_probe = Probe(sockets, ping_head)
+        self.main = sockets.add(dealer)
+        """The socket that reports failures."""
+        self.wants_express = False
+        """Set this at each message of the peer's core."""
+        self.has_lost_messages = False
+        """A connection has ended with messages that may not have arrived. The owner clears it."""
+        self._express = _NONE
+        self._has_used_express = False
+        self._has_failed = False  # until the main connection is confirmed again
+        self._probation_until = 0.0
+
+    def send(self, head: bytes, body: bytes) -> bool:
+        """Send on the main connection. Returns False if the queue is full, or there is no connection."""
+        return self._sockets.send(self.main, head, body)
+
+    def send_express(self, head: bytes, body: bytes) -> bool:
+        """Returns False if the message must take another connection."""
+        is_sent = self._express_probe.confirmed and self._sockets.send(self._express, head, body)
+        if is_sent:
+            self._has_used_express = True
+        return is_sent
+
+    def is_open(self) -> bool:
+        """Whether the main connection is open."""
+        return self._sockets.poller.silence_ms(self.main) is not None
+
+    def check_express(self) -> bool:
+        """Call this after each wait. Returns whether the express connection has just ended."""
+        if self._express == _NONE or not self._sockets.disconnected(self._express):
+            return False
+        self._on_express_ended()
+        return True
+
+    def _on_express_ended(self) -> None:
+        self._express_probe.reset()
+        if self._has_used_express:
+            self.has_lost_messages = True
+        self._has_used_express = False
+
+    def on_pong(self, number: int) -> None:
+        self.probe.on_pong(number)
+        self._express_probe.on_pong(number)
+
+    def doubt(self) -> None:
+        """Require a new confirmation of both connections."""
+        self.probe.reset()
+        self._express_probe.reset()
+
+    def tick(self, now: float, *, is_stuck: bool) -> None:
+        """`is_stuck`: whether the connection that carries the entries is suspect."""
+        if self._has_failed or is_stuck:
+            self._probation_until = now + self._network.probation_seconds
+        if self.probe.confirmed:
+            self._has_failed = False
+        if not self.wants_express:
+            return
+        if self._express == _NONE:
+            if self.probe.confirmed and now >= self._probation_until:
+                quiet = self._dealer._replace(discard_input=True, notify_open=False, notify_closed_port=False)
+                self._express = self._sockets.add(quiet)
+        elif self._express_probe.unanswered_seconds(now) >= self._network.unconfirmed_seconds:
+            self.suspend_express()
+        elif not self._express_probe.confirmed:
+            self._express_probe.tick(self._express, now)
+
+    def lost(self) -> None:
+        """The main connection has ended, or was refused."""
+        self.probe.reset()
+        self.suspend_express()
+
+    def suspend_express(self) -> None:
+        self.close_express()
+        self._has_failed = True
+
+    def close_express(self) -> None:
+        if self._express != _NONE:
+            self._sockets.remove(self._express)
+            self._on_express_ended()
+        self._express, self.wants_express = _NONE, False
+
+    def close(self) -> None:
+        self.close_express()
+        self._sockets.remove(self.main)

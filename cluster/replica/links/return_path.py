@@ -1,0 +1,88 @@
+"""Sends to a member on the connection that the member has dialled, while its peer URL does not lead to it.
+
+    the member                                            this member
+    PING with OFFERS_RETURN, on its main connection ────▶ notes the connection
+                                                    ◀──── PING with ASKS_INTRODUCTION, while the URL is unconfirmed
+    INTRODUCTION, with the ID of its log ───────────────▶ compares it with the recorded ID (participation.py)
+                                                    ◀──── INTRODUCED; if the IDs are equal, all other messages too
+
+Releases that discard the input of their connections make no offer, so nothing is sent to them this way.
+
+Anyone at an unauthenticated peer port can claim a member's ID, and must not get the member's entries or confirm its
+snapshot tickets (snapshot_relay.py). The ID of its log is the proof: it is random, and is sent only to other members.
+As with all introductions, the first ID is believed: only peer TLS protects a member that has never contacted this one.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from cluster.config.peer_network import PeerNetwork
+from cluster.ipc.transport import Sockets
+from cluster.replica.links.peer_connections import is_suspect
+
+QUEUE_BYTES_MAX: Final = 16 << 20
+"""Further messages are refused. The peer port has no queue limit of its own."""
+
+
+def reply_briefly(sockets: Sockets, listener: int, identity: bytes, head: bytes, body: bytes = b"") -> bool:
+    """Send a message without data to an unproven caller. One that does not read gets no queue."""
+    return not sockets.poller.queued_bytes(listener, identity) and bool(sockets.reply(listener, identity, head, body))
+
+
+class ReturnPath:
+    """The latest connection at the peer port `listener` that one member has offered."""
+
+    def __init__(self, sockets: Sockets, listener: int) -> None:
+        self._sockets, self._listener = sockets, listener
+        self._identity = b""
+        self._claimed_log: int | None = None
+        self._has_verdict = False
+        self.is_proven = False
+
+    def on_offer(self, identity: bytes) -> bool:
+        """Returns whether the connection is a new one."""
+        if identity == self._identity:
+            return False
+        self._use(identity)
+        return True
+
+    def _use(self, identity: bytes) -> None:
+        self._identity, self._claimed_log = identity, None
+        self._has_verdict = self.is_proven = False
+
+    def is_suspect(self, network: PeerNetwork) -> bool:
+        """Whether the member's messages have stopped on the connection that it has offered."""
+        return is_suspect(network, self._sockets, self._listener, self._identity)
+
+    def ask(self, head: bytes) -> None:
+        """Send this request for an introduction, if the offer still lacks one."""
+        if self._identity and not self._has_verdict:
+            reply_briefly(self._sockets, self._listener, self._identity, head)
+
+    def on_introduction(self, identity: bytes, log_id: int) -> None:
+        if identity == self._identity:
+            self._claimed_log = log_id
+        else:  # the member has restarted, perhaps with an earlier release, and the old connection may never close
+            self._use(b"")
+
+    def on_verdict(self, log_id: int, *, is_recorded: bool) -> bool:
+        """`is_recorded`: whether that log is the member's. Returns whether this connection has claimed it."""
+        if log_id != self._claimed_log:
+            return False
+        self._has_verdict, self.is_proven = True, is_recorded
+        return True
+
+    def send_verdict(self, head: bytes, body: bytes) -> None:
+        """A member that has lost its log cannot prove anything, but must learn of the loss."""
+        reply_briefly(self._sockets, self._listener, self._identity, head, body)
+
+    def send(self, head: bytes, body: bytes) -> bool:
+        """Returns False if the queue is full, or if the connection has ended, which clears `is_proven`."""
+        assert self.is_proven
+        if self._sockets.poller.queued_bytes(self._listener, self._identity) >= QUEUE_BYTES_MAX:
+            return False
+        sent = self._sockets.reply(self._listener, self._identity, head, body)
+        if sent is None:
+            self._use(b"")
+        return bool(sent)

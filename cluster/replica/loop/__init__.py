@@ -1,0 +1,1 @@
+"""The loop that drives the consensus core, the WAL and apply."""
