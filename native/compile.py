@@ -149,7 +149,8 @@ MODULES = {
     "raft": [
         "cluster.ipc.messages",
         "cluster.ipc.message_types",
-        "cluster.raft.bootstrap",
+        "cluster.ipc.peer_messages",
+        "cluster.replica.identity.bootstrap",
         "cluster.raft.config",
         "cluster.raft.core",
         "cluster.raft.elections",

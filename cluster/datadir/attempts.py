@@ -1,8 +1,9 @@
 """DATA-DIR/attempts.json: the introductions of the provisional members that were discarded here.
 
-A waiting founder and its peers have recorded the IDs of each other's logs (cluster/raft/bootstrap.py). If its settings
-change and then change back, a new log would look like a lost one, and the founder would have forgotten what it has
-promised. So it resumes its attempt: the new log gets the ID of the discarded one, and peers.json its former content.
+A waiting founder and its peers have recorded the IDs of each other's logs (cluster/replica/identity/bootstrap.py). If
+its settings change and then change back, a new log would look like a lost one, and the founder would have forgotten
+what it has promised. So it resumes its attempt: the new log gets the ID of the discarded one, and peers.json its former
+content.
 
 That is safe because the discarded log was never used. An attempt is deleted durably before its log can be used, so a
 log that is lost afterwards never gets its ID again. A crash before that deletion only repeats the steps.

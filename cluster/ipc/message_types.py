@@ -1,4 +1,4 @@
-"""The messages between the processes of a node, and the control messages between raft processes.
+"""The messages between the processes of a node. Those between members are in cluster/ipc/peer_messages.py.
 
     apply ──▶ raft    Attach, Propose, ReadIndex, Applied, MoveLeader, ForwardRequest, RelayRequest, ForwardResponse,
                       MembershipApplied, ChangeMembership, SnapshotOffer, SnapshotReady, Replay, Damaged, Priorities,
@@ -22,7 +22,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from cluster.raft.bootstrap import Verdict
 from storage.keyspace import Change
 from storage.log.entry import Entry
 
@@ -46,47 +45,16 @@ class PeerReconnected(NamedTuple):
     member: int
 
 
-class DurableIndex(NamedTuple):
-    """Between raft processes: the store of `sender` has all entries up to `upto` on disk, so it will not need them
-    again. `can_lead`: see cluster/replica/health/handover.py."""
+class FromRemoved(NamedTuple):
+    """Stands in for any message from a member that was removed from the cluster."""
 
     sender: int
-    upto: int
-    can_lead: bool = True
 
 
-class QuorumSilence(NamedTuple):
-    """Between raft processes: no majority has responded to the leader `sender` for this many ticks
-    (cluster/replica/health/leader_contact.py)."""
+class FromOutsider(NamedTuple):
+    """Stands in for any message that an unknown member of this history has sent to this member."""
 
     sender: int
-    ticks: int
-
-
-class Introduction(NamedTuple):
-    """Between raft processes: `sender` has the log with this id (cluster/raft/bootstrap.py)."""
-
-    sender: int
-    log_id: int
-
-
-class Introduced(NamedTuple):
-    """Between raft processes, the response to Introduction: the verdict of `sender` on the receiver's log id. `held` is
-    the last durable index that `sender` knows for the receiver's store."""
-
-    sender: int
-    log_id: int
-    verdict: Verdict
-    held: int = 0
-
-
-class SnapshotNeeded(NamedTuple):
-    """Between raft processes: the receiver needs a snapshot that contains entry `index`, and `sources` have one. From a
-    member of release 0.2.0 or earlier to the leader, without sources: `sender` needs one."""
-
-    sender: int
-    index: int  # type: ignore[assignment]  # hides tuple.index
-    sources: bytes
 
 
 # ---- apply to raft
@@ -128,72 +96,6 @@ class ChangeMembership(NamedTuple):
     session: int
     number: int
     request: bytes
-
-
-class PeerChange(NamedTuple):
-    """Between raft processes: a ChangeMembership on its way to the leader."""
-
-    sender: int
-    number: int
-    request: bytes
-
-
-class PeerRefusal(NamedTuple):
-    """Between raft processes: a ChangeRefused on its way back. `refusal` is a Refusal."""
-
-    sender: int
-    number: int
-    refusal: int
-
-
-class Removed(NamedTuple):
-    """Between raft processes: the receiver was removed from the cluster. `base` is the index of the newest membership
-    that `sender` has."""
-
-    sender: int
-    base: int
-
-
-class ForcedOut(NamedTuple):
-    """Between raft processes: --force-new-cluster removed the receiver from the sender's cluster `age_ms` ago."""
-
-    sender: int
-    age_ms: int
-
-
-class FromRemoved(NamedTuple):
-    """Stands in for any message from a member that was removed from the cluster."""
-
-    sender: int
-
-
-class FromOutsider(NamedTuple):
-    """Stands in for any message that an unknown member of this history has sent to this member."""
-
-    sender: int
-
-
-class Members(NamedTuple):
-    """Between raft processes, periodically: the newest membership that `sender` has (see MembershipApplied). A member
-    that is new or was down for long might know only members that have left, but the current members know its
-    address."""
-
-    sender: int
-    base: int
-    data: bytes
-
-
-class JoinRequest(NamedTuple):
-    """A node that wants to join asks for the membership. It waits for the response on the connection `identity`."""
-
-    identity: bytes
-
-
-class ApplicationRequest(NamedTuple):
-    """An empty member asks to be added (cluster/replica/identity/auto_join/). It waits on the connection `identity`."""
-
-    identity: bytes
-    data: bytes
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -304,22 +206,6 @@ class SnapshotReady(NamedTuple):
     index: int  # type: ignore[assignment]
     term: int
     membership: bytes
-
-
-class PeerRequest(NamedTuple):
-    """Between raft processes: a ForwardRequest or RelayRequest on its way to the leader."""
-
-    sender: int
-    number: int
-    body: bytes
-
-
-class PeerResponse(NamedTuple):
-    """Between raft processes: a ForwardResponse on its way back."""
-
-    sender: int
-    number: int
-    body: bytes
 
 
 # ---- raft to apply

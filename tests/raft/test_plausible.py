@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from cluster.ipc.message_types import Applied, DurableIndex, PeerRequest, PeerResponse, Propose, ReadIndex, Tick
+from cluster.ipc.message_types import Applied, Propose, ReadIndex, Tick
+from cluster.ipc.peer_messages import DurableIndex, PeerRequest, PeerResponse
 from cluster.raft.core import Role
 from cluster.raft.message import NUMBER_MAX, DropReason, MalformedMessage, Message, MessageType, decode, encode
 from cluster.raft.validation import TERMS_MAX, validate_message

@@ -9,9 +9,9 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from cluster.ipc.message_types import Attach, Attached, Introduced, Message, Tick
+from cluster.ipc.message_types import Attach, Attached, Message, Tick
+from cluster.ipc.peer_messages import Introduced, Verdict
 from cluster.raft import message as peer
-from cluster.raft.bootstrap import Verdict
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.raft.message import MessageType

@@ -5,17 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc.change_request import ChangeRequest, Refusal, is_request, unpack
-from cluster.ipc.message_types import (
-    ChangeMembership,
-    ChangeRefused,
-    FromRemoved,
-    JoinRequest,
-    MembershipApplied,
-    PeerChange,
-    PeerRefusal,
-    Removed,
-    Tick,
-)
+from cluster.ipc.message_types import ChangeMembership, ChangeRefused, FromRemoved, MembershipApplied, Tick
+from cluster.ipc.peer_messages import JoinRequest, PeerChange, PeerRefusal, Removed
 from cluster.raft.membership import ChangeKind
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.member_changes import LEADERLESS_ELECTIONS, MemberRemoved

@@ -9,26 +9,22 @@ from typing import TYPE_CHECKING
 from cluster.ipc import messages
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc.message_types import (
-    ApplicationRequest,
     Attached,
     Committed,
     FromOutsider,
     FromRemoved,
-    JoinRequest,
-    Members,
     Message,
     PeerLost,
     PeerReconnected,
-    Removed,
     Status,
     Tick,
     Upcoming,
 )
+from cluster.ipc.peer_messages import ApplicationRequest, JoinRequest, Members, Removed, Verdict
 from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting, token_fingerprint
 from cluster.ipc.transport import ClientFrame
 from cluster.raft import message as peer
-from cluster.raft.bootstrap import Verdict
 from cluster.replica.links import peer_codec as codec
 from cluster.replica.links.interface import FromPeer
 from cluster.replica.links.peer_codec import Encoded, LinkMessage, encode_control

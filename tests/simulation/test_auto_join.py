@@ -8,8 +8,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from cluster.raft.bootstrap import Bootstrap
 from cluster.replica.identity.auto_join import applicant, sponsor
+from cluster.replica.identity.bootstrap import Bootstrap
 from tests.simulation.calm import calm
 from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Probe, Run

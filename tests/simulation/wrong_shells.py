@@ -16,9 +16,10 @@ from cluster.apply.reads.read_index import PendingReads, _Request
 from cluster.apply.writes.write_queue import WriteQueue
 from cluster.config.identity import Node
 from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
-from cluster.raft.bootstrap import Bootstrap, Verdict
+from cluster.ipc.peer_messages import Verdict
 from cluster.raft.membership import NEVER
 from cluster.raft.ready import SnapshotMetadata
+from cluster.replica.identity.bootstrap import Bootstrap
 from cluster.replica.identity.participation import Participation
 from cluster.replica.loop.raftd import Raftd
 from cluster.replica.loop.snapshots import Snapshots

@@ -23,11 +23,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
+from cluster.ipc.peer_messages import Verdict
 from cluster.ipc.sighting import Sighting
-from cluster.raft.bootstrap import Bootstrap, Verdict
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.auto_join.applicant import Applicant
+from cluster.replica.identity.bootstrap import Bootstrap
 from cluster.replica.identity.listening import Listening
 from cluster.replica.identity.lookout import Lookout
 from cluster.replica.links.interface import Link, Logger

@@ -5,32 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
-from cluster.ipc.message_types import (
+from cluster.ipc.message_types import FromOutsider, FromRemoved, Message, PeerLost, PeerReconnected, Status, Tick
+from cluster.ipc.peer_messages import (
     ApplicationRequest,
     DurableIndex,
     ForcedOut,
-    FromOutsider,
-    FromRemoved,
     Introduced,
     Introduction,
     JoinRequest,
     Members,
-    Message,
     PeerChange,
-    PeerLost,
-    PeerReconnected,
     PeerRefusal,
     PeerRequest,
     PeerResponse,
     QuorumSilence,
     Removed,
     SnapshotNeeded,
-    Status,
-    Tick,
+    Verdict,
 )
 from cluster.ipc.sighting import Sighting
 from cluster.raft import message as peer
-from cluster.raft.bootstrap import Verdict
 
 FromPeer = (
     DurableIndex

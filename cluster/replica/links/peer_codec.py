@@ -16,7 +16,7 @@ from cluster.config.settings import ConfigError
 from cluster.config.urls import peer_address
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc.change_request import is_request
-from cluster.ipc.message_types import (
+from cluster.ipc.peer_messages import (
     DurableIndex,
     ForcedOut,
     Introduced,
@@ -29,10 +29,10 @@ from cluster.ipc.message_types import (
     QuorumSilence,
     Removed,
     SnapshotNeeded,
+    Verdict,
 )
 from cluster.ipc.sighting import Sighting, from_roster
 from cluster.raft import message as peer
-from cluster.raft.bootstrap import Verdict
 from cluster.replica.links.interface import FromPeer
 from kvorum import etcd_pb2 as pb
 from storage.log import configuration

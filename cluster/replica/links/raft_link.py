@@ -11,20 +11,16 @@ from cluster.config.node import NodeConfig
 from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
 from cluster.ipc.message_types import (
-    ApplicationRequest,
     Attached,
     FromOutsider,
     FromRemoved,
-    Introduction,
-    JoinRequest,
-    Members,
     Message,
     PeerLost,
     PeerReconnected,
-    Removed,
     Status,
     Tick,
 )
+from cluster.ipc.peer_messages import ApplicationRequest, Introduction, JoinRequest, Members, Removed, Verdict
 from cluster.ipc.peer_protocol import FETCH, HEAD, JOIN, JOIN_REQUEST, RAFT, RAFT_WITH_SESSIONS, VERSION
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.shared_status import SharedStatus
@@ -32,7 +28,6 @@ from cluster.ipc.sighting import Sighting, token_fingerprint
 from cluster.ipc.tickets import is_own_ticket
 from cluster.ipc.transport import Sockets, Ticker, message_of
 from cluster.raft import message as peer
-from cluster.raft.bootstrap import Verdict
 from cluster.replica.links import peer_codec as codec
 from cluster.replica.links.cluster_clock import AGREEMENT, ClusterClock
 from cluster.replica.links.interface import FromPeer, Input

@@ -22,7 +22,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from cluster.config.urls import peer_address
-from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotNeeded, SnapshotReady, SnapshotWanted
+from cluster.ipc.message_types import Discard, Fetch, Install, Message, SnapshotReady, SnapshotWanted
+from cluster.ipc.peer_messages import SnapshotNeeded
 from cluster.ipc.snapshot_sources import Source, encode_sources
 from cluster.raft.core import Append, Raft, Role, SnapshotMetadata
 from cluster.raft.membership import NEVER

@@ -5,18 +5,8 @@ from __future__ import annotations
 import pytest
 
 from cluster.ipc import peer_protocol
-from cluster.ipc.message_types import (
-    BEHIND,
-    NEVER_IN_TOUCH,
-    NO_TROUBLE,
-    WAL_STALLED,
-    Applied,
-    DurableIndex,
-    QuorumSilence,
-    SnapshotNeeded,
-    Status,
-    Tick,
-)
+from cluster.ipc.message_types import BEHIND, NEVER_IN_TOUCH, NO_TROUBLE, WAL_STALLED, Applied, Status, Tick
+from cluster.ipc.peer_messages import DurableIndex, QuorumSilence, SnapshotNeeded
 from cluster.raft.message import Message, MessageType
 from cluster.replica.health.leader_contact import SILENCE_TICKS
 from cluster.replica.links import peer_codec

@@ -3,8 +3,7 @@
 import pytest
 
 from cluster.config.node import resolve
-from cluster.ipc.message_types import ApplicationRequest, DurableIndex
-from cluster.raft.bootstrap import Verdict
+from cluster.ipc.peer_messages import ApplicationRequest, DurableIndex, Verdict
 from cluster.replica.identity.auto_join.applicant import QUIET_TICKS, ROUND_TICKS, Applicant
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, unpack_response
 from cluster.replica.identity.auto_join.sponsor import Policy

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import pytest
 
 from cluster.ipc.change_request import ChangeRequest
-from cluster.ipc.message_types import FromOutsider, Members, MembershipApplied
-from cluster.raft.bootstrap import Verdict
+from cluster.ipc.message_types import FromOutsider, MembershipApplied
+from cluster.ipc.peer_messages import Members, Verdict
 from cluster.raft.core import Role
 from cluster.raft.membership import Change, ChangeKind
 from cluster.raft.message import Message, MessageType

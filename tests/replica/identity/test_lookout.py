@@ -5,9 +5,9 @@ import pytest
 from cluster.config.initial_cluster import Member, cluster_id, member_id
 from cluster.config.node import resolve
 from cluster.datadir import contacts
-from cluster.ipc.message_types import FromOutsider, Introduced, Members, Removed
+from cluster.ipc.message_types import FromOutsider
+from cluster.ipc.peer_messages import Introduced, Members, Removed, Verdict
 from cluster.ipc.sighting import Relation, Sighting, is_own_cluster, relation, token_fingerprint
-from cluster.raft.bootstrap import Verdict
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.auto_join.applicant import Applicant
 from cluster.replica.identity.auto_join.messages import Consent, Response

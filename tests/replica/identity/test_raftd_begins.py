@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.message_types import Attached, DurableIndex, Install, Introduced, Introduction, SnapshotReady
-from cluster.raft.bootstrap import Verdict
+from cluster.ipc.message_types import Attached, Install, SnapshotReady
+from cluster.ipc.peer_messages import DurableIndex, Introduced, Introduction, Verdict
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
 from cluster.replica.identity.participation import PATIENCE_ELECTIONS, LogLost
@@ -69,7 +69,7 @@ def test_it_keeps_voting_after_apply_has_died() -> None:
     assert len(harness.sent_to_peers(MessageType.VOTE_REPLY)) == 1
 
 
-# ---- an empty log: cluster/raft/bootstrap.py
+# ---- an empty log: cluster/replica/identity/bootstrap.py
 
 
 def test_an_empty_member_doesnt_vote_or_acknowledge_before_its_peers_have_answered() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.message_types import ForcedOut, Removed
+from cluster.ipc.peer_messages import ForcedOut, Removed
 from cluster.replica.identity.member_changes import LEADERLESS_ELECTIONS, MemberRemoved
 from cluster.replica.identity.second_cluster import SILENCE_TICKS, SecondCluster
 from cluster.replica.peers import Peers

@@ -11,7 +11,8 @@ import pytest
 import zmq
 
 from cluster.config.node import NodeConfig, resolve
-from cluster.ipc.message_types import JoinRequest, PeerLost, PeerReconnected, Tick
+from cluster.ipc.message_types import PeerLost, PeerReconnected, Tick
+from cluster.ipc.peer_messages import JoinRequest
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics

@@ -14,18 +14,9 @@ import zmq
 from cluster.config import peer_network
 from cluster.config.node import resolve
 from cluster.ipc import peer_protocol as protocol
-from cluster.ipc.message_types import (
-    FromRemoved,
-    Introduced,
-    Introduction,
-    PeerLost,
-    PeerReconnected,
-    PeerRequest,
-    Removed,
-    Tick,
-)
+from cluster.ipc.message_types import FromRemoved, PeerLost, PeerReconnected, Tick
+from cluster.ipc.peer_messages import Introduced, Introduction, PeerRequest, Removed, Verdict
 from cluster.ipc.peer_protocol import HEAD, VERSION
-from cluster.raft.bootstrap import Verdict
 from cluster.replica.links import peer_probe, return_path
 from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics

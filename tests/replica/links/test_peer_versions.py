@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.ipc.message_types import JoinRequest
+from cluster.ipc.peer_messages import JoinRequest
 from cluster.ipc.peer_protocol import HEAD, JOIN, VERSION
 from cluster.replica.links.peer_versions import REPEAT_SECONDS, SILENT_SECONDS, PeerVersions
 from cluster.runtime import log

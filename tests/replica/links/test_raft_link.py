@@ -9,7 +9,8 @@ import time
 
 import pytest
 
-from cluster.ipc.message_types import FromOutsider, Members, PeerLost
+from cluster.ipc.message_types import FromOutsider, PeerLost
+from cluster.ipc.peer_messages import Members
 from cluster.ipc.peer_protocol import PONG, WANTS_CLOCKS
 from cluster.ipc.shared_clock import SharedClock
 from cluster.ipc.sighting import Sighting

@@ -8,13 +8,13 @@ from cluster.ipc.change_request import ChangeRequest, Refusal
 from cluster.ipc.message_types import (
     ChangeMembership,
     ChangeRefused,
-    PeerRefusal,
     Propose,
     ReadFailed,
     ReadIndex,
     ReadReady,
     Rejected,
 )
+from cluster.ipc.peer_messages import PeerRefusal
 from cluster.raft.message import DropReason, Message, MessageType
 from cluster.replica.loop.request_ids import RequestIds
 from tests.replica.raftd_harness import RaftdHarness, acknowledged, append

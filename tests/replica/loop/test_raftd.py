@@ -10,15 +10,12 @@ from cluster.ipc.message_types import (
     REPORT_TICKS,
     Applied,
     Committed,
-    DurableIndex,
     Fenced,
     ForwardedRequest,
     ForwardedResponse,
     ForwardRequest,
     ForwardResponse,
     MoveLeader,
-    PeerRequest,
-    PeerResponse,
     Propose,
     ReadFailed,
     ReadIndex,
@@ -28,6 +25,7 @@ from cluster.ipc.message_types import (
     Stopping,
     Tick,
 )
+from cluster.ipc.peer_messages import DurableIndex, PeerRequest, PeerResponse
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import DropReason, MessageType

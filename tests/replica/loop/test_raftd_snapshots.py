@@ -9,15 +9,14 @@ from cluster.ipc.message_types import (
     Committed,
     Damaged,
     Discard,
-    DurableIndex,
     Fetch,
     Install,
     PeerReconnected,
-    SnapshotNeeded,
     SnapshotOffer,
     SnapshotReady,
     SnapshotWanted,
 )
+from cluster.ipc.peer_messages import DurableIndex, SnapshotNeeded
 from cluster.ipc.snapshot_sources import decode_sources
 from cluster.raft import message as peer
 from cluster.raft.core import Role

@@ -6,7 +6,8 @@ from itertools import combinations, product
 
 import pytest
 
-from cluster.raft.bootstrap import Bootstrap, Verdict
+from cluster.ipc.peer_messages import Verdict
+from cluster.replica.identity.bootstrap import Bootstrap
 
 PATIENCE = 5
 

@@ -54,15 +54,8 @@ has voted or acknowledged anything, it is refused, although admitting it would b
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
-from enum import IntEnum
 
-
-class Verdict(IntEnum):
-    """A peer's response to an introduction. The numbers never change."""
-
-    EMPTY = 0
-    STARTED = 1
-    REPLACED = 2
+from cluster.ipc.peer_messages import Verdict
 
 
 class Bootstrap:
