@@ -185,7 +185,7 @@ MODULES = {
         "storage.log.wal",
     ],
     "node": [
-        "cluster.apply.writes.admission",
+        "cluster.apply.writes.reception",
         "cluster.apply.auth_sharing",
         "cluster.apply.proposer.callers",
         "cluster.apply.writes.client_sessions",

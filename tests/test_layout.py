@@ -364,10 +364,10 @@ def test_every_module_has_a_docstring() -> None:
         ("cluster.raft.core", "def late():\n    import cluster.replica.loop.raftd", ["cluster.replica.loop.raftd"]),
         (
             "cluster.apply.reads.reader",
-            "from cluster.apply.writes import admission",
-            ["cluster.apply.writes.admission"],
+            "from cluster.apply.writes import reception",
+            ["cluster.apply.writes.reception"],
         ),
-        ("cluster.apply.writes.admission", "from cluster.apply.reads import reader", []),
+        ("cluster.apply.writes.reception", "from cluster.apply.reads import reader", []),
         ("kvorum.recipes.lock", "if TYPE_CHECKING:\n    from kvorum.sync import Client", ["kvorum.sync.Client"]),
         ("kvorum.core.api", "import kvorum\nfrom kvorum import Client, errors", ["kvorum", "kvorum.Client"]),
         ("kvorum.backup.past", "from kvorum.backup_agent import source", ["kvorum.backup_agent.source"]),

@@ -73,11 +73,11 @@ def test_every_method_of_a_log_entry_has_a_row() -> None:
     """Methods from 64 up exist only in log entries, never on a client's connection. LIMITED and TIME are marks."""
     internal = {method for method, row in STORE_METHODS.items() if row.access is Access.MEMBER}
     assert internal == {method for method in Method if method >= 64} - {Method.LIMITED, Method.TIME}
-    assert not internal & set(attached().apply._admission._routes)
+    assert not internal & set(attached().apply._reception._routes)
 
 
 def test_every_row_has_the_handlers_and_checks_that_its_access_needs() -> None:
-    routes = attached().apply._admission._routes
+    routes = attached().apply._reception._routes
     assert set(routes) == set(wire.METHODS) - {Method.WATCH}
     for method, route in routes.items():
         if method in STORE_METHODS:
@@ -89,7 +89,7 @@ def test_every_row_has_the_handlers_and_checks_that_its_access_needs() -> None:
 
 
 def test_one_row_in_the_store_table_is_enough_for_a_method(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Replaces the row of LeaseRevoke. Admission, the proposal and the apply all follow the new one."""
+    """Replaces the row of LeaseRevoke. Reception, the proposal and the apply all follow the new one."""
     row = StoreMethod(Method.ALARM, write=lambda txn, request: b"member %d" % request.memberID)
     monkeypatch.setitem(STORE_METHODS, Method.LEASE_REVOKE, row)
     monkeypatch.setitem(BY_REQUEST_TYPE, pb.AlarmRequest, row)

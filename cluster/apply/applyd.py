@@ -4,7 +4,7 @@
     raft    ──▶ ┤  the reads of a turn, one read index      ├─▶ clients   responses, one frame per client
     watch   ──▶ ┘  committed entries, one store batch       └─▶ watch     changes, one message
 
-The path of a write: Admission checks the request, WriteQueue sends it to raft, `_apply` applies the committed entry,
+The path of a write: Reception checks the request, WriteQueue sends it to raft, `_apply` applies the committed entry,
 and `_respond_to_writes` sends the result. cluster/apply/methods.py has the permissions and handler of each method.
 cluster/apply/main.py opens the store and the sockets, and runs the loop.
 
@@ -22,7 +22,7 @@ The folders of cluster/apply/. In those with several components, a builder.py co
     proposer/   the session with raft, proposals     calls/      clients, responses
     auth/       tokens, passwords, permissions       reads/      read indexes, long reads, recovery after a restart
     leases/     expiry and keep-alives               space/      quota, compaction, flushes
-    snapshots/  sending and receiving snapshots      writes/     admission, the queue of writes, client sessions
+    snapshots/  sending and receiving snapshots      writes/     reception, the queue of writes, client sessions
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ from cluster.apply.shutdown import Shutdown
 from cluster.apply.snapshots.builder import SnapshotOptions, build_snapshots
 from cluster.apply.space.builder import SpaceOptions, build_space
 from cluster.apply.watch_feed import WatchFeed
-from cluster.apply.writes.admission import Admission
 from cluster.apply.writes.client_sessions import ClientSessions
 from cluster.apply.writes.entries import COST_SECONDS
+from cluster.apply.writes.reception import Reception
 from cluster.config.identity import Node
 from cluster.ipc.message_types import (
     Attached,
@@ -206,7 +206,7 @@ class Applyd:
         self._client_sessions = sessions = ClientSessions(session, calls.replies, self._propose_prepared)
         self._change_feed = ChangeFeedCalls(session, reads.reader, calls.replies, calls.origins)
         audited = self._audit is not None
-        self._admission = Admission(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
+        self._reception = Reception(session, calls, auth, reads, space.quota, sessions, member.limits, audited)
         self._intake = Intake(link, calls.scheduler)
         self._batch_bytes_max = member.limits.batch_bytes_max
         request_bytes_max = member.limits.max_request_bytes
@@ -243,15 +243,15 @@ class Applyd:
         self._reporter.swept(began, ended)
 
     def _propose_prepared(self, caller: Caller, payload: bytes, method: int = 0) -> None:
-        self._admission.propose(caller, payload, method)
+        self._reception.propose(caller, payload, method)
 
     def _open_reads(self) -> int:
         return self._reads.reader.long.count + len(self._reads.ranges) + len(self._snapshots)
 
     def _has_requests(self) -> bool:
         reads = self._reads
-        waiting = reads.pending.waiting + reads.reader.queued + reads.reader.long.count + self._admission.queue.waiting
-        return waiting > 0 or bool(self._intake.inputs or self._admission.transactions.queues)
+        waiting = reads.pending.waiting + reads.reader.queued + reads.reader.long.count + self._reception.queue.waiting
+        return waiting > 0 or bool(self._intake.inputs or self._reception.transactions.queues)
 
     # ---- the turn
 
@@ -275,25 +275,25 @@ class Applyd:
         if self._must_resend:  # once in a turn, and before new batches could overtake the lost ones
             self._resend()
         if self._reads.recovery.active:
-            frames = self._reads.recovery.admit(frames)
-        self._admission.now = self._reads.reader.now = self._clock()
+            frames = self._reads.recovery.accept(frames)
+        self._reception.now = self._reads.reader.now = self._clock()
         for client in frames:
-            self._admit(client)
+            self._accept(client)
         if frames:
             self.metrics.batch_requests.observe(len(frames))
             if self.shutdown.begun:
                 self.shutdown.notify(client.identity for client in frames)
-        self._admission.turn(self.keyspace.applied[0])
+        self._reception.turn(self.keyspace.applied[0])
         self._auth_sharing.turn()
         self._auth.passwords.turn()
-        self._admission.queue.propose()  # before the lessor's proposals, for which no client waits
+        self._reception.queue.propose()  # before the lessor's proposals, for which no client waits
         self._lessor.turn()
         self._reads.reader.drop_cancelled()
         self._request_read_index()
         self._serve_reads()
         if self._calls.scheduler.busy:
             self._calls.scheduler.turn()
-            self._admission.queue.propose()  # what the jobs have admitted
+            self._reception.queue.propose()  # what the jobs have accepted
             self._lessor.turn()
             self._request_read_index()
         self._snapshots.turn()
@@ -306,8 +306,8 @@ class Applyd:
             self.space.reclaimer.turn(recovering=self._reads.pending.recovering)
         self._calls.request_metrics.flush()
 
-    def _admit(self, client: ClientFrame) -> None:
-        """Admit a short frame at once, and a long one as a job. A gateway's frames are short: they mix many clients,
+    def _accept(self, client: ClientFrame) -> None:
+        """Accept a short frame at once, and a long one as a job. A gateway's frames are short: they mix many clients,
         and the gateway bounds them."""
         identity = client.identity
         frame = client.frame
@@ -315,12 +315,12 @@ class Applyd:
         is_whole = len(frame) > self._batch_bytes_max or not is_long(frame) or calls.origins.is_local(identity)
         frames = [frame] if is_whole else slices(frame)
         if len(frames) == 1 and identity not in self._intake.inputs:
-            self._admission.admit_frame(client)
+            self._reception.accept_frame(client)
         else:
             connection = calls.connections.get(identity)
             share = calls.clients.get(identity, 0, "").share
-            admit = self._admission.admit_frame
-            self._intake.add(connection, share, frames, lambda part: admit(ClientFrame(identity, part)))
+            accept = self._reception.accept_frame
+            self._intake.add(connection, share, frames, lambda part: accept(ClientFrame(identity, part)))
 
     @property
     def idle(self) -> bool:
@@ -521,7 +521,7 @@ class Applyd:
         """Respond to the callers of this process's batch `number`, which was applied in whole or in part. That cost
         `seconds`. `costs`: see WriteTxn."""
         results = outcome.results
-        queue = self._admission.queue
+        queue = self._reception.queue
         load = self.raft.proposals.load_of(number)
         rest = b"" if load.lane == RANGED else outcome.rest
         callers = self.raft.proposals.complete(number, self.raft.ticks, rest, len(results))
@@ -597,7 +597,7 @@ class Applyd:
         self._update_readiness()
         self._expire()
         self._client_sessions.tick(self._readiness.refuses)
-        self._admission.queue.tick(cut_off=self._client_sessions.cut_off)
+        self._reception.queue.tick(cut_off=self._client_sessions.cut_off)
         self._tend_clients()
         self._change_feed.tick()
         self._lessor.tick(raft.ticks - self._timeout_ticks)
@@ -619,7 +619,7 @@ class Applyd:
     def _update_readiness(self) -> None:
         readiness = self._readiness
         readiness.update()
-        self._admission.refusal = readiness.refusal if readiness.turns_away else ""
+        self._reception.refusal = readiness.refusal if readiness.turns_away else ""
 
     def _tend_clients(self) -> None:
         calls = self._calls

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from cluster.apply.auth.logins import Logins
 from cluster.apply.proposer.raft_client import RaftClient
-from cluster.apply.writes.admission import DEFER_SECONDS
+from cluster.apply.writes.reception import DEFER_SECONDS
 from cluster.ipc.message_types import Identified, Identify, Message
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method

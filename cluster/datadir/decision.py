@@ -38,7 +38,7 @@ class Action(Enum):
 
 
 class Discard(Enum):
-    """What happens to a provisional member first (succession.py)."""
+    """What happens to a provisional member first (discarding.py)."""
 
     NOTHING = auto()
     EVERYTHING = auto()
@@ -243,7 +243,7 @@ def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
 
 def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
     """How the node starts if its provisional member gives way to the settings; None if the member stays. Its contacts
-    with running clusters outlast it (succession.py)."""
+    with running clusters outlast it (discarding.py)."""
     identity = seen.identity
     if identity is None or identity.members is None or config.initial_cluster_error:
         return None

@@ -41,7 +41,7 @@ _HELLO_SIZE = struct.Struct("<H")
 
 
 def asks_for_watches(batch: bytes) -> bool:
-    """Whether the batch is just a valid Hello that sets `watches`. Admission responds to all other Hellos."""
+    """Whether the batch is just a valid Hello that sets `watches`. Reception responds to all other Hellos."""
     if len(batch) > HELLO_BYTES_MAX:
         return False
     try:

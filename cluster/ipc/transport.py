@@ -219,7 +219,7 @@ def begins_with_hello(batch: bytes) -> bool:
 
 
 def asks_for_chunks(batch: bytes) -> bool:
-    """Whether the batch begins with a Hello that sets `chunks`. Admission responds to the Hello, also to a malformed
+    """Whether the batch begins with a Hello that sets `chunks`. Reception responds to the Hello, also to a malformed
     one."""
     if not begins_with_hello(batch):
         return False

@@ -171,7 +171,7 @@ class Budget:
 
     # ---- room
 
-    def admits_request(self, holder: Holder) -> bool:
+    def accepts_request(self, holder: Holder) -> bool:
         return _fits(holder.requests, holder.address.requests, SIZES.requests - self.total.requests)
 
     def has_room(self, holder: Holder) -> bool:

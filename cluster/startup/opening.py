@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from cluster.config.node import NodeConfig
-from cluster.datadir import files, origin, succession
+from cluster.datadir import discarding, files, origin
 from cluster.datadir.data_dir import DataDir
 from cluster.datadir.decision import Action, decide
 from cluster.datadir.observation import observe_node
@@ -20,7 +20,7 @@ from cluster.startup import launcher
 
 def open_directory(config: NodeConfig, environment: Mapping[str, str]) -> DataDir:
     """Raises UnusableDataDir or NodeEnds."""
-    succession.settle(config)
+    discarding.settle(config)
     action = decide(observe_node(config), config).action
     if action is Action.IMPORT:
         launcher.run(launcher.IMPORT, config, environment)

@@ -181,7 +181,7 @@ class WatchClients:
 
     def add_request(self, stream: Stream, request: Request) -> None:
         """Queue a request. Raises TooManyRequests."""
-        if not self.budget.admits_request(stream.client.holder):
+        if not self.budget.accepts_request(stream.client.holder):
             raise errors.TooManyRequests
         stream.client.holder.add_requests(len(request.payload) + ITEM_BYTES)
         stream.requests.append(request)

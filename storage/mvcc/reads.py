@@ -218,7 +218,7 @@ def _single(state: State, handle: bytes | None, request: pb.RangeRequest, meter:
     body = b"" if handle is None else _count(1)
     if handle is not None and not request.count_only:
         kv, bounds = state.load_one(handle, True), bounds_of(request)
-        if bounds is None or bounds.admit(kv):
+        if bounds is None or bounds.includes(kv):
             body = single_kv_response(key_values.without_value(kv) if request.keys_only else state.load_one(kv, False))
         meter.spend(max(len(kv), len(body)))
     return [meter.keep(body)]
@@ -272,7 +272,7 @@ def _selected(
         kvs = rows.take(min(_BATCH_KEYS, passed_max - passed + count // 16), PIECE_BYTES)  # few beyond the last
         count += len(kvs)
         for kv in kvs:
-            if bounds is None or bounds.admit(kv):
+            if bounds is None or bounds.includes(kv):
                 passed += 1
                 item = key_values.without_value(kv) if strips else kv
                 if order is not None:

@@ -20,7 +20,7 @@ class Bounds:
     def __init__(self, low_mod: int, high_mod: int, low_create: int, high_create: int) -> None:
         self._low_mod, self._high_mod, self._low_create, self._high_create = low_mod, high_mod, low_create, high_create
 
-    def admit(self, kv: bytes) -> bool:
+    def includes(self, kv: bytes) -> bool:
         create, mod, _ = key_values.numbers_of(kv)
         return (
             mod >= self._low_mod

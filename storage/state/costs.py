@@ -158,7 +158,7 @@ class Estimate:
         for entry in state.entries(start, end, brief=True):
             if entry is not None:
                 kv = state.load_one(entry[1], True)
-                hidden = request.count_only or (bounds is not None and not bounds.admit(kv))
+                hidden = request.count_only or (bounds is not None and not bounds.includes(kv))
                 yield key_values.size_of(kv), 0 if hidden else _response_size(kv, request)
                 keys_max -= 1
                 if not keys_max:

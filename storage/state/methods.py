@@ -1,18 +1,18 @@
 """The table of methods that the state machine executes, and the functions that look a request up in it.
 
     payload ──parse()──▶ validated request                     the same on every member; applying an entry relies on it
-       └─────admit()───▶ path (write or read), plain payload   also enforces this member's limits
+       └────accept()───▶ path (write or read), plain payload   also enforces this member's limits
 
 To add a method that reads or writes the replicated state, define it (kvorum.wire.DEFINITIONS), write its handler
 (storage.state.writes or storage.state.queries), and add a row to STORE_METHODS. The apply process includes every row in
 its own table (cluster/apply/methods.py).
 
-A member calls `admit` when it receives a request. `parse` runs again when the entry is applied, because another
+A member calls `accept` when it receives a request. `parse` runs again when the entry is applied, because another
 process, possibly of another version, wrote the entry. There it must give the same result on every member, so it ignores
 the limits, which are local configuration.
 
 storage.requests.normalizer defines what a payload means, and the protobuf library parses only its output. Plain puts,
-deletions and transactions (storage.requests.decoder) need neither. `admit` normalizes every other payload, so a new
+deletions and transactions (storage.requests.decoder) need neither. `accept` normalizes every other payload, so a new
 entry also has one meaning for members of earlier releases, whose parsers differ on unusual encodings. Pure.
 """
 
@@ -216,7 +216,7 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
     return decoder.put(payload) if method == _PUT else decoder.delete(payload)
 
 
-def admit(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
+def accept(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
     """Validate a client's request against this member's limits. Returns its path, the payload to propose or to
     read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write. For `strict`, see
     requests.check_duplicates.

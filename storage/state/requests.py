@@ -25,8 +25,8 @@ GATHERED_BYTES = 5 << 20
 
 class Limits(NamedTuple):
     """`max_txn_ops` is counted as in etcd: a transaction uses the length of its longest list (compare, success or
-    failure), and nested transactions get the remainder. `max_request_bytes` limits the encoded request; `admit` applies
-    it only to writes."""
+    failure), and nested transactions get the remainder. `max_request_bytes` limits the encoded request; `accept`
+    applies it only to writes."""
 
     max_txn_ops: int = 128
     max_request_bytes: int = 1572864

@@ -117,9 +117,9 @@ def test_each_put_of_a_frame_is_noted_with_its_own_request_and_origin(monkeypatc
         member.send(wire.encode(0, Kind.CLIENT, 0, connection << 32, b"10.0.0.%d" % connection), client=b"gateway")
     member.login("ada", client=b"gateway")
     if is_plain:
-        monkeypatch.setattr(member.apply._admission, "_admit_records", None)  # they must not be checked one by one
+        monkeypatch.setattr(member.apply._reception, "_accept_records", None)  # they must not be checked one by one
     else:
-        monkeypatch.setattr(member.apply._admission, "_admit_plain_puts", lambda client: False)
+        monkeypatch.setattr(member.apply._reception, "_accept_plain_puts", lambda client: False)
     calls = [(5, b"a", ""), (6, b"x", DENIED), (6, b"a", "")]
     puts = [pb.PutRequest(key=key, value=bytes(100 * at)).SerializeToString() for at, (_, key, _) in enumerate(calls)]
     records = [wire.encode(Method.PUT, Kind.CALL, 1, calls[at][0] << 32 | at + 1, put) for at, put in enumerate(puts)]

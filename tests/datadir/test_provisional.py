@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cluster.config.node import resolve
-from cluster.datadir import contacts, data_dir, provisional, succession
+from cluster.datadir import contacts, data_dir, discarding, provisional
 from cluster.datadir.data_dir import DataDir, UnusableDataDir
 from cluster.datadir.own_log import OwnLog
 from cluster.datadir.peer_logs import PeerLogs
@@ -45,7 +45,7 @@ def begin(config, hard_state=None):
 
 
 def start(config):
-    succession.settle(config)
+    discarding.settle(config)
     with contextlib.closing(DataDir.open(config)) as data:
         return data.config
 
@@ -163,7 +163,7 @@ def test_only_another_token_makes_it_disregard_its_cluster(tmp_path, record, cha
 def test_its_contacts_and_attempts_outlast_the_preparation_of_a_restore(tmp_path):
     begin(first := settings(tmp_path))
     PeerLogs(first.data_dir).record(first.member_id, 7)
-    succession.settle(second := settings(tmp_path, 2, **{"initial-backup": "file"}))
+    discarding.settle(second := settings(tmp_path, 2, **{"initial-backup": "file"}))
     target_dirs.discard_interrupted(second)
     assert knows_its_cluster(second)
     assert Path(first.data_dir, "attempts.json").exists()
@@ -200,7 +200,7 @@ def test_the_next_start_completes_an_interrupted_change(tmp_path, monkeypatch, s
     with monkeypatch.context() as patch:
         patch.setattr(provisional, "hit", crash)
         with pytest.raises(Crash):
-            succession.settle(config)
+            discarding.settle(config)
     assert start(config).member_id == (successor or config).member_id
     assert [path.name for path in (tmp_path / "wal").iterdir()] == ["lost+found"]
     assert not any(Path(config.store_dir).iterdir())

@@ -13,7 +13,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.migration.stores import SILENT_SECONDS, Store
 from kvorum.results import WatchResponse
 from kvorum.wire import Method
-from storage.state.methods import admit
+from storage.state.methods import accept
 from storage.state.requests import Limits
 from tests.support import stores
 
@@ -117,7 +117,7 @@ class Cluster(Store):
         if method == Method.RANGE:
             self._old_list = list(granted)
             return self.store.read(request)
-        admit(method, request.SerializeToString(), self.limits)
+        accept(method, request.SerializeToString(), self.limits)
         answer = self.store.write(request)
         if method == Method.LEASE_GRANT:
             self._ends[request.ID] = self._clock() + request.TTL

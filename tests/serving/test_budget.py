@@ -131,7 +131,7 @@ class Process:
         (Budget.has_room, "add_building", BYTES // 4),
         (Budget.has_room, "add_unread", BYTES),
         (Budget.keeps_up, "add_unread", BYTES),
-        (Budget.admits_request, "add_requests", BYTES // 4),
+        (Budget.accepts_request, "add_requests", BYTES // 4),
     ],
 )
 @pytest.mark.parametrize(("addresses", "connections"), [(1, 1), (1, 4), (1, 50), (2, 1), (5, 2)])
@@ -154,13 +154,13 @@ def test_requests_and_responses_have_separate_room():
     for add in (holder.add_requests, holder.add_unread):
         add(SMALL)
     holder.add_building(BYTES)
-    assert (memory.admits_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (True, True, False)
+    assert (memory.accepts_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (True, True, False)
     holder.add_building(-BYTES)
     holder.add_unread(BYTES)
-    assert (memory.admits_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (True, False, False)
+    assert (memory.accepts_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (True, False, False)
     holder.add_unread(-BYTES)
     holder.add_requests(BYTES)
-    assert (memory.admits_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (False, True, True)
+    assert (memory.accepts_request(holder), memory.keeps_up(holder), memory.has_room(holder)) == (False, True, True)
 
 
 def test_job_is_woken_when_its_client_has_read():

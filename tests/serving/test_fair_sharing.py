@@ -196,7 +196,7 @@ class Trial:
             seen["large response to a write"] += payload is None
 
         apply._calls.budget.on_refuse.insert(0, lambda one: seen.update({"withheld reads refused": len(one.parked)}))
-        after(apply._admission.queue, "put_back", returned)
+        after(apply._reception.queue, "put_back", returned)
         after(apply._calls.budget, "keeps_up", asked)
         after(apply._reads.reader.long, "begin", begun)
         after(apply, "_is_late", lambda is_late, entry: seen.update({"applying ran out of time": is_late}))
@@ -237,7 +237,7 @@ class Trial:
         pace, self.member.pace = self.member.pace, 0.004
         self.member.turn(*[self.frame() for _ in range(3)])
         self.member.pace = pace
-        queues = self.member.apply._admission.transactions.queues.values()
+        queues = self.member.apply._reception.transactions.queues.values()
         deferred = {call.caller.id for queue in queues for call in queue.calls}
         for (identity, id), (method, request) in list(self.sent.items())[-self.dice.randint(1, 30) :]:
             if identity not in self.member.gone and (id in deferred or not writes(request)):
@@ -293,7 +293,7 @@ class Trial:
 
     def observe(self):
         apply, seen = self.member.apply, self.seen
-        memory, queues = apply._calls.budget, apply._admission.queue._queues
+        memory, queues = apply._calls.budget, apply._reception.queue._queues
         lanes = {each.lane for by_shape in queues.values() for each in by_shape.values() if each.writes}
         long_reads = [read for group in apply._reads.reader.long._groups.values() for read in group.reads]
         parked = [read for read in long_reads if read.job in read.group.holder.parked]
@@ -308,7 +308,7 @@ class Trial:
         seen["write waited"] += bool(lanes - {RANGED})
         seen["ranged write waited"] += RANGED in lanes
         seen["connection full"] += any(each.waiting for each in apply._calls.connections.by_identity.values())
-        seen["deferred transaction"] += bool(apply._admission.transactions.queues)
+        seen["deferred transaction"] += bool(apply._reception.transactions.queues)
         assert memory.total.building == sum(read.building for read in long_reads)
         assert sum(read.building for read in long_reads if read.job is not memory._first) <= 1.5 * BUDGET
         assert all(min(holder.requests, holder.building, holder.unread) >= 0 for holder in memory._holders)

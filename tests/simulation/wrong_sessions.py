@@ -184,7 +184,7 @@ class LeaksASessionToTheNextClient(Applyd):
     """A session record also covers the writes of other clients in the same entry."""
 
     def turn(self) -> None:
-        self._admission.queue._entries.__class__ = _Leaking
+        self._reception.queue._entries.__class__ = _Leaking
         super().turn()
 
 

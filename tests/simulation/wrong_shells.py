@@ -59,7 +59,7 @@ class AnswersBeforeTheCommit(Applyd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._admission.queue.__class__ = _AnswersAtOnce
+        self._reception.queue.__class__ = _AnswersAtOnce
 
 
 class _NeverAsks(PendingReads):

@@ -185,11 +185,11 @@ def compare_parsers(method: int, payload: bytes) -> list[str]:
         accepted.append("normalizer")
         assert _library_form(kind, canonical) == canonical == normalize(kind, canonical)
         assert found == verdict(_expected, method, canonical)
-    admitted = verdict(methods.admit, method, payload, requests.Limits(max_txn_ops=1 << 20))
-    if isinstance(admitted, type):
-        assert found is admitted or method == Method.ALARM  # an unknown action is refused only here
+    accepted = verdict(methods.accept, method, payload, requests.Limits(max_txn_ops=1 << 20))
+    if isinstance(accepted, type):
+        assert found is accepted or method == Method.ALARM  # an unknown action is refused only here
     else:
-        proposed = admitted[1]
+        proposed = accepted[1]
         assert _library_form(kind, proposed) == canonical, "an earlier release must understand what is proposed"
         assert verdict(methods.parse, method, proposed) == found
         if proposed is payload and payload != canonical:
@@ -199,7 +199,7 @@ def compare_parsers(method: int, payload: bytes) -> list[str]:
     numbers = _SCANNER.numbers()
     if numbers[0] != scanner.OTHER:
         accepted.append("scanner")
-        assert methods.admit(method, payload, requests.Limits())[1] is payload, "the scanner's requests are plain"
+        assert methods.accept(method, payload, requests.Limits())[1] is payload, "the scanner's requests are plain"
     if numbers[0] == scanner.PUT:
         key, value = batch[numbers[4] : numbers[5]], batch[numbers[6] : numbers[7]]
         assert found == shown(Put(key, value, 0, False, False, False))

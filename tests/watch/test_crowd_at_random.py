@@ -57,7 +57,7 @@ COUNTED = (
 THRESHOLDS = {  # a method, and whether its result and arguments show that the threshold was reached
     "no room": (Budget, "has_room", lambda result, *_: not result),
     "unread": (Budget, "keeps_up", lambda result, *_: not result),
-    "refused": (Budget, "admits_request", lambda result, *_: not result),
+    "refused": (Budget, "accepts_request", lambda result, *_: not result),
     "sliced input": (Intake, "add", lambda _, intake, connection, share, frames, handle: len(frames) > 1),
     "paused input": (Intake, "add", lambda _, intake, connection, *rest: intake.inputs[connection.identity].paused),
     "full frame": (Outbox, "count", lambda _, box, connection, size: not connection.records),

@@ -12,7 +12,7 @@ Tokens are kept in memory, as in etcd. A member that has restarted or received a
 and their users log in again. A token expires when it has not been used at this member for its TTL. It also becomes
 invalid when its user is deleted or the password changes, because it stores the hash that the password was checked
 against. A token contains the index of the log entry that created it. If this member has not applied that entry yet, the
-client's calls wait for it (cluster/apply/writes/admission.py). All clients of a gateway share one connection, so all of
+client's calls wait for it (cluster/apply/writes/reception.py). All clients of a gateway share one connection, so all of
 them would wait. Tokens are therefore signed with the cluster's secret, and a forged one causes no wait.
 
 With --auth-token=jwt, tokens are JWTs and do not go through the log (cluster/apply/auth/jwt_tokens.py).

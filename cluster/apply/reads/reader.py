@@ -76,7 +76,7 @@ class Reader:
         if self._cancelled and caller.id in self._cancelled.get(caller.identity, ()):
             self.drop_cancelled()  # the ID is reused
         queue = self._queue(caller, payload)
-        if not self._budget.admits_request(queue.holder):
+        if not self._budget.accepts_request(queue.holder):
             raise errors.TooManyRequests
         queue.holder.add_requests(ITEM_BYTES + len(payload))
         if (serializable or self._raft.is_single_member) and not self._pending.recovering:

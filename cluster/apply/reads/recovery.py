@@ -4,7 +4,7 @@ The process opens the store as of the last flush, which can be older than what t
 mark (cluster/apply/proposer/high_water.py) records how far it had applied, and raft replays the log up to there without
 a leader (Replay).
 
-    start ──▶ requests are held ──the store reaches the mark──▶ requests are admitted; reads of the store still wait
+    start ──▶ requests are held ──the store reaches the mark──▶ requests are accepted; reads of the store still wait
           ──a read index is applied, or `wait_ticks` pass and the store has reached the mark──▶ recovered
 
 A lost store cannot reach the mark without a snapshot, and no store can while raft is down. So requests are held for at
@@ -38,7 +38,7 @@ from storage.log import configuration
 RECOVERY_ELECTIONS = 3
 """Election timeouts after which a restarted process continues without a leader."""
 HELD_BYTES_MAX = 8 << 20
-"""The held requests are admitted when they exceed this size."""
+"""The held requests are accepted when they exceed this size."""
 _FRAME_OVERHEAD_BYTES: Final = 128
 BEHIND: Final = "kvorum: this member is rebuilding its store"
 
@@ -55,11 +55,11 @@ class Recovery:
         self._holding = True
         self._unadmitted_at = 0  # the last tick at which raft reported that this member was not admitted
         self.active = True
-        """False once `admit` would only return its argument."""
+        """False once `accept` would only return its argument."""
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn can admit held requests."""
+        """Whether the next turn can accept held requests."""
         return self.active and bool(self._held) and not self._reads.recovering
 
     @property
@@ -72,7 +72,7 @@ class Recovery:
         if self.behind:
             raise errors.Unavailable(BEHIND)
 
-    def admit(self, frames: list[ClientFrame]) -> list[ClientFrame]:
+    def accept(self, frames: list[ClientFrame]) -> list[ClientFrame]:
         """Hold or release this turn's frames, after its entries were applied. Returns those to serve now, in order."""
         keyspace, raft, mark = self._keyspace, self._raft, self._mark
         waited = raft.ticks > self._wait_ticks

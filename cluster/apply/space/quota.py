@@ -30,7 +30,7 @@ revision that can still be read. So data that fits into etcd's quota fits into t
 frees quota without a defragmentation. The disk limits the files.
 
 Writes in flight are not counted yet, so the data can exceed the quota by their size. If writes that other members
-admitted cause the excess, this member raises the alarm when it applies puts, unless it is still deleting compacted
+accepted cause the excess, this member raises the alarm when it applies puts, unless it is still deleting compacted
 history. At most one alarm proposal is in flight. It is retried like any other (cluster/apply/proposer/proposals.py),
 and expires like any other. Then the next request that exceeds the quota raises the alarm again.
 """
@@ -126,7 +126,7 @@ class Quota:
         """The approximate size that a put with ignore_value adds for this key."""
         return newest_size(self._keyspace.engine, key)
 
-    def admits(self, caller: Caller, growth: int) -> bool:
+    def accepts(self, caller: Caller, growth: int) -> bool:
         """Whether a request that adds this many bytes can be proposed. If not, its caller gets the error now or
         later."""
         if growth <= self.headroom():

@@ -1,1 +1,1 @@
-"""The path of a write up to its proposal: admission, each client's share of the log, and client sessions."""
+"""The path of a write up to its proposal: reception, each client's share of the log, and client sessions."""

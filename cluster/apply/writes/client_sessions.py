@@ -32,7 +32,7 @@ WAITING_MAX: Final = 10_000
 
 
 class ClientSessions:
-    """`propose` is Admission.propose."""
+    """`propose` is Reception.propose."""
 
     def __init__(self, session: Session, replies: Replies, propose: Callable[[Caller, bytes, int], None]) -> None:
         self._keyspace, self._raft, self._metrics = session.keyspace, session.raft, session.metrics

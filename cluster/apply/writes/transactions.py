@@ -1,4 +1,4 @@
-"""Validates transactions as jobs of their connections once a turn has spent its time on admission.
+"""Validates transactions as jobs of their connections once a turn has spent its time on reception.
 
 A transaction has up to 128 operations to parse and check, and a gateway's frame can hold thousands of transactions.
 Other clients' requests in that frame, and in the next ones, would wait for all of them. Pure.
@@ -19,8 +19,8 @@ from kvorum import errors
 
 
 class _Call:
-    def __init__(self, caller: Caller, size: int, admit: Callable[[bool], None]) -> None:
-        self.caller, self.size, self.admit = caller, size, admit
+    def __init__(self, caller: Caller, size: int, accept: Callable[[bool], None]) -> None:
+        self.caller, self.size, self.accept = caller, size, accept
         self.cancelled = False
 
 
@@ -45,17 +45,17 @@ class Transactions:
         is_late = self._clock() >= turn_began + scheduler.TURN_SECONDS
         return is_late or (bool(self.queues) and self._clients.of(caller).holder in self.queues)
 
-    def add(self, caller: Caller, payload: bytes, admit: Callable[[bool], None]) -> None:
-        """Call `admit` later with whether the call was cancelled, and send its error to the caller. Raises
+    def add(self, caller: Caller, payload: bytes, accept: Callable[[bool], None]) -> None:
+        """Call `accept` later with whether the call was cancelled, and send its error to the caller. Raises
         TooManyRequests."""
         client, size = self._clients.of(caller), ITEM_BYTES + len(payload)
-        if not self._budget.admits_request(client.holder):
+        if not self._budget.accepts_request(client.holder):
             raise errors.TooManyRequests
         queue = self.queues.get(client.holder)
         if queue is None:
             queue = self.queues[client.holder] = _Queue(self, client)
             self._scheduler.wake(queue.job)
-        call = queue.by_id[caller.id] = _Call(caller, size, admit)
+        call = queue.by_id[caller.id] = _Call(caller, size, accept)
         queue.calls.append(call)
         queue.holder.add_requests(size)
 
@@ -74,7 +74,7 @@ class Transactions:
         if queue.by_id.get(call.caller.id) is call:
             del queue.by_id[call.caller.id]
         try:
-            call.admit(call.cancelled)
+            call.accept(call.cancelled)
         except errors.KvorumError as error:
             self._replies.fail(call.caller, error)
         if not queue.calls:

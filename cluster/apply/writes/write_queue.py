@@ -85,7 +85,7 @@ class WriteQueue:
         none_waits = not (queue.writes or order.busy)
         if none_waits and self._budget.keeps_up(holder) and self._entries.has_room(write.lane):
             self._propose(queue, write)
-        elif self._budget.admits_request(holder):
+        elif self._budget.accepts_request(holder):
             queue.writes.append(write)
             self._count(queue, write, 1)
             order.wake(queue)

@@ -7,7 +7,7 @@ import pytest
 from google.protobuf.message import Message
 
 from cluster.apply.auth import logins
-from cluster.apply.writes.admission import DEFER_SECONDS
+from cluster.apply.writes.reception import DEFER_SECONDS
 from cluster.ipc.token_limits import HIGHEST_SLOT
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb

@@ -107,7 +107,7 @@ def test_writes_stop_when_their_unfinished_responses_fill_a_share():
     member = Member(b"gateway")
     for _ in range(80):
         member.call(pb.TxnRequest(success=[put_op(b"x"), range_op(b"k", b"l")]))
-    assert member.apply._admission.queue.waiting
+    assert member.apply._reception.queue.waiting
     assert member.apply._calls.budget.total.building < BYTES / 4
 
 

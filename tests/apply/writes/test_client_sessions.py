@@ -1,4 +1,4 @@
-"""Client sessions in the apply process: admission, feature levels, time, and members without a leader.
+"""Client sessions in the apply process: reception, feature levels, time, and members without a leader.
 
 tests/storage/state/test_client_sessions.py tests the replicated state.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import pytest
 
-from cluster.apply.writes import admission, client_sessions
+from cluster.apply.writes import client_sessions, reception
 from cluster.apply.writes.client_sessions import PERIOD_SECONDS, PUBLICATION_ELECTIONS
 from cluster.ipc.message_types import Applied, Propose, Status, Tick
 from cluster.ipc.transport import ClientFrame
@@ -140,7 +140,7 @@ def test_a_session_covers_only_its_own_writes(prev_kv: bool) -> None:
 
 
 def test_deferred_records_stay_in_their_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admission, "DEFERRED_RECORDS", 2)
+    monkeypatch.setattr(reception, "DEFERRED_RECORDS", 2)
     member = Member(2, 2, 2)
     session = member.open()
     monkeypatch.setattr(member.apply._auth.logins, "pending_index", lambda token: member.index)

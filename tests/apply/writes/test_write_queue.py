@@ -1,4 +1,4 @@
-"""In which order and in how many entries writes are proposed, and what happens to calls that wait for admission."""
+"""In which order and in how many entries writes are proposed, and what happens to calls that wait for reception."""
 
 from __future__ import annotations
 

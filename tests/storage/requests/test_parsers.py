@@ -193,7 +193,7 @@ def test_any_content_is_decoded_in_one_pass(message, monkeypatch: pytest.MonkeyP
             compare_parsers(method, payload[:at] + bytes([new]) + payload[at + 1 :])
     monkeypatch.delattr(methods, "normalize")
     monkeypatch.setattr(methods.STORE_METHODS[method], "request", None)
-    assert methods.admit(method, payload, Limits())[1] is payload
+    assert methods.accept(method, payload, Limits())[1] is payload
 
 
 def test_a_publication_keeps_the_fields_of_a_later_release() -> None:

@@ -12,7 +12,7 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 from storage.state import methods, requests
-from storage.state.methods import admit, cost
+from storage.state.methods import accept, cost
 from storage.state.requests import Limits, Path
 from tests.support.requests_at_random import Dice
 from tests.support.stores import METHOD_OF, delete_op, put_op, range_op, txn_op
@@ -21,8 +21,8 @@ from tests.timing import upper_bound
 LIMITS = Limits()
 
 
-def admitted(request: Any, limits: Limits = LIMITS) -> Path:
-    return admit(METHOD_OF[type(request)], request.SerializeToString(), limits)[0]
+def accepted(request: Any, limits: Limits = LIMITS) -> Path:
+    return accept(METHOD_OF[type(request)], request.SerializeToString(), limits)[0]
 
 
 def txn(*success: pb.RequestOp, failure: Any = (), compare: Any = ()) -> pb.TxnRequest:
@@ -67,7 +67,7 @@ def test_what_is_refused(number: int) -> None:
     """With etcd's errors."""
     request, error = REFUSED[number]
     with pytest.raises(errors.Refused) as caught:
-        admitted(request)
+        accepted(request)
     assert type(caught.value) is error
 
 
@@ -75,12 +75,12 @@ def test_the_limits_are_inclusive() -> None:
     put = pb.PutRequest(key=b"k")
     put.value = bytes(1572864 - put.ByteSize() - 4)
     assert put.ByteSize() == 1572864
-    assert admitted(put) == Path.WRITE
+    assert accepted(put) == Path.WRITE
     put.value += b"\0"
     with pytest.raises(errors.RequestTooLarge):
-        admitted(put)
-    assert admitted(put, Limits(max_request_bytes=1572865)) == Path.WRITE
-    assert admitted(txn(*(put_op(b"%d" % n) for n in range(128)))) == Path.WRITE
+        accepted(put)
+    assert accepted(put, Limits(max_request_bytes=1572865)) == Path.WRITE
+    assert accepted(txn(*(put_op(b"%d" % n) for n in range(128)))) == Path.WRITE
 
 
 def test_nested_transactions_share_the_limit() -> None:
@@ -90,13 +90,13 @@ def test_nested_transactions_share_the_limit() -> None:
         child = txn_op(success=[put_op(b"i%d" % n) for n in range(inner)])
         return txn(child, *(put_op(b"o%d" % n) for n in range(outer - 1)))
 
-    assert admitted(nested(100, 28)) == Path.WRITE
+    assert accepted(nested(100, 28)) == Path.WRITE
     with pytest.raises(errors.TooManyOps):
-        admitted(nested(100, 29))
+        accepted(nested(100, 29))
     with pytest.raises(errors.TooManyOps):
-        admitted(nested(128, 1))
+        accepted(nested(128, 1))
     with pytest.raises(errors.TooManyOps):
-        admitted(nested(2, 3), Limits(max_txn_ops=4))
+        accepted(nested(2, 3), Limits(max_txn_ops=4))
 
 
 DUPLICATE = [
@@ -138,15 +138,15 @@ NO_DUPLICATE = [
 def test_no_key_is_put_twice_or_put_and_deleted(number: int, branch: str) -> None:
     """As in etcd, also across nested transactions."""
     with pytest.raises(errors.DuplicateKey):
-        admitted(pb.TxnRequest(**{branch: DUPLICATE[number]}))
+        accepted(pb.TxnRequest(**{branch: DUPLICATE[number]}))
 
 
 @pytest.mark.parametrize("number", range(len(NO_DUPLICATE)))
 def test_what_is_no_duplicate(number: int) -> None:
     """Branches exclude each other, deletions may overlap, and an open-ended deletion is not held against a put, as etcd
     3.5.1 was seen to answer."""
-    assert admitted(txn(*NO_DUPLICATE[number])) == Path.WRITE
-    assert admitted(txn(failure=NO_DUPLICATE[number])) == Path.WRITE
+    assert accepted(txn(*NO_DUPLICATE[number])) == Path.WRITE
+    assert accepted(txn(failure=NO_DUPLICATE[number])) == Path.WRITE
 
 
 @pytest.mark.parametrize("strict", [False, True])
@@ -192,7 +192,7 @@ def test_duplicates_are_found_as_by_looking_at_each_pair(strict: bool) -> None:
             if i != j
         )
         try:
-            methods.admit(Method.TXN, request.SerializeToString(), requests.Limits(), strict)
+            methods.accept(Method.TXN, request.SerializeToString(), requests.Limits(), strict)
             got = False
         except errors.DuplicateKey:
             got = True
@@ -206,28 +206,28 @@ def test_duplicates_are_found_as_by_looking_at_each_pair(strict: bool) -> None:
 def test_reads_go_the_way_they_ask_for() -> None:
     """As in etcd: a transaction that only reads is as serializable as all its ranges; an empty one is."""
     near, far = range_op(b"k", serializable=True), range_op(b"k")
-    assert admitted(pb.RangeRequest(key=b"k")) == Path.LINEARIZABLE
-    assert admitted(pb.RangeRequest(key=b"k", serializable=True)) == Path.SERIALIZABLE
-    assert admitted(txn()) == Path.SERIALIZABLE
-    assert admitted(txn(near, failure=[near])) == Path.SERIALIZABLE
-    assert admitted(txn(near, failure=[far])) == Path.LINEARIZABLE
-    assert admitted(txn(compare=[pb.Compare(key=b"k")])) == Path.SERIALIZABLE
-    assert admitted(txn(near, failure=[put_op(b"k")])) == Path.WRITE
-    assert admitted(txn(near, delete_op(b"k"))) == Path.WRITE
-    assert admitted(txn(txn_op(success=[near]))) == Path.WRITE
-    assert admitted(pb.PutRequest(key=b"k")) == Path.WRITE
-    assert admitted(pb.DeleteRangeRequest(key=b"k")) == Path.WRITE
-    assert admitted(pb.CompactionRequest(revision=1)) == Path.WRITE
+    assert accepted(pb.RangeRequest(key=b"k")) == Path.LINEARIZABLE
+    assert accepted(pb.RangeRequest(key=b"k", serializable=True)) == Path.SERIALIZABLE
+    assert accepted(txn()) == Path.SERIALIZABLE
+    assert accepted(txn(near, failure=[near])) == Path.SERIALIZABLE
+    assert accepted(txn(near, failure=[far])) == Path.LINEARIZABLE
+    assert accepted(txn(compare=[pb.Compare(key=b"k")])) == Path.SERIALIZABLE
+    assert accepted(txn(near, failure=[put_op(b"k")])) == Path.WRITE
+    assert accepted(txn(near, delete_op(b"k"))) == Path.WRITE
+    assert accepted(txn(txn_op(success=[near]))) == Path.WRITE
+    assert accepted(pb.PutRequest(key=b"k")) == Path.WRITE
+    assert accepted(pb.DeleteRangeRequest(key=b"k")) == Path.WRITE
+    assert accepted(pb.CompactionRequest(revision=1)) == Path.WRITE
 
 
 def test_large_reads_are_not_refused_for_their_size() -> None:
-    assert admitted(pb.RangeRequest(key=bytes(2 << 20))) == Path.LINEARIZABLE
+    assert accepted(pb.RangeRequest(key=bytes(2 << 20))) == Path.LINEARIZABLE
 
 
 def test_other_methods_are_not_judged_here() -> None:
     for method in (0, Method.WATCH, Method.STATUS, Method.HELLO, 255):
         with pytest.raises(errors.Unimplemented):
-            admit(method, b"", LIMITS)
+            accept(method, b"", LIMITS)
 
 
 def bomb(depth: int) -> bytes:
@@ -293,7 +293,7 @@ def test_junk_is_malformed_or_understood_and_nothing_else() -> None:
                     good[dice.randrange(len(good))] = dice.randrange(256)
             payload = bytes(good[: dice.randint(0, len(good))])
         try:
-            path, *_ = admit(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
+            path, *_ = accept(dice.choice([2, 3, 4, 5, 6]), payload, LIMITS)
         except errors.Refused:
             continue
         assert path in Path
@@ -314,7 +314,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
         key = requests.single_key(payload)
         if key is not None:
             read = pb.RangeRequest.FromString(payload)
-            path, *_ = methods.admit(Method.RANGE, payload, requests.Limits())
+            path, *_ = methods.accept(Method.RANGE, payload, requests.Limits())
             assert path is (requests.Path.SERIALIZABLE if read.serializable else requests.Path.LINEARIZABLE)
             read.serializable = False
             assert read in (pb.RangeRequest(key=key), pb.RangeRequest(key=key, limit=1))
@@ -323,7 +323,7 @@ def test_the_short_way_to_a_key_agrees_with_protobuf() -> None:
     assert requests.single_key(pb.RangeRequest(key=b"k", serializable=True).SerializeToString()) == b"k"
     assert requests.single_key(pb.RangeRequest(key=b"k", limit=1).SerializeToString()) == b"k"
     looks_serializable = pb.RangeRequest(key=b"k\x38\x01").SerializeToString()
-    assert methods.admit(Method.RANGE, looks_serializable, requests.Limits())[0] is requests.Path.LINEARIZABLE
+    assert methods.accept(Method.RANGE, looks_serializable, requests.Limits())[0] is requests.Path.LINEARIZABLE
 
 
 def test_cost_counts_what_a_request_may_add() -> None:
@@ -343,5 +343,5 @@ def test_an_unknown_action_of_an_alarm_is_refused_only_where_it_enters() -> None
     """An older member may have proposed it, so it must still be applied."""
     request = pb.AlarmRequest(action=7, alarm=pb.NOSPACE)  # type: ignore[arg-type]
     with pytest.raises(errors.Refused, match="unknown method"):
-        admitted(request)
+        accepted(request)
     assert methods.parse(Method.ALARM, request.SerializeToString()) == request

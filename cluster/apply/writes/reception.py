@@ -1,4 +1,4 @@
-"""Admits client requests: refuses them, starts reads, and passes writes on to be proposed.
+"""Accepts client requests: refuses them, starts reads, and passes writes on to be proposed.
 
     frame ──▶ only plain puts, and room for all ──▶ unchanged ────────────────────┐
           └─▶ record by record ──▶ refused, or served by this member              ├──▶ write_queue.py
@@ -47,7 +47,7 @@ from native.scanner import Scanner
 from storage.mvcc.limits import COPIED_BYTES_MAX
 from storage.requests.normalizer import normalize
 from storage.state.client_sessions import NAME_BYTES
-from storage.state.methods import STORE_METHODS, admit, cost
+from storage.state.methods import STORE_METHODS, accept, cost
 from storage.state.requests import Limits, Path
 from storage.state.session_writes import in_session
 
@@ -78,7 +78,7 @@ class _Deferred(NamedTuple):
     frames: list[bytes]
 
 
-class Admission:
+class Reception:
     """`audited` is true if there is an audit log, which needs the origin and payload of every request."""
 
     def __init__(
@@ -120,14 +120,14 @@ class Admission:
         self.refusal = ""
         """The error text for reads while the member turns clients away (cluster/apply/readiness.py), else empty."""
 
-    def admit_frame(self, client: ClientFrame) -> None:
+    def accept_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
             self._defer(client)
-        elif self._root.is_closed or self.refusal or not self._admit_plain_puts(client):
-            self._admit_records(client)
+        elif self._root.is_closed or self.refusal or not self._accept_plain_puts(client):
+            self._accept_records(client)
 
     def turn(self, applied: int) -> None:
-        """Admit the deferred frames that are ready. At least one token of each client is checked."""
+        """Accept the deferred frames that are ready. At least one token of each client is checked."""
         self._logins.checked = 0
         if self._deferred:
             now = self._clock()
@@ -139,9 +139,9 @@ class Admission:
                     del self._deferred[identity]
                     self._deferred_bytes -= sum(map(len, deferred.frames))
                     first, *others = deferred.frames
-                    self._admit_records(ClientFrame(identity, first), may_wait=False)
+                    self._accept_records(ClientFrame(identity, first), may_wait=False)
                     for frame in others:
-                        self.admit_frame(ClientFrame(identity, frame))
+                        self.accept_frame(ClientFrame(identity, frame))
 
     def _defer(self, client: ClientFrame) -> None:
         self._deferred[client.identity].frames.append(client.frame)
@@ -161,8 +161,8 @@ class Admission:
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
 
-    def _admit_plain_puts(self, client: ClientFrame) -> bool:
-        """Admit a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
+    def _accept_plain_puts(self, client: ClientFrame) -> bool:
+        """Accept a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
         False if the records must be checked one by one."""
         identity = client.identity
         frame = client.frame
@@ -206,8 +206,8 @@ class Admission:
         self.queue.add_batch(context + frame if context else frame, callers)
         return True
 
-    def _admit_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
-        """Admit the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
+    def _accept_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
+        """Accept the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
         identity = client.identity
         frame = client.frame
         try:
@@ -246,11 +246,11 @@ class Admission:
             try:
                 route = self._routes.get(record.method)
                 if self.refusal and route is not None:
-                    self._admit_only_inspection(caller, record)
+                    self._accept_only_inspection(caller, record)
                 if auth_enabled:
                     self._authorize(caller, route, record, users)
                 elif is_closed:
-                    self._admit_only_members(caller, record)
+                    self._accept_only_members(caller, record)
                 self._dispatch(caller, route, record.kind, record.payload, session)
             except errors.KvorumError as error:
                 if may_wait and isinstance(error, errors.DuplicateKey) and self._awaits_feature_level(record):
@@ -301,7 +301,7 @@ class Admission:
         if self._raft.features.known() or self._deferred_bytes > DEFERRED_BYTES_MAX:
             return False
         try:
-            admit(record.method, record.payload, self._limits)
+            accept(record.method, record.payload, self._limits)
         except errors.KvorumError:
             return False
         return True
@@ -319,7 +319,7 @@ class Admission:
             if route is not None:
                 self._guard.check_call(principal, record.method, record.payload)
 
-    def _admit_only_inspection(self, caller: Caller, record: wire.Record) -> None:
+    def _accept_only_inspection(self, caller: Caller, record: wire.Record) -> None:
         """Raise the error of a member that turns clients away, unless the call only describes the member.
 
         A member that needs a new ID also refuses Hello and MemberList, except to the processes of its node. Its
@@ -334,7 +334,7 @@ class Admission:
             raise errors.Unavailable(self.refusal)
         raise errors.NoLeader  # by this text, clients know that the write had no effect
 
-    def _admit_only_members(self, caller: Caller, record: wire.Record) -> None:
+    def _accept_only_members(self, caller: Caller, record: wire.Record) -> None:
         """Raise Unavailable for a client's call. Hello is exempt, and so is Authenticate: it waits for a read index,
         and auth may be on by then."""
         if record.kind in (Kind.CALL, Kind.STREAM_OPEN):
@@ -384,7 +384,7 @@ class Admission:
     ) -> None:
         """Validate a request of STORE_METHODS, and pass it to the write queue or to the reader."""
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
-        path, payload, request = admit(caller.method, payload, self._limits, strict)
+        path, payload, request = accept(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
         if path is Path.WRITE:
             name = None
@@ -421,4 +421,4 @@ class Admission:
         if session is not None and self._client_sessions.has_applied(session, caller.id):
             return True
         growth = cost(caller.method, payload, self._quota.stored_size)  # exact, because little space is left
-        return not growth or self._quota.admits(caller, growth)
+        return not growth or self._quota.accepts(caller, growth)
