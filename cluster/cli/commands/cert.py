@@ -1,4 +1,4 @@
-"""The arguments of `kvorum cert`. They are apart from cluster/cli/cert.py, so that a node does not import that."""
+"""The arguments of `kvorum cert`."""
 
 from __future__ import annotations
 

@@ -1,0 +1,41 @@
+"""The settings of a node as flags, for the commands that take them."""
+
+from __future__ import annotations
+
+import argparse
+import os
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+from cluster.config.settings import Setting
+from cluster.config.values import Warn
+from cluster.runtime import log
+
+Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
+"""Returns the settings for these flags and this environment, like cluster.config.sources.gather."""
+
+
+def add_settings(parser: argparse._ActionsContainer, settings: Iterable[Setting]) -> None:
+    for setting in settings:
+        default = f" (default: {setting.default})" if setting.default else ""
+        bare: dict[str, Any] = {"nargs": "?", "const": "true"} if setting.boolean else {}
+        parser.add_argument(
+            f"--{setting.name}",
+            dest=f"set:{setting.name}",
+            metavar=setting.metavar,
+            help=setting.help + default,
+            **bare,
+        )
+
+
+def given_settings(arguments: dict[str, object]) -> dict[str, str]:
+    return {name[4:]: str(text) for name, text in arguments.items() if name.startswith("set:") and text is not None}
+
+
+def gathered_settings(arguments: dict[str, Any], note: Warn = log.warn) -> dict[str, str]:
+    """The settings from the flags, the environment and the file."""
+    flags = given_settings(arguments)
+    if arguments["config_file"]:
+        flags["config-file"] = str(arguments["config_file"])
+    source: Gather = arguments["gather"]
+    return source(flags, os.environ, note)
