@@ -1,6 +1,6 @@
 """DATA-DIR/attempts.json: the introductions of the provisional members that were discarded here.
 
-A waiting founder and its peers have recorded the IDs of each other's logs (cluster/replica/identity/bootstrap.py). If
+A waiting founder and its peers have recorded the IDs of each other's logs (cluster/replica/identity/decision.py). If
 its settings change and then change back, a new log would look like a lost one, and the founder would have forgotten
 what it has promised. So it resumes its attempt: the new log gets the ID of the discarded one, and peers.json its former
 content.

@@ -1,5 +1,5 @@
 """DATA-DIR/peers.json: the id of the log that each peer has introduced itself with
-(cluster/replica/identity/bootstrap.py).
+(cluster/replica/identity/decision.py).
 
 Written once for each peer in the life of the data directory. A peer gets a response only after the file with its id has
 been synced and renamed over the old one, and the directory synced. A crash before that leaves the old file, and the

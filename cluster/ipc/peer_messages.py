@@ -28,7 +28,7 @@ class QuorumSilence(NamedTuple):
 
 
 class Introduction(NamedTuple):
-    """`sender` has the log with this id (cluster/replica/identity/bootstrap.py)."""
+    """`sender` has the log with this id (cluster/replica/identity/participation.py)."""
 
     sender: int
     log_id: int

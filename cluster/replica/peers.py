@@ -56,7 +56,8 @@ class Peers:
     """`own`: this member. `reach_ticks`: a member is reachable if it has sent a message within that time."""
 
     def __init__(self, own: int, base: int, data: bytes, *, reach_ticks: int) -> None:
-        self._own, self._reach_ticks = own, reach_ticks
+        self._own = own
+        self.reach_ticks = reach_ticks
         self._last_contact: dict[int, int] = {}
         self.store = self.newest = read_membership(base, data)
         self._merge()
@@ -103,11 +104,11 @@ class Peers:
         self._last_contact[peer] = tick
 
     def reachable(self, peer: int, tick: int) -> bool:
-        return peer == self._own or tick - self._last_contact.get(peer, -self._reach_ticks - 1) <= self._reach_ticks
+        return peer == self._own or tick - self._last_contact.get(peer, -self.reach_ticks - 1) <= self.reach_ticks
 
     def is_silent(self, peer: int, tick: int) -> bool:
         """Whether the peer is unreachable, and this process has run long enough to know that."""
-        return tick > self._reach_ticks and not self.reachable(peer, tick)
+        return tick > self.reach_ticks and not self.reachable(peer, tick)
 
     def check_strict_reconfig(self, request: ChangeRequest, tick: int) -> Refusal | None:
         """etcd's rules for changes of voters (--strict-reconfig-check). To add one, the reachable voters must be a

@@ -15,8 +15,8 @@ from cluster.datadir.peer_logs import PeerLogs
 from cluster.datadir.restore import target_dirs
 from cluster.ipc import join
 from cluster.ipc.sighting import Relation
-from cluster.replica import main as raft_main
 from cluster.replica.identity.known_clusters import KnownClusters
+from cluster.replica.identity.opening import _open_log
 from storage.log.entry import HardState
 from storage.log.wal import WriteAheadLog
 
@@ -53,7 +53,11 @@ def start(config):
 def knows_its_cluster(config):
     known = KnownClusters(config, contacts.read(config.data_dir), pytest.fail)
     is_refused = Path(config.data_dir, "refused.json").exists()
-    return is_refused or config.member_id in PeerLogs(config.data_dir) or bool(known.that_are(Relation.OWN))
+    return (
+        is_refused
+        or config.member_id in PeerLogs(config.data_dir)
+        or (Relation.OWN in [contact.relation for contact in known.present])
+    )
 
 
 def segments(config):
@@ -112,12 +116,14 @@ def test_a_cluster_that_has_refused_its_join_leaves_only_a_doubt(tmp_path, joine
     right = settings(tmp_path, **{"initial-cluster-token": token})
     assert start(right).member_id == right.member_id
     known = KnownClusters(right, contacts.read(right.data_dir), pytest.fail)
-    assert known.that_are(Relation.UNKNOWN if token == "corrected" else Relation.OWN)
+    assert (Relation.UNKNOWN if token == "corrected" else Relation.OWN) in [
+        contact.relation for contact in known.present
+    ]
 
 
 def test_it_resumes_its_introductions_once_when_the_settings_change_back(tmp_path):
     def log_id(config):
-        wal, _ = raft_main._open_log(start(config), PeerLogs(config.data_dir), is_provisional=True)
+        wal, _ = _open_log(start(config), PeerLogs(config.data_dir), is_provisional=True)
         wal.close()
         return wal.log_id
 

@@ -17,9 +17,18 @@ from cluster.raft.log import Log
 from cluster.raft.message import MessageType
 from cluster.replica.identity.auto_join.applicant import Applicant
 from cluster.replica.identity.auto_join.sponsor import Policy
-from cluster.replica.identity.listening import Listening
+from cluster.replica.identity.evidence import PATIENCE_ELECTIONS, Evidence, Settings
+from cluster.replica.identity.guard import GuardOptions, IdentityGuard
+from cluster.replica.identity.log_check import StoreAtStart
 from cluster.replica.identity.lookout import Lookout
-from cluster.replica.loop.raftd import Raftd
+from cluster.replica.identity.participation import Candidacy
+from cluster.replica.identity.second_cluster import SecondCluster
+from cluster.replica.loop.apply_session import ApplySession
+from cluster.replica.loop.log_retention import LogRetention
+from cluster.replica.loop.monitor import Health
+from cluster.replica.loop.raftd import REACH_TICKS, Parts, Raftd
+from cluster.replica.peers import Peers
+from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
 from kvorum import etcd_pb2 as pb
 from storage.log.entry import Entry, HardState
@@ -28,6 +37,7 @@ from storage.state.membership import first
 
 ELECTION, CATCH_UP = 10, 2
 LISTEN, LISTEN_MAX = 7, 30
+PATIENCE = PATIENCE_ELECTIONS * ELECTION
 ROOM, RESERVE = 1 << 30, 1000
 LOG = 77
 """The id of the process's own log."""
@@ -90,7 +100,7 @@ class RaftdHarness:
     """Member 1 of `members`. Its log begins with an entry for each of `terms`.
 
     `joins`: it was added to a running cluster. `listens`: it listens for LISTEN to LISTEN_MAX ticks before it begins a
-    new cluster, by the number in `connections`.
+    new cluster, by the number in `open_connections`. `evidence` is that of the `lookout` or the `applicant`.
     """
 
     def __init__(
@@ -103,13 +113,14 @@ class RaftdHarness:
         listens: bool = False,
         auto_join: Policy | None = None,
         may_found: bool = True,
+        evidence: Evidence | None = None,
         lookout: Lookout | None = None,
         applicant: Applicant | None = None,
         members_unknown: bool = False,
         has_damaged_store: bool = False,
         nonce: int = 0,
     ) -> None:
-        self.connections = 0
+        self.open_connections = 0
         self.now = 0.0
         self.wal = Wal(terms, hard_state)
         self.wal_readable = False
@@ -138,28 +149,20 @@ class RaftdHarness:
         self.core = Raft(config, log, self.wal.hard_state, random.Random(1))
         self.metrics = RaftMetrics()
         self.metrics.open(None)
-        self.raft = Raftd(
-            self.core,
-            self.wal,
-            self,
-            self.metrics,
-            self,
-            membership=(0, self.membership.data),
-            election_ticks=ELECTION,
-            catch_up_entries=CATCH_UP,
-            clock=lambda: self.now,
-            session=7 << 32,
-            listening=Listening(LISTEN, LISTEN_MAX, lambda: self.connections) if listens else None,
-            auto_join=auto_join,
-            may_found=may_found,
-            lookout=lookout,
-            applicant=applicant,
-            members_unknown=members_unknown,
-            has_damaged_store=has_damaged_store,
-            nonce=nonce,
-        )
+        settings = Settings(PATIENCE, PATIENCE, may_found=may_found, auto_join=applicant is not None)
+        if listens:
+            settings = settings._replace(listen_ticks_min=LISTEN, listen_ticks_max=LISTEN_MAX)
+        candidacy = Candidacy(LOG, self, settings, evidence or Evidence(), lookout, applicant)
+        store = StoreAtStart(has_gap=members_unknown, is_damaged=has_damaged_store)
+        options = GuardOptions(store, auto_join or Policy(), SecondCluster(logger))
+        peers = Peers(1, 0, self.membership.data, reach_ticks=REACH_TICKS)
+        self.identity = IdentityGuard(self.core, self, self.metrics, peers, candidacy, options)
+        health = Health(self.core, self.wal, self.metrics, peers, self.identity, clock=lambda: self.now)
+        session = ApplySession(self.core, self, self.metrics, first=7 << 32, nonce=nonce)
+        parts = Parts(peers, self.identity, health, session, LogRetention(1, CATCH_UP))
+        self.raft = Raftd(self.core, self.wal, self, self.metrics, parts)
 
-    # cluster.replica.loop.raftd.Link
+    # cluster.replica.links.interface.Link
 
     def receive(self) -> list[object]:
         items, self._incoming = self._incoming, []
@@ -171,6 +174,9 @@ class RaftdHarness:
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self.floors.append(index)
         self.can_lead = can_lead
+
+    def connections(self) -> int:
+        return self.open_connections
 
     def stuck_peers(self) -> Sequence[int]:
         return ()
@@ -230,7 +236,7 @@ class RaftdHarness:
     def reply(self, message: Message) -> None:
         self.strangers.append(message)
 
-    # cluster.replica.loop.raftd.PeerNotes
+    # cluster.replica.identity.participation.PeerLogIds
 
     def record(self, peer: int, log_id: int) -> int | None:
         return None if self.full else self.peer_logs.setdefault(peer, log_id)

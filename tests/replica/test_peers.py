@@ -112,7 +112,7 @@ def test_a_new_member_is_connected_and_a_removed_one_is_told_so() -> None:
 def test_a_new_member_leaves_join_requests_to_others_until_it_knows_the_voters() -> None:
     harness = RaftdHarness(terms=[1], joins=True)
     session = harness.attach(1)
-    assert harness.raft.has_begun
+    assert harness.identity.has_begun
     harness.turn(JoinRequest(b"early"))
     harness.turn(MembershipApplied(session, 7, membership((1, 2, 3), ())), JoinRequest(b"late"))
     assert [identity for identity, _ in harness.joining] == [b"late"]

@@ -133,7 +133,7 @@ class Disk:
         self.released = 0
 
     def record(self, peer: int, log_id: int) -> int | None:
-        """cluster.replica.loop.raftd.PeerNotes."""
+        """cluster.replica.identity.participation.PeerLogIds."""
         return None if self.full else self.peer_logs.setdefault(peer, log_id)
 
     def release(self, index: int) -> None:

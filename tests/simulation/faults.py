@@ -155,7 +155,7 @@ class Faults:
     def _lost_disk(self) -> None:
         """Cut off one member, so that only the leader and another one hold the newest entries. Then the other one loses
         its disk, and the leader is cut off. This happens to one disk in a run, and only when all members have voted:
-        before that, a lost disk looks like a new cluster (cluster/replica/identity/bootstrap.py)."""
+        before that, a lost disk looks like a new cluster (cluster/replica/identity/decision.py)."""
         leader = self._leader()
         others = [node for node in self.nodes.values() if node is not leader and not node.refused]
         if len(others) < 2:

@@ -5,7 +5,7 @@
 
 The founder's settings name no other member. After a wipe, only the messages of its peers tell it that the cluster
 exists. It must listen for them, and must not begin a second history if one arrives. If faults keep all of them away, no
-member can detect the loss (cluster/replica/identity/bootstrap.py). The operator then stops the founder before it
+member can detect the loss (cluster/replica/identity/decision.py). The operator then stops the founder before it
 serves.
 """
 

@@ -20,15 +20,15 @@ from cluster.ipc.peer_protocol import HEAD
 from cluster.ipc.sighting import Sighting
 from cluster.replica.identity.auto_join.applicant import Applicant
 from cluster.replica.identity.auto_join.messages import Application, Response, unpack_response
+from cluster.replica.identity.evidence import Evidence
 from cluster.replica.identity.known_clusters import KnownClusters
 from cluster.replica.identity.lookout import Lookout
-from cluster.replica.identity.participation import PATIENCE_ELECTIONS
 from storage import row_keys, store_state
 from storage.engine.base import Batch
 from storage.log.entry import RESTORED, HardState
 from tests.simulation.disk import Platter
 from tests.simulation.links import APPLICATION, INQUIRY, RESPONSE, ROSTER
-from tests.simulation.node import ELECTION_TICKS, Node, Observer, Shells
+from tests.simulation.node import PATIENCE_TICKS, Node, Observer, Shells
 from tests.simulation.pipes import parted
 from tests.simulation.run import Run
 from tests.simulation.world import MILLISECOND, SECOND
@@ -47,23 +47,25 @@ class Directory:
         node.new_applicant = self._new_applicant
         node.new_lookout = self._new_lookout
 
-    def _new_lookout(self) -> Lookout | None:
+    def _new_lookout(self, evidence: Evidence) -> Lookout | None:
         self.rosters.clear()
         if not self.is_provisional or self.node.config.joined:
             return None
-        silence_ticks = PATIENCE_ELECTIONS * ELECTION_TICKS
         config = self.node.config
         known = KnownClusters(config, self._contacts, self._record_contacts)
-        return self._hosts.lookout(config, self, self, known, self, silence_ticks=silence_ticks, is_provisional=True)
+        return self._hosts.lookout(
+            config, evidence, self, self, known, self, silence_ticks=PATIENCE_TICKS, is_provisional=True
+        )
 
     def _record_contacts(self, contacts: Sequence[Contact]) -> None:
         self._contacts = contacts
 
-    def _new_applicant(self) -> Applicant | None:
+    def _new_applicant(self, evidence: Evidence) -> Applicant | None:
         self.inbox.clear()
         if not self.is_provisional or not self.node.config.auto_join:
             return None
-        return Applicant(self.node.config, self, self, self, new_id=self.node.disk.log_id, is_barred=self.is_refused)
+        evidence.is_barred = self.is_refused
+        return Applicant(self.node.config, evidence, self, self, self, new_id=self.node.disk.log_id)
 
     def __contains__(self, member: int) -> bool:
         return member in self.node.disk.peer_logs
@@ -205,12 +207,12 @@ class Hosts(Observer):
 
     def raft_turned(self, node: Node) -> None:
         assert node.raftd is not None
-        is_allowed = self.may_found or not node.raftd.participates
+        is_allowed = self.may_found or not node.raftd.identity.participates
         self.run.safety.check(is_allowed, f"the empty founder {node.id} begins a second history")
 
     def _record_admission(self, node: Node) -> None:
         for host in self.all:
-            if host.node is node and node.raftd is not None and node.raftd.has_begun:
+            if host.node is node and node.raftd is not None and node.raftd.identity.has_begun:
                 host.current.is_provisional = False
 
     def _node_at(self, member: int) -> Node:

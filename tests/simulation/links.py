@@ -41,7 +41,7 @@ INQUIRY, ROSTER = b"inquiry", b"roster"
 
 
 class RaftLink:
-    """cluster.replica.loop.raftd.Link."""
+    """cluster.replica.links.interface.Link."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -105,6 +105,10 @@ class RaftLink:
 
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         self._broadcast(codec.encode_durable_index(index, can_lead))
+
+    def connections(self) -> int:
+        """The simulated network has no connections."""
+        return 0
 
     def stuck_peers(self) -> Sequence[int]:
         return ()

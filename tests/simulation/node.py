@@ -29,13 +29,21 @@ from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
 from cluster.replica.identity.auto_join.applicant import Applicant
-from cluster.replica.identity.auto_join.messages import token_digest
-from cluster.replica.identity.auto_join.sponsor import Policy
-from cluster.replica.identity.listening import Listening
+from cluster.replica.identity.auto_join.sponsor import policy_of
+from cluster.replica.identity.evidence import PATIENCE_ELECTIONS, Evidence, Settings
+from cluster.replica.identity.guard import GuardOptions, IdentityGuard
+from cluster.replica.identity.log_check import MembersFound, StoreAtStart
 from cluster.replica.identity.lookout import Lookout
 from cluster.replica.identity.member_changes import MemberRemoved
-from cluster.replica.identity.participation import LogLost
-from cluster.replica.loop.raftd import MembersFound, Raftd
+from cluster.replica.identity.participation import Candidacy
+from cluster.replica.identity.refusals import LogLost
+from cluster.replica.identity.second_cluster import SecondCluster
+from cluster.replica.loop.apply_session import ApplySession
+from cluster.replica.loop.log_retention import LogRetention
+from cluster.replica.loop.monitor import Health
+from cluster.replica.loop.raftd import REACH_TICKS, Parts, Raftd
+from cluster.replica.peers import Peers
+from cluster.runtime import log as logger
 from cluster.runtime.metrics import ApplyMetrics, RaftMetrics, WatchMetrics
 from cluster.scheduler import TURN_SECONDS
 from cluster.watch.broadcast import TOPIC_BYTES
@@ -59,6 +67,7 @@ from tests.support.memory_engine import LossyEngine
 from tests.support.stores import singles
 
 ELECTION_TICKS = 10
+PATIENCE_TICKS = PATIENCE_ELECTIONS * ELECTION_TICKS
 RESPONSE_BYTES_MAX = 500
 """The size at which watch responses are split. It is small, so that this happens often."""
 REDIAL = 500 * MILLISECOND
@@ -226,8 +235,8 @@ class Node:
         self._reachable_at = 0
         self.new_ids: random.Random | None = None
         """Draws the ids of new members (admin.py)."""
-        self.new_applicant: Callable[[], Applicant | None] = lambda: None
-        self.new_lookout: Callable[[], Lookout | None] = lambda: None
+        self.new_applicant: Callable[[Evidence], Applicant | None] = lambda evidence: None
+        self.new_lookout: Callable[[Evidence], Lookout | None] = lambda evidence: None
         """Both are called at each start of the raft process (hosts.py)."""
         self.refusal = ""
         """Why its raft process has refused to run."""
@@ -277,7 +286,7 @@ class Node:
             self._start_watch(actor)
 
     def _start_raft(self, actor: Actor) -> None:
-        """Like cluster.replica.loop.raftd.build. The simulated process knows the store without waiting for apply."""
+        """Like `_build` in cluster/replica/main.py. The simulated process knows the store without waiting for apply."""
         wal, found = self.disk.open(self._disk_said, self._writes)
         self.heard = False
         if self.disk.lost is not None:
@@ -305,32 +314,32 @@ class Node:
         core = self._shells.raft(config, log, found.hard_state, chance)
         metrics = RaftMetrics()
         metrics.open(None)
-        self.raftd = self._shells.raftd(
-            core,
-            wal,
-            RaftLink(self),
-            metrics,
-            self.disk,
-            membership=(membership.index, membership.data),
-            election_ticks=ELECTION_TICKS,
-            catch_up_entries=sizes.catch_up_entries,
-            clock=lambda: self.world.now / 1e6,
-            session=epoch << 32,
-            members_unknown=applied < found.prev[0],
-            listening=Listening(ELECTION_TICKS, ELECTION_TICKS, lambda: 0),  # the network has no connections
-            auto_join=Policy(
-                self.config.auto_join,
-                self.config.max_learners,
-                token_digest(self.config.initial_cluster_token),
-                self.config.cluster_id,
-                self.config.snapshot_id,
-            ),
-            lookout=self.new_lookout(),
-            applicant=self.new_applicant(),
-        )
+        link = RaftLink(self)
+        peers = Peers(self.id, membership.index, membership.data, reach_ticks=REACH_TICKS)
+        store = StoreAtStart(has_gap=applied < found.prev[0])
+        options = GuardOptions(store, policy_of(self.config), SecondCluster(logger))
+        identity = IdentityGuard(core, link, metrics, peers, self._candidacy(), options)
+        health = Health(core, wal, metrics, peers, identity, clock=lambda: self.world.now / 1e6)
+        session = ApplySession(core, link, metrics, first=epoch << 32)
+        parts = Parts(peers, identity, health, session, LogRetention(self.id, sizes.catch_up_entries))
+        self.raftd = self._shells.raftd(core, wal, link, metrics, parts)
         actor.start()
         self.world.tell(lambda: f"{actor.name} starts at {found.hard_state} log {found.prev}..{found.last_index}")
         self.with_raft.server_started()
+
+    def _candidacy(self) -> Candidacy:
+        evidence = Evidence()
+        lookout = self.new_lookout(evidence)
+        applicant = self.new_applicant(evidence)
+        settings = Settings(
+            patience_ticks=PATIENCE_TICKS,
+            silence_ticks=PATIENCE_TICKS,
+            listen_ticks_min=ELECTION_TICKS,
+            is_founder=not self.config.joined,
+            expects_cluster=self.config.initial_cluster_state == "existing",
+            auto_join=applicant is not None,
+        )
+        return Candidacy(self.disk.log_id, self.disk, settings, evidence, lookout, applicant)
 
     def _known_members(self) -> tuple[Membership, int]:
         """Who belongs to the cluster by this node's store, and what that has applied."""

@@ -8,8 +8,8 @@ from contextlib import contextmanager
 
 import pytest
 
+from cluster.replica.identity import decision
 from cluster.replica.identity.auto_join import applicant, sponsor
-from cluster.replica.identity.bootstrap import Bootstrap
 from tests.simulation.calm import calm
 from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Probe, Run
@@ -126,8 +126,7 @@ def test_two_empty_members_of_three_wait_until_one_disk_returns(seed):
 
 @pytest.mark.soak
 def test_the_checks_find_a_cluster_that_a_majority_founds(monkeypatch):
-    create = Bootstrap.__init__
-    monkeypatch.setattr(Bootstrap, "__init__", lambda self, *given, needs_all: create(self, *given))
+    monkeypatch.setattr(decision, "_counts_on_no_silent_peer", lambda settings: False)
     with pytest.raises(Violation, match="begins a second history"), cluster(0) as (run, hosts):
         lose_a_majority(run, hosts)
 

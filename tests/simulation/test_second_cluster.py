@@ -52,7 +52,7 @@ class WaitsOnlyWhileItHears(Lookout):
     """Takes every other history for a cluster that is being replaced."""
 
     def recognizes(self, sighting):
-        self._others[sighting.sender] = self._ticks
+        self._record_other(sighting)
         return False
 
 

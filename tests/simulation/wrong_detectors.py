@@ -26,7 +26,7 @@ class _OtherDetector(Raftd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._crashes.__class__ = self.kind
+        self._health._crashes.__class__ = self.kind
 
 
 class TrustsAClosedConnection(_OtherDetector):

@@ -15,12 +15,13 @@ from cluster.apply.proposer.raft_client import RaftClient
 from cluster.apply.reads.read_index import PendingReads, _Request
 from cluster.apply.writes.write_queue import WriteQueue
 from cluster.config.identity import Node
-from cluster.ipc.message_types import Committed, Install, SnapshotReady, Status
-from cluster.ipc.peer_messages import Verdict
+from cluster.ipc.message_types import Applied, Attach, Committed, Install, SnapshotReady, Status
+from cluster.ipc.peer_messages import Introduced
 from cluster.raft.membership import NEVER
 from cluster.raft.ready import SnapshotMetadata
-from cluster.replica.identity.bootstrap import Bootstrap
+from cluster.replica.identity.decision import Decision
 from cluster.replica.identity.participation import Participation
+from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.loop.raftd import Raftd
 from cluster.replica.loop.snapshots import Snapshots
 from cluster.runtime.metrics import ApplyMetrics
@@ -144,13 +145,15 @@ class FoundsWithoutListening(Raftd):
     """A founder with an empty log begins a new cluster at once."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options | {"listening": None})
+        super().__init__(*args, **options)
+        participation = self.identity._participation
+        participation.settings = participation.settings._replace(listen_ticks_min=0)
 
 
-class _CountsLearners(Bootstrap):
-    def admitted(self, *, may_bootstrap: bool = True) -> bool:
-        self._voters = self.peers
-        return super().admitted(may_bootstrap=may_bootstrap)
+class _CountsLearners(Participation):
+    def _decide(self) -> Decision:
+        self._evidence.voters = self._evidence.peers
+        return super()._decide()
 
 
 class WaitsForLearners(Raftd):
@@ -158,16 +161,16 @@ class WaitsForLearners(Raftd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._participation._bootstrap.__class__ = _CountsLearners
+        self.identity._participation.__class__ = _CountsLearners
 
 
 class PassesOnLateReplies(Raftd):
     """Passes replies to the requests of an earlier apply process on to its successor."""
 
-    def _attach(self, *args: Any) -> None:
-        ids = self._ids
-        super()._attach(*args)
-        self._ids = ids
+    def _attach(self, attach: Attach) -> None:
+        ids = self._apply._ids
+        super()._attach(attach)
+        self._apply._ids = ids
 
 
 class _RefusesWhatItSent(Proposals):
@@ -252,8 +255,8 @@ class TellsTheRevisionOfNow(Applyd):
 class GivesUpTheLogTooEarly(Raftd):
     """Releases log entries that its own store has not on disk yet."""
 
-    def _applied(self, index: int, durable: int) -> None:
-        super()._applied(index, index)
+    def _on_applied(self, report: Applied) -> None:
+        super()._on_applied(report._replace(durable=report.upto))
 
 
 class _InstallsTooEarly(Snapshots):
@@ -302,10 +305,10 @@ class GivesUpItsDamagedStore(Raftd):
 
 
 class _Careless(Participation):
-    def _begin(self) -> None:
-        self.participates = True
+    def _admit_if(self, decision: Decision) -> None:
+        self._evidence.is_admitted = True
 
-    def on_introduced(self, sender: int, verdict: Verdict, held: int) -> None:
+    def on_introduced(self, message: Introduced) -> None:
         pass
 
 
@@ -314,11 +317,17 @@ class TakesPartWithoutItsLog(Raftd):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        self._participation.__class__ = _Careless
+        self.identity._participation.__class__ = _Careless
+
+
+class _AcceptsAnySession(ApplySession):
+    def check(self, session: int) -> bool:
+        return self.is_attached
 
 
 class AnswersOldSessions(Raftd):
     """Accepts messages from an apply process that is not attached."""
 
-    def _check_session(self, session: int) -> bool:
-        return self._attached
+    def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
+        self._apply.__class__ = _AcceptsAnySession

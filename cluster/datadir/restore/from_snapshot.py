@@ -7,7 +7,7 @@
 All members are restored from the same file. They form a new cluster: their ids follow from the settings, as for members
 that start empty. Their Raft logs are empty, and begin after the placeholder entry that represents the snapshot
 (storage.log.entry.RESTORED). So, like every member with an empty log, each must be admitted by its peers before it
-participates in Raft (cluster/replica/identity/bootstrap.py). A member that is restored again after the cluster has
+participates in Raft (cluster/replica/identity/decision.py). A member that is restored again after the cluster has
 started is refused.
 
 Why all members have the same data: member.json contains `snapshot_id`, a checksum of the database and of the flags that

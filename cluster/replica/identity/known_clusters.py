@@ -1,8 +1,8 @@
 """The running clusters that an empty node has seen, also at earlier starts, and what they are to it now.
 
-A verdict stands while the token stays. Under another token the sighting is judged again, so correcting a mistyped token
-recognizes the cluster that seemed foreign. If that leaves a doubt, but the cluster had the node's earlier token, the
-operator has asked for a new cluster. Pure.
+A cluster's relation to the node stands while the token stays. Under another token the sighting is judged again, so
+correcting a mistyped token recognizes the cluster that seemed foreign. If that leaves a doubt, but the cluster had the
+node's earlier token, the operator has asked for a new cluster. Pure.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ class KnownClusters:
         history_id = sighting.history_id
         if not sighting.receiver and history_id in self._present:  # the node also asks callers that it does not list
             sighting = sighting._replace(receiver=self._present[history_id].sighting.receiver)
-        verdict = relation(self._config, sighting)
-        contact = Contact(sighting, self._token, verdict, confirms_token(self._config, sighting))
+        judgement = relation(self._config, sighting)
+        contact = Contact(sighting, self._token, judgement, confirms_token(self._config, sighting))
         if not self._improve(contact):
             return self._present[history_id].relation
         self._contacts[history_id, self._token] = contact
@@ -47,8 +47,10 @@ class KnownClusters:
         self._record(list(self._contacts.values()))
         return contact.relation
 
-    def that_are(self, wanted: Relation) -> list[Sighting]:
-        return [contact.sighting for contact in self._present.values() if contact.relation is wanted]
+    @property
+    def present(self) -> list[Contact]:
+        """One contact for each cluster, as judged for the present settings."""
+        return list(self._present.values())
 
     def _judge_again(self, contact: Contact) -> Contact | None:
         """None if the contact does not concern the present settings."""
@@ -56,12 +58,12 @@ class KnownClusters:
         sighting = contact.sighting
         if not sighting.receiver and not has_listed_address(config, sighting):  # a mistaken list has led to it
             return None
-        verdict = relation(config, sighting)
+        judgement = relation(config, sighting)
         if contact.own_token == self._token:
-            verdict = max(verdict, contact.relation)
-        elif verdict is Relation.UNKNOWN and has_token(config) and contact.confirms_token:
+            judgement = max(judgement, contact.relation)
+        elif judgement is Relation.UNKNOWN and has_token(config) and contact.confirms_token:
             return None
-        return contact._replace(relation=verdict)
+        return contact._replace(relation=judgement)
 
     def _improve(self, contact: Contact) -> bool:
         """Keep the contact if it tells more than the last one with its cluster. Returns whether it does."""

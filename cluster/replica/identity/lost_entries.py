@@ -22,7 +22,7 @@ from typing import Final
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.overwritten_entries import OverwrittenEntries
-from cluster.replica.identity.participation import REMEDY, LogLost
+from cluster.replica.identity.refusals import REMEDY, LogLost
 
 STOP_ELECTIONS: Final = 4
 """A leader without a majority steps down within two election timeouts."""

@@ -13,7 +13,8 @@ from cluster.raft.core import Raft
 from cluster.replica.identity.cluster_tokens import ClusterTokens
 from cluster.replica.identity.divergence import is_foreign, proves_lost_log
 from cluster.replica.identity.member_changes import MemberChanges
-from cluster.replica.identity.participation import Participation, already_bootstrapped
+from cluster.replica.identity.participation import Participation
+from cluster.replica.identity.refusals import already_bootstrapped
 from cluster.replica.identity.second_cluster import SecondCluster
 from cluster.replica.links.interface import Link
 from cluster.replica.peers import Peers, read_membership
@@ -68,9 +69,9 @@ class MemberExchange:
         if self._tokens is not None:
             data = self._tokens.learn(data)
         if base > 0:
-            self._participation.on_contact()
+            self._participation.on_sign_of_change()
         applicant = self._participation.applicant
-        if applicant is not None and applicant.is_founder:
+        if applicant is not None and self._participation.settings.is_founder:
             applicant.on_membership(read_membership(base, data))  # not adopted: only the first members can admit it
             return
         if base == peers.newest.base and data == peers.newest.data:
@@ -95,7 +96,7 @@ class MemberExchange:
     def _use_members(self) -> None:
         """Connect to the currently known members."""
         peers = self._peers
-        self._participation.members_changed()
+        self._participation.on_members_changed()
         self._metrics.keep(peers.urls)
         self._link.connect(peers.urls, peers.removed)
         self._changes.changed()

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
-from cluster.replica.identity.participation import LogLost
+from cluster.replica.identity.refusals import LogLost
 
 
 class OverwrittenEntries:

@@ -59,6 +59,10 @@ class Link(Protocol):
         """Whether the WAL's eventfd is readable. It stays readable until `Wal.durable` is called."""
         ...
 
+    def connections(self) -> int:
+        """The number of connections at the peer port."""
+        ...
+
     def stuck_peers(self) -> Sequence[int]:
         """The members with which entries cannot be exchanged, even if some of their messages arrive."""
         ...

@@ -9,7 +9,7 @@ reordering, and no message is sent on both. A message that the express connectio
 The express connection is closed when the connection that carries the entries is lost, and is opened again once the main
 one has worked for a probation time. Otherwise heartbeats would keep a leader in office whose entries never arrive, for
 example on a path that drops large packets. It also waits for a message of the peer's core, so a peer that has not
-joined a cluster yet sees one connection of each member, as cluster/replica/identity/listening.py expects.
+joined a cluster yet sees one connection of each member, as cluster/replica/identity/decision.py expects.
 
 Each connection resolves the member's name by itself, and DNS servers can disagree. So the express connection carries
 messages only after its own probe has confirmed it (cluster/replica/links/peer_probe.py).

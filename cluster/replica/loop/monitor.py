@@ -1,44 +1,27 @@
-"""Judges the health of this member from what the raft process observes.
-
-    Vitals ──▶ whether it can lead ──▶ the core and the other members (cluster/replica/health/handover.py)
-           ──▶ Status              ──▶ this node's other processes, which decide whether it should serve clients
-
-The raft process (cluster/replica/loop/raftd.py) asks at each tick, and for a Status also when the term or the leader
-has changed. It sends the results itself. Nothing here runs for each request.
-"""
+"""The entry point of this package: judges the health of this member and of its leader, from what the loop observes."""
 
 from __future__ import annotations
 
-from typing import NamedTuple, Protocol
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
-from cluster.ipc.message_types import (
-    ADMITTED,
-    AWAITS_NEW_ID,
-    AWAITS_PEERS,
-    BEHIND,
-    DISK_FULL,
-    NO_TROUBLE,
-    REPORT_TICKS,
-    WAL_STALLED,
-    Status,
-)
+from cluster.ipc.message_types import BEHIND, DISK_FULL, NO_TROUBLE, REPORT_TICKS, WAL_STALLED, PeerLost, Status
 from cluster.raft.core import Raft
+from cluster.raft.message import Message, MessageType
+from cluster.replica.health.cluster_log import ClusterLog
+from cluster.replica.health.crash_detector import CrashDetector
+from cluster.replica.health.distances import Distances
 from cluster.replica.health.handover import Handover
 from cluster.replica.health.leader_contact import LeaderContact
-from cluster.replica.identity.auto_join.sponsor import Sponsor
-from cluster.replica.identity.participation import Participation
-from cluster.replica.loop.apply_feed import ApplyFeed
-from cluster.replica.loop.reporter import RaftReporter
+from cluster.replica.identity.guard import IdentityGuard
+from cluster.replica.loop.reporter import RaftReporter, Wal
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
+from cluster.runtime.metrics import RaftMetrics
 from storage.sizes.disk import HANDOVER_BYTES
 
 LARGE_BYTES = 8 << 20
 """apply can be unresponsive for one more election timeout per LARGE_BYTES of the entry that it is applying."""
-
-
-class Wal(Protocol):
-    def free_bytes(self) -> int: ...
 
 
 class Vitals(NamedTuple):
@@ -52,48 +35,100 @@ class Vitals(NamedTuple):
     """The store is damaged, or its disk is full."""
     write_ticks: int
     """How long the oldest WAL write has been in flight."""
+    largest_bytes: int
+    """The size of the largest slice of entries that apply has yet to apply."""
 
 
 class Health:
-    """`hang_ticks`: if a WAL write takes longer, the disk is considered hung."""
+    """It sends nothing itself. `clock` counts seconds."""
 
     def __init__(
         self,
         core: Raft,
         wal: Wal,
-        *,
+        metrics: RaftMetrics,
         peers: Peers,
-        participation: Participation,
-        handover: Handover,
-        contact: LeaderContact,
-        feed: ApplyFeed,
-        sponsor: Sponsor,
-        reporter: RaftReporter,
-        election_ticks: int,
-        hang_ticks: int,
+        identity: IdentityGuard,
+        *,
+        clock: Callable[[], float],
+        tick_seconds: float = 0.1,
     ) -> None:
         self._core = core
         self._wal = wal
         self._peers = peers
-        self._participation = participation
-        self._handover = handover
-        self._contact = contact
-        self._feed = feed
-        self._sponsor = sponsor
-        self._reporter = reporter
-        self._election_ticks = election_ticks
-        self._hang_ticks = hang_ticks
+        self._identity = identity
+        self._election_ticks = core.config.election_ticks
+        self._hang_ticks = 2 * self._election_ticks  # if a WAL write takes longer, the disk is considered hung
+        self._handover = Handover(core, peers, self._hang_ticks)
+        self._handover_log = logger.RateLimited()
+        self._contact = LeaderContact(core)
+        self._distances = Distances(core, clock)
+        self._crashes = CrashDetector(core)
+        cluster_log = ClusterLog(core.id, peers.reach_ticks, tick_seconds)
+        self._reporter = RaftReporter(core, wal, metrics, peers, identity, self._handover, cluster_log)
+
+    # ---- the peers
+
+    def before_step(self, message: Message) -> None:
+        """Observe a message that the core is about to get."""
+        if message.type is MessageType.HEARTBEAT_REPLY or message.type is MessageType.REPORT:
+            self._distances.on_response(message.sender, message.context)
+        elif message.type is MessageType.TIMEOUT_NOW:
+            self._handover.on_handed_over(message.sender)
+        if self._handover.is_stopping:
+            self._handover.note_leader()
+        self._crashes.on_message(message)
+
+    def after_step(self, message: Message) -> None:
+        """Observe a message that the core has just processed."""
+        self._contact.on_message(message)
+
+    def on_peer_eligibility(self, member: int, can_lead: bool) -> None:
+        self._handover.record_eligibility(member, can_lead)
+
+    def on_peer_lost(self, lost: PeerLost) -> None:
+        self._crashes.on_lost(lost)
+        self._handover.on_disconnected(lost.member)
+
+    def on_quorum_silence(self, sender: int, ticks: int) -> None:
+        self._contact.on_quorum_silence(sender, ticks)
+
+    def on_snapshot_needed(self, index: int) -> None:
+        self._contact.on_snapshot_needed(index)
+
+    def on_leader_changed(self) -> None:
+        self._reporter.leader()
+        self._contact.check_election()
+
+    # ---- apply
+
+    def on_attached(self) -> None:
+        self._handover.cancel_stop()
+
+    def on_applied(self, index: int) -> None:
+        self._contact.on_applied(index)
+
+    def on_stopping(self) -> None:
+        """Hand the leadership over, now and whenever this member gets it."""
+        self._handover.is_stopping = True
+        self._handover.transfer_if_due()
+
+    # ---- time, in the order of a tick
+
+    @property
+    def can_lead(self) -> bool:
+        return not self._handover.problem
 
     def update_eligibility(self, vitals: Vitals) -> bool:
         """Check whether this member can lead. Returns whether the other members must be notified of a change."""
         has_changed = self._handover.update_eligibility(
-            participates=self._participation.participates,
-            serves=vitals.is_attached and vitals.silent_ticks <= self._apply_patience and vitals.store_applies,
+            participates=self._identity.participates,
+            serves=vitals.is_attached and vitals.silent_ticks <= self._apply_patience(vitals) and vitals.store_applies,
             is_impaired=vitals.is_store_impaired,
             write_ticks=vitals.write_ticks,
             free_bytes=self._wal.free_bytes(),
         )
-        if not has_changed or not self._participation.participates:
+        if not has_changed or not self._identity.participates:
             return False
         why = self._handover.problem
         if why:
@@ -102,8 +137,28 @@ class Health:
             logger.info("this member can lead again")
         return True
 
+    def tick(self) -> int:
+        """Advance the time, after the core's tick. Returns the silence of a majority that this leader must report to
+        the other members, or 0."""
+        self._distances.tick()
+        self._crashes.campaign_after_restart()
+        return self._contact.tick()
+
+    def hand_over_if_due(self) -> None:
+        """Transfer the leadership if this member leads and should not."""
+        successor = self._handover.transfer_if_due()
+        problem = self._handover.problem
+        if successor and problem:
+            self._handover_log.warn(f"this member hands the leadership over to member {successor:x}: {problem}")
+
+    def report(self, ticks: int, stuck_peers: Sequence[int], durable: Callable[[int], int]) -> None:
+        """Update the metrics and the log. `durable` returns the durable index of a member's store."""
+        self._reporter.tick(ticks, stuck_peers, durable)
+
+    # ---- whether this member should serve clients
+
     def status(self, vitals: Vitals, *, session: int, age: int) -> Status:
-        """`age` counts the ticks of the raft process."""
+        """The status for the other processes of this node. `age` counts the ticks of the raft process."""
         core = self._core
         is_leader_healthy = core.leader not in (0, core.id) and self._handover.can_lead(core.leader)
         return Status(
@@ -113,7 +168,7 @@ class Health:
             core.commit,
             full=int(self._reporter.full),
             # No other member and no applicant can ask for a change.
-            alone=int(core.alone and not self._peers.urls and not self._sponsor.policy.is_enabled),
+            alone=int(core.alone and not self._peers.urls and not self._identity.accepts_applicants),
             out_of_touch=max(self._contact.out_of_touch, vitals.silent_ticks - REPORT_TICKS),
             is_voter=int(core.id in self._peers.newest.voters),
             is_learner=int(core.id in self._peers.newest.learners),
@@ -123,26 +178,19 @@ class Health:
             is_leader=int(core.leader == core.id),
             trouble=self._trouble(vitals),
             age=age,
-            admission=self._admission(),
+            admission=self._identity.admission,
         )
 
-    @property
-    def _apply_patience(self) -> int:
+    def _apply_patience(self, vitals: Vitals) -> int:
         """For how many ticks apply may be silent. A very large entry keeps the apply processes of all members busy, so
         no other member would do better then."""
-        return REPORT_TICKS - 1 + self._election_ticks * (1 + self._feed.largest_bytes // LARGE_BYTES)
+        return REPORT_TICKS - 1 + self._election_ticks * (1 + vitals.largest_bytes // LARGE_BYTES)
 
     def _trouble(self, vitals: Vitals) -> int:
         """Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent
         apply process gets one more election timeout, in which the others report whether theirs are silent too."""
         if self._reporter.full or self._wal.free_bytes() < HANDOVER_BYTES:
             return DISK_FULL
-        if vitals.silent_ticks > self._apply_patience + self._election_ticks or not vitals.store_applies:
+        if vitals.silent_ticks > self._apply_patience(vitals) + self._election_ticks or not vitals.store_applies:
             return BEHIND
         return WAL_STALLED if vitals.write_ticks > self._hang_ticks else NO_TROUBLE
-
-    def _admission(self) -> int:
-        if self._participation.participates:
-            return ADMITTED
-        applicant = self._participation.applicant
-        return AWAITS_PEERS if applicant is None or applicant.may_be_admitted else AWAITS_NEW_ID

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from cluster.raft.core import Raft, Role
 from cluster.replica.health.cluster_log import ClusterLog
 from cluster.replica.health.handover import Handover
-from cluster.replica.identity.participation import Participation
-from cluster.replica.loop.log_retention import LogRetention
+from cluster.replica.identity.guard import IdentityGuard
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
 from cluster.runtime.cells import Histogram
@@ -41,23 +40,22 @@ class RaftReporter:
         wal: Wal,
         metrics: RaftMetrics,
         peers: Peers,
-        participation: Participation,
+        identity: IdentityGuard,
         handover: Handover,
-        retention: LogRetention,
         cluster_log: ClusterLog,
     ) -> None:
         self._core, self._wal, self._metrics, self._peers = core, wal, metrics, peers
-        self._participation, self._handover, self._cluster_log = participation, handover, cluster_log
-        self._retention, self._stats = retention, wal.stats()
+        self._identity, self._handover, self._cluster_log = identity, handover, cluster_log
+        self._stats = wal.stats()
         self.full = False
         """Whether the WAL has no space for proposals."""
         self._counted_term = core.term  # a term has one leader, and a restart must not count it again
 
-    def tick(self, now: int, stuck_peers: Sequence[int]) -> None:
-        """`now` counts ticks."""
+    def tick(self, now: int, stuck_peers: Sequence[int], durable: Callable[[int], int]) -> None:
+        """Report the present state. `now` counts ticks. `durable` returns the durable index of a member's store."""
         self._report_free_space()
         self._report_state()
-        self._report_peers(now, stuck_peers)
+        self._report_peers(now, stuck_peers, durable)
         if now % SLOW_TICKS == 0:
             self._report_writes()
 
@@ -73,7 +71,7 @@ class RaftReporter:
 
     def _report_state(self) -> None:
         core, metrics = self._core, self._metrics
-        metrics.participating.set(self._participation.participates)
+        metrics.participating.set(self._identity.participates)
         metrics.has_leader.set(core.leader != 0)
         metrics.is_leader.set(core.role is Role.LEADER)
         metrics.can_lead.set(not self._handover.problem)
@@ -82,21 +80,21 @@ class RaftReporter:
         metrics.log_first_index.set(core.log.first_index)
         metrics.is_learner.set(core.id in self._peers.newest.learners)
 
-    def _report_peers(self, now: int, stuck_peers: Sequence[int]) -> None:
+    def _report_peers(self, now: int, stuck_peers: Sequence[int], durable: Callable[[int], int]) -> None:
         metrics, peers = self._metrics, self._peers
         reachable = {peer_id: peers.reachable(peer_id, now) for peer_id in peers.urls}
         for peer_id, is_reachable in reachable.items():
             is_active = is_reachable and peer_id not in stuck_peers
             metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_active)
             metrics.peer_active[peer_id].set(is_active)
-            metrics.peer_lag_entries[peer_id].set(self._lag(peer_id))
-        if self._participation.participates:
+            metrics.peer_lag_entries[peer_id].set(self._lag(peer_id, durable(peer_id)))
+        if self._identity.participates:
             self._cluster_log.peers(peers.urls, reachable, now)
 
-    def _lag(self, peer: int) -> int:
+    def _lag(self, peer: int, stored: int) -> int:
         """A new leader has no match index for a peer until the peer's log continues its own. The peer's store can be
         far behind its log, so it counts only if the peer needs a snapshot."""
-        core, stored = self._core, self._retention.durable(peer)
+        core = self._core
         if core.role is not Role.LEADER or (not core.match(peer) and stored >= core.log.first_index - 1):
             return 0
         return max(core.commit - max(core.match(peer), stored), 0)

@@ -7,6 +7,7 @@ from cluster.ipc.peer_messages import ApplicationRequest, DurableIndex, Verdict
 from cluster.replica.identity.auto_join.applicant import QUIET_TICKS, ROUND_TICKS, Applicant
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, unpack_response
 from cluster.replica.identity.auto_join.sponsor import Policy
+from cluster.replica.identity.evidence import Evidence
 from cluster.replica.loop.raftd import REACH_TICKS
 from cluster.replica.peers import read_membership
 from kvorum import etcd_pb2 as pb
@@ -96,15 +97,16 @@ class Surroundings:
 
 def test_a_founder_closes_its_calls_before_the_first_election():
     around = Surroundings([])
-    applicant = Applicant(resolve({"auto-join": "true"}), around, around, around, new_id=77, is_barred=False)
-    harness = RaftdHarness(applicant=applicant)
+    evidence = Evidence()
+    applicant = Applicant(resolve({"auto-join": "true"}), evidence, around, around, around, new_id=77)
+    harness = RaftdHarness(evidence=evidence, applicant=applicant)
     harness.attach(verdict=None)
     harness.tick(ROUND_TICKS)
     assert around.events == [None]
     harness.introduced(2, 3, verdict=Verdict.EMPTY)
     harness.tick(QUIET_TICKS)
-    assert harness.raft.participates
-    assert not harness.raft.has_begun
+    assert harness.identity.participates
+    assert not harness.identity.has_begun
     assert around.events == [None, "closed"]
 
 
@@ -126,10 +128,11 @@ def response(sender, *, leads=False, consent=Consent.GIVEN, cluster_id=9):
 )
 def test_an_approval_needs_the_leader_and_a_majority_and_follows_the_durable_bar(responses, reason):
     around = Surroundings(responses)
-    applicant = Applicant(resolve({"auto-join": "true"}), around, around, around, new_id=77, is_barred=False)
+    evidence = Evidence()
+    applicant = Applicant(resolve({"auto-join": "true"}), evidence, around, around, around, new_id=77)
     for _ in range(QUIET_TICKS + 1):
-        applicant.tick(is_refused=False, silent=[])
-    assert applicant.may_be_admitted == (reason == "different clusters")
+        applicant.tick(must_apply=evidence.is_barred)
+    assert evidence.is_barred == (reason != "different clusters")
     if reason is None:
         assert around.events[:2] == ["barred", (9, 4)]
     else:

@@ -12,7 +12,8 @@ from cluster.ipc.peer_messages import Members, Verdict
 from cluster.raft.core import Role
 from cluster.raft.membership import Change, ChangeKind
 from cluster.raft.message import Message, MessageType
-from cluster.replica.identity.participation import PATIENCE_ELECTIONS, LogLost
+from cluster.replica.identity.evidence import PATIENCE_ELECTIONS
+from cluster.replica.identity.refusals import LogLost
 from kvorum import etcd_pb2 as pb
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState
@@ -33,7 +34,7 @@ def founder(members: int = 1) -> RaftdHarness:
     """Its log is empty, and so are those of the other first members."""
     harness = RaftdHarness(members, listens=True)
     harness.attach(verdict=Verdict.EMPTY)
-    harness.connections = members - 1
+    harness.open_connections = members - 1
     return harness
 
 
@@ -52,25 +53,25 @@ def single_member(entries: int) -> tuple[RaftdHarness, int]:
 def test_new_cluster_begins_after_the_short_wait_if_nobody_else_connects(members: int) -> None:
     harness = founder(members)
     harness.tick(LISTEN - 1)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
     harness.tick()
-    assert harness.raft.participates
+    assert harness.identity.participates
 
 
 @pytest.mark.parametrize("members", [1, 3])
 def test_unexplained_connection_extends_the_wait_up_to_a_limit(members: int) -> None:
     harness = founder(members)
-    harness.connections += 1
+    harness.open_connections += 1
     harness.tick(LISTEN_MAX - 1)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
     harness.tick()
-    assert harness.raft.participates
+    assert harness.identity.participates
 
 
 def test_member_with_a_log_or_a_started_peer_does_not_listen() -> None:
     for harness in (RaftdHarness(1, [1], HardState(1), listens=True), RaftdHarness(3, listens=True)):
         harness.attach()
-        assert harness.raft.participates
+        assert harness.identity.participates
 
 
 @pytest.mark.parametrize(
@@ -90,7 +91,7 @@ def test_wiped_single_founder_stops_before_it_writes(message: object) -> None:
 @pytest.mark.parametrize("message", [FromOutsider(2), Members(2, 9, membership((1, 2, 3)))], ids=["any", "members"])
 def test_wiped_founder_is_refused_until_its_first_write(message) -> None:
     harness = founder()
-    while not harness.raft.participates:
+    while not harness.identity.participates:
         harness.tick()
     assert harness.wal.position == 0
     with pytest.raises(LogLost, match="member 1 has already been bootstrapped: member 2"):
@@ -101,14 +102,14 @@ def test_founder_with_a_log_is_not_refused_for_an_outsider_before_apply_attaches
     harness = RaftdHarness(1, [1], HardState(1), listens=True)
     harness.turn(FromOutsider(2))
     harness.attach()
-    assert harness.raft.participates
+    assert harness.identity.participates
 
 
 def test_wiped_founders_begin_no_cluster_once_they_have_heard_an_outsider() -> None:
     harness = founder(2)
     harness.turn(FromOutsider(7))
     harness.tick(5 * PATIENCE)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
 
 
 def test_wiped_founders_do_not_admit_each_other_to_a_cluster_that_has_grown() -> None:
@@ -116,7 +117,7 @@ def test_wiped_founders_do_not_admit_each_other_to_a_cluster_that_has_grown() ->
     harness = founder(3)
     harness.turn(Members(4, 9, membership((1, 2, 3, 4))))
     harness.tick(5 * PATIENCE)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
     with pytest.raises(LogLost, match="member 4 knows another log") as refused:
         harness.introduced(4, verdict=Verdict.REPLACED)
     assert refused.value.by_peers
@@ -176,7 +177,9 @@ def test_forced_survivor_ignores_a_member_that_was_added_without_its_knowledge(a
     harness.tick()
     assert (harness.connected, harness.core.role) == (set(), Role.LEADER)
     if applied:
-        assert harness.raft._changes.propose(ChangeRequest(index, None, 1, b"")) is None, "changes are still possible"
+        assert harness.identity._changes.propose(ChangeRequest(index, None, 1, b"")) is None, (
+            "changes are still possible"
+        )
 
 
 def test_member_that_lags_adopts_a_newer_membership() -> None:
@@ -233,16 +236,16 @@ def test_learners_neither_block_nor_admit_an_added_member(
     harness = RaftdHarness(len(voters + learners), joins=True)
     harness.attach(verdict=None)
     harness.introduced(*responding, verdict=Verdict.STARTED)
-    assert not harness.raft.participates, "it does not know yet who votes"
+    assert not harness.identity.participates, "it does not know yet who votes"
     harness.turn(Members(2, 9, membership(voters, learners)))
     harness.tick(2 * PATIENCE)
-    assert harness.raft.participates == admitted
+    assert harness.identity.participates == admitted
 
 
 def test_added_member_that_all_peers_accept_does_not_wait_for_the_membership() -> None:
     harness = RaftdHarness(3, joins=True, listens=True)
     harness.attach(verdict=Verdict.STARTED)
-    assert harness.raft.participates
+    assert harness.identity.participates
 
 
 def test_added_members_do_not_admit_each_other() -> None:
@@ -250,7 +253,7 @@ def test_added_members_do_not_admit_each_other() -> None:
     harness.attach(verdict=None)
     harness.introduced(3, verdict=Verdict.EMPTY)
     harness.tick(2 * PATIENCE)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
 
 
 def test_response_of_a_member_that_was_removed_since_does_not_count() -> None:
@@ -259,4 +262,4 @@ def test_response_of_a_member_that_was_removed_since_does_not_count() -> None:
     harness.introduced(3, verdict=Verdict.STARTED)
     harness.turn(Members(2, 9, membership((1, 2), removed=[3])))
     harness.tick(2 * PATIENCE)
-    assert not harness.raft.participates
+    assert not harness.identity.participates

@@ -11,9 +11,10 @@ from cluster.ipc.sighting import Relation, Sighting, is_own_cluster, relation, t
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.auto_join.applicant import Applicant
 from cluster.replica.identity.auto_join.messages import Consent, Response
+from cluster.replica.identity.evidence import PATIENCE_ELECTIONS, Evidence
 from cluster.replica.identity.known_clusters import CONTACTS_MAX, KnownClusters
 from cluster.replica.identity.lookout import QUIET_TICKS, Lookout
-from cluster.replica.identity.participation import PATIENCE_ELECTIONS, LogLost
+from cluster.replica.identity.refusals import LogLost
 from cluster.replica.peers import read_membership
 from kvorum import etcd_pb2 as pb
 from storage.state.membership import first
@@ -52,15 +53,16 @@ class Node:
     def start(self, **settings):
         config = CONFIG._replace(**settings)
         known = KnownClusters(config, self.known, self.remember)
-        lookout = Lookout(config, self, self, known, self, silence_ticks=PATIENCE, is_provisional=True)
-        self.harness = RaftdHarness(lookout=lookout)
+        evidence = Evidence()
+        lookout = Lookout(config, evidence, self, self, known, self, silence_ticks=PATIENCE, is_provisional=True)
+        self.harness = RaftdHarness(evidence=evidence, lookout=lookout)
         self.harness.attach(verdict=None)
 
     def founds(self):
         """Whether it founds a cluster with member 2, which is empty, too."""
         self.harness.introduced(2, verdict=Verdict.EMPTY)
         self.harness.tick(2 * PATIENCE)
-        return self.harness.raft.participates
+        return self.harness.identity.participates
 
     def __contains__(self, member):
         return member in self.contacts
@@ -157,7 +159,7 @@ def test_a_token_that_is_added_asks_for_a_new_cluster_only_if_the_old_one_has_no
         node.harness.turn(UNRELATED._replace(receiver=receiver))
     config = CONFIG._replace(members=tuple(member._replace(id=member.id + 10) for member in MEMBERS))
     known = KnownClusters(config, node.known, node.remember)
-    assert bool(known.that_are(Relation.UNKNOWN)) != founds
+    assert (Relation.UNKNOWN in [contact.relation for contact in known.present]) != founds
 
 
 def test_a_cluster_that_only_a_mistaken_list_has_led_to_is_forgotten():
@@ -196,7 +198,7 @@ def test_a_contact_outlasts_a_restart_and_still_allows_the_admission(contact):
     assert not node.founds()
     assert "a member of its cluster has contacted it" in node.lines[-1]
     node.harness.introduced(3, verdict=Verdict.STARTED)
-    assert node.harness.raft.participates
+    assert node.harness.identity.participates
 
 
 @pytest.mark.parametrize("message", [Message(MessageType.PRE_VOTE, 1, 3, 1), Members(3, 0, roster(1, 2, 3))])
@@ -211,10 +213,10 @@ def test_a_founder_closes_its_inquiries_before_the_first_election():
     node.harness.tick(2 * ELECTION)
     assert node.asked == ["tcp://m2:2380", "tcp://m3:2380"]
     node.harness.introduced(2, 3, verdict=Verdict.EMPTY)
-    assert node.harness.raft.participates
+    assert node.harness.identity.participates
     assert node.asked == []
     node.harness.tick(PATIENCE)
-    assert not node.harness.raft.has_begun
+    assert not node.harness.identity.has_begun
     assert node.asked == []
 
 
@@ -224,7 +226,7 @@ def test_another_cluster_is_asked_for_its_token_and_awaited():
     for _ in range(2 * PATIENCE + QUIET_TICKS):
         node.harness.turn(FOREIGN)
         node.harness.tick()
-    assert not node.harness.raft.participates
+    assert not node.harness.identity.participates
     assert node.asked == ["tcp://m3:2380", "tcp://m7:2380"]
     assert f"another cluster still runs ({URL})" in node.lines[-1]
     assert node.founds()
@@ -263,10 +265,11 @@ class Surroundings:
 @pytest.mark.parametrize("is_recognized", [False, True])
 def test_an_applicant_replaces_no_member_of_another_cluster(is_recognized):
     around = Surroundings()
-    applicant = Applicant(CONFIG, around, around, around, new_id=77, is_barred=False)
+    evidence = Evidence()
+    applicant = Applicant(CONFIG, evidence, around, around, around, new_id=77)
     if is_recognized:
         applicant.on_cluster(UNRELATED)
     for _ in range(4):
-        applicant.tick(is_refused=False, silent=[])
+        applicant.tick(must_apply=evidence.is_barred)
     assert around.approvals == {(8, 4) if is_recognized else None}
     assert bool(around.refusals) == is_recognized

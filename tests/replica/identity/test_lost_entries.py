@@ -4,7 +4,7 @@ import pytest
 
 from cluster.raft.message import Message, MessageType
 from cluster.replica.identity.lost_entries import STOP_ELECTIONS, LostEntries
-from cluster.replica.identity.participation import LogLost
+from cluster.replica.identity.refusals import LogLost
 from storage.log.entry import Entry, HardState
 from tests.replica.raftd_harness import ELECTION, RaftdHarness
 

@@ -8,7 +8,8 @@ from cluster.ipc.message_types import Attached, Install, SnapshotReady
 from cluster.ipc.peer_messages import DurableIndex, Introduced, Introduction, Verdict
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
-from cluster.replica.identity.participation import PATIENCE_ELECTIONS, LogLost
+from cluster.replica.identity.evidence import PATIENCE_ELECTIONS
+from cluster.replica.identity.refusals import LogLost
 from cluster.replica.loop.raftd import DURABLE_INDEX_TICKS
 from storage.log.entry import Entry, HardState
 from tests.replica.raftd_harness import ELECTION, LOG, RaftdHarness, append, attach, vote
@@ -69,7 +70,7 @@ def test_it_keeps_voting_after_apply_has_died() -> None:
     assert len(harness.sent_to_peers(MessageType.VOTE_REPLY)) == 1
 
 
-# ---- an empty log: cluster/replica/identity/bootstrap.py
+# ---- an empty log: cluster/replica/identity/decision.py
 
 
 def test_an_empty_member_doesnt_vote_or_acknowledge_before_its_peers_have_answered() -> None:
@@ -125,9 +126,9 @@ def test_a_founder_that_expects_an_existing_cluster_begins_none() -> None:
     harness = RaftdHarness(may_found=False)
     harness.attach(verdict=Verdict.EMPTY)
     harness.tick(2 * PATIENCE_ELECTIONS * ELECTION)
-    assert not harness.raft.participates
+    assert not harness.identity.participates
     harness.introduced(2, verdict=Verdict.STARTED)
-    assert harness.raft.participates
+    assert harness.identity.participates
 
 
 def test_a_member_without_an_earlier_log_joins_a_running_cluster() -> None:

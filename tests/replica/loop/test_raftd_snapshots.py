@@ -21,7 +21,7 @@ from cluster.ipc.snapshot_sources import decode_sources
 from cluster.raft import message as peer
 from cluster.raft.core import Role
 from cluster.raft.message import MessageType
-from cluster.replica.loop.raftd import MembersFound
+from cluster.replica.identity.log_check import MembersFound, StoreAtStart
 from cluster.replica.loop.snapshots import REPEAT_TICKS
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState
@@ -152,7 +152,7 @@ def test_a_process_that_does_not_know_the_members_begins_anew_when_the_store_doe
     """It has started after the crash, with the membership of the old store."""
     harness, _ = behind()
     harness.core.log.release(2)
-    harness.raft._members_unknown = True
+    harness.identity._log_check._store = StoreAtStart(has_gap=True)
     harness.attach(1, epoch=2)
     with pytest.raises(MembersFound):
         harness.attach(3, epoch=3)

@@ -8,7 +8,7 @@
     its store has caught up ── ChangeRequest ─▶ the leader promotes it
 
 An empty member first runs under the ID that --initial-cluster gives it, and founds a cluster only if all listed members
-are empty (cluster/replica/identity/bootstrap.py). It applies once it knows that it cannot be admitted under that ID.
+are empty (cluster/replica/identity/decision.py). It applies once it knows that it cannot be admitted under that ID.
 
 Each step is an ordinary change of one member, which a quorum commits, and the new member has an ID that was never used.
 So Raft's own argument covers everything, also an old disk that returns: that is a removed member. The consent protects

@@ -10,7 +10,8 @@ from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address
 from cluster.ipc.sighting import Sighting, is_own_cluster
 from cluster.replica.identity.auto_join.messages import Application, Consent, Response, token_digest
-from cluster.replica.identity.lookout import BEGIN_AGAIN
+from cluster.replica.identity.evidence import Evidence
+from cluster.replica.identity.refusals import BEGIN_AGAIN
 from cluster.replica.links.interface import Logger
 from cluster.replica.peers import KnownMembership
 from storage.failpoint import hit
@@ -58,18 +59,18 @@ class Records(Protocol):
 
 
 class Applicant:
-    """Acts for a provisional member (cluster/datadir/provisional.py), until it is admitted or has a new identity.
-
-    Args:
-      new_id: random, and the same after a restart.
-      is_barred: the member must never be admitted under its present ID.
-    """
+    """Acts for a provisional member (cluster/datadir/provisional.py), until it is admitted or has a new identity. It
+    adds one thing to `evidence`: that the member is barred. `new_id` is random, and the same after a restart."""
 
     def __init__(
-        self, config: NodeConfig, calls: Calls, records: Records, logger: Logger, *, new_id: int, is_barred: bool
+        self, config: NodeConfig, evidence: Evidence, calls: Calls, records: Records, logger: Logger, *, new_id: int
     ) -> None:
-        self._config, self._calls, self._records, self._logger = config, calls, records, logger
-        self._new_id, self._is_barred = new_id, is_barred
+        self._config = config
+        self._evidence = evidence
+        self._calls = calls
+        self._records = records
+        self._logger = logger
+        self._new_id = new_id
         self._own = next(member for member in config.members if member.id == config.member_id)
         self._responses: dict[tuple[int, int], tuple[int, Response]] = {}  # by cluster and sender, with their ticks
         self._announced: Mapping[int, str] = {}  # the peer URLs of the members, as one of them has last sent them
@@ -77,16 +78,6 @@ class Applicant:
         self._ticks = 0
         self._is_accepted = False
         self._reason, self._reason_since = "", 0
-
-    @property
-    def is_founder(self) -> bool:
-        """Whether the present ID comes from --initial-cluster."""
-        return not self._config.joined
-
-    @property
-    def may_be_admitted(self) -> bool:
-        """Under the present ID. With --initial-cluster-state existing, a member never founds a cluster."""
-        return not self._is_barred and not (self.is_founder and self._config.initial_cluster_state == "existing")
 
     def on_membership(self, membership: KnownMembership) -> None:
         """Handle the membership that a running member sends to all others. It can name members that the settings lack,
@@ -101,19 +92,19 @@ class Applicant:
         self._announced = sighting.urls or self._announced
         self._bar()
 
-    def tick(self, *, is_refused: bool, silent: Sequence[int]) -> None:
-        """`is_refused`: a peer knows another log of this member. `silent`: the peers that have not responded to its
-        introduction."""
+    def tick(self, *, must_apply: bool) -> None:
+        """Ask the members, and act on their responses. `must_apply`: the decision is to apply. Otherwise the
+        application is approved only if the responses show that the present ID is outdated."""
         self._ticks += 1
         if self._is_accepted:
             return
-        if is_refused:
+        if self._evidence.has_objection:
             self._bar()
         responses = self._collect()
         newest = max(responses, key=lambda response: (response.membership.base, response.is_leader), default=None)
         approved, reason = None, ""
         if newest is None:
-            reason = self._without_cluster(silent)
+            reason = self._without_cluster(must_apply=must_apply)
         elif len({(response.cluster_id, response.snapshot_id) for response in responses}) > 1:
             reason = (
                 "the members that respond belong to different clusters. Stop those of the cluster that was replaced"
@@ -121,7 +112,7 @@ class Applicant:
         elif self._new_id in newest.membership.learners:
             self._accept(newest)
             return
-        elif not self.may_be_admitted or self._is_outdated(newest):
+        elif must_apply or self._is_outdated(newest):
             self._bar()
             reason = _obstacle(newest, responses)
             approved = None if reason else self._approve(newest)
@@ -160,13 +151,13 @@ class Applicant:
     def _bar(self) -> None:
         """Record that a cluster with data exists, so that this member founds no other when that one falls silent. The
         bar is also durable before an approval is sent, after which the present ID may be removed at any time."""
-        if not self._is_barred:
+        if not self._evidence.is_barred:
             self._records.record_refusal(
                 f"member {self._config.member_id:x} is empty, and has found its cluster running. Start it with "
                 "--auto-join. Or run `kvorumctl member remove` for the member at its peer URL, if there is one, and "
                 f"then `kvorumctl member add`, and start it with the settings that this prints. {BEGIN_AGAIN}"
             )
-            self._is_barred = True
+            self._evidence.is_barred = True
             self._logger.warn("this member is empty, and its cluster exists: asking to join it")
             hit("autoJoinAfterBar")
 
@@ -200,12 +191,12 @@ class Applicant:
         known = [peer_address(url) for urls in present.values() for url in urls.split(",")]
         return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
 
-    def _without_cluster(self, silent: Sequence[int]) -> str:
+    def _without_cluster(self, *, must_apply: bool) -> str:
         reason = "no member of a running cluster responds"
-        names = [member.name for member in self._config.peers if member.id in silent]
-        if self._is_barred or not self.is_founder:
+        names = [member.name for member in self._config.peers if member.id in self._evidence.silent]
+        if self._evidence.is_barred or self._config.joined:
             return f"{reason}. One did before, so this member begins no new cluster. {BEGIN_AGAIN}"
-        if not self.may_be_admitted or not names:
+        if must_apply or not names:
             return reason
         return (
             f"{reason}. A new one begins only if all members report that they are empty, also {', '.join(names)}. They "

@@ -1,7 +1,7 @@
 """The two messages of type APPLICATION, after the header (cluster/ipc/peer_protocol.py). Pure.
 
 Application   | u64 applicant | u64 token | u8 is_approved | u64 cluster | u64 base | peer URLs, separated by commas |
-Response      | u64 applicant | u64 sender | u64 cluster | u64 snapshot | u64 base | u8 verdict | u8 is_leader |
+Response      | u64 applicant | u64 sender | u64 cluster | u64 snapshot | u64 base | u8 consent | u8 is_leader |
               | the membership, as the data of its entry |
 """
 
@@ -22,7 +22,7 @@ _RESPONSE = struct.Struct("<QQQQQB?")
 
 
 class Consent(IntEnum):
-    """A member's verdict on an application. The numbers never change."""
+    """Whether a member consents to an application, or why not. The numbers never change."""
 
     GIVEN = 0
     SETTING_IS_OFF = 1

@@ -6,11 +6,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
+from cluster.config.node import NodeConfig
 from cluster.config.urls import peer_address, without_scheme
 from cluster.ipc.change_request import ChangeRequest, check_urls
 from cluster.raft.core import Raft
 from cluster.raft.membership import ChangeKind
-from cluster.replica.identity.auto_join.messages import Application, Consent, Response
+from cluster.replica.identity.auto_join.messages import Application, Consent, Response, token_digest
 from cluster.replica.identity.member_changes import MemberChanges
 from cluster.replica.links.interface import Logger
 from cluster.replica.peers import Peers
@@ -31,6 +32,11 @@ class Policy(NamedTuple):
     token: int = 0
     cluster_id: int = 0
     snapshot_id: int = 0
+
+
+def policy_of(node: NodeConfig) -> Policy:
+    token = token_digest(node.initial_cluster_token)
+    return Policy(node.auto_join, node.max_learners, token, node.cluster_id, node.snapshot_id)
 
 
 class Sponsor:

@@ -1,0 +1,227 @@
+"""Decides whether a member founds a cluster, joins one, waits or refuses to run.
+
+Raft relies on every member to remember its votes and acknowledgements. A member that has lost its disk doesn't.
+Example: members 1 and 2 of three hold a committed entry. Member 2 loses its disk and comes back, and member 1 is down.
+With the vote of 2, member 3 becomes the leader without the entry. And a founder that has lost its disk could begin a
+second cluster. So an empty member participates only when the evidence shows that this log is its first one.
+
+**Joining never admits a member that has lost a log.** Each log has a random ID, which a peer records before it responds
+to an introduction. An empty member joins once more than half of the other voters have recorded its log. Two such sets
+have a peer in common, which has recorded the first log and responds to the second with REPLACED. Learners and removed
+members do not count, but their objections do. The rule also lets a member start for the first time long after the
+others. If the cluster works without it, more than half of its peers are running. If the cluster does not, the member
+waits, because a peer that is down may have recorded an earlier log.
+
+**Founding needs a majority of empty members, and no sign of a running cluster.** A bare majority first waits for the
+others. Each of its members has been recorded by half of its peers, so it cannot join again if it loses its log.
+
+**One loss cannot be detected:** a majority is empty, and all members with data stay silent for longer than that wait.
+This looks like a new cluster. To make it rarer, a member introduces itself until every peer has responded, and stops if
+a stranger then objects. A founder with --auto-join excludes this loss, because it takes no silent peer for empty.
+
+**An old copy** of a log has the same ID as the log. But members exchange the durable indexes of their stores, and a
+response includes the last one that the peer has received. This detects a copy that is older than the last flush of the
+store, provided that one peer's raft process has been running since.
+
+A crash between any two steps is harmless. The ID of a log is durable before it is sent, and a repeated introduction
+gets the same response. If a recorded member loses its log before it has voted or acknowledged anything, it is refused,
+although admitting it would be safe.
+
+tests/replica/identity/test_decision.py tries every combination of the inputs. Pure.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+from cluster.config.urls import without_scheme
+from cluster.ipc.peer_messages import Verdict
+from cluster.ipc.sighting import Relation, Sighting
+from cluster.replica.identity.evidence import Evidence, Settings
+
+LISTEN_SECONDS: Final = 0.7
+"""A peer's longest reconnect interval (cluster/ipc/sockets.py), plus the time to connect."""
+
+
+class Action(Enum):
+    CONTINUE = auto()
+    """Participate with the log that the member has."""
+    JOIN = auto()
+    """Participate with an empty log in a cluster that has begun."""
+    FOUND = auto()
+    """Participate in the first election of a new cluster."""
+    WAIT = auto()
+    """Gather more evidence."""
+    APPLY = auto()
+    """Ask the cluster for a new ID (auto_join/)."""
+    REFUSE = auto()
+    """Exit."""
+
+
+class Reason(Enum):
+    PARTICIPATED = "it has participated with this log"
+    RECORDED = "enough peers have recorded this log as its first"
+    NOBODY_HAS_DATA = "enough founders are empty, and no cluster has appeared"
+
+    TOO_FEW_RESPONSES = "a peer that has not responded may know an earlier log"
+    EXPECTS_CLUSTER = "--initial-cluster-state is existing"
+    CLUSTER_EXISTS = "its cluster has changed its members, so it has been founded"
+    CONTACTED = "a member with data has contacted it"
+    OWN_CLUSTER = "it has sighted its own cluster"
+    UNKNOWN_CLUSTER = "it has sighted a cluster that may be its own"
+    OTHER_CLUSTER = "another cluster still runs"
+    LISTENING = "a cluster may not have reached it yet"
+
+    BARRED = "it has found that it cannot keep its ID"
+    OTHER_LOG = "a peer knows another log of it"
+    OLD_COPY = "a peer knows that it had more entries"
+    DISPLACED = "its cluster has no member with its ID"
+    HAS_GROWN = "it lists only itself, but another member has it in its cluster"
+
+
+class Decision(NamedTuple):
+    action: Action
+    reason: Reason
+    witness: int = 0
+    """The member whose message has caused a refusal."""
+
+
+def decide(evidence: Evidence, settings: Settings) -> Decision:
+    """What the member does now. The first rule that applies wins."""
+    if settings.auto_join and not evidence.is_admitted:
+        if needs_new_id(evidence, settings):
+            return Decision(Action.APPLY, Reason.BARRED if evidence.is_barred else Reason.EXPECTS_CLUSTER)
+        if evidence.has_objection:
+            return Decision(Action.APPLY, Reason.OTHER_LOG)
+        if evidence.displaced_by is not None:
+            return Decision(Action.APPLY, Reason.DISPLACED)
+    elif (refusal := _refusal(evidence)) is not None:
+        return refusal
+    if evidence.is_admitted or not evidence.is_empty:
+        return Decision(Action.CONTINUE, Reason.PARTICIPATED)
+    if evidence.started:
+        return _join(evidence, settings)
+    return _found(evidence, settings)
+
+
+def needs_new_id(evidence: Evidence, settings: Settings) -> bool:
+    """Whether it is final that a member with --auto-join cannot participate under its present ID."""
+    return settings.auto_join and (evidence.is_barred or (settings.is_founder and settings.expects_cluster))
+
+
+def campaigns_first(decision: Decision, evidence: Evidence, own: int) -> bool:
+    """Whether member `own` campaigns at once. A new cluster has no leader to wait for, so its lowest ID does."""
+    return decision.action is Action.FOUND and all(peer > own for peer in evidence.responses)
+
+
+def _refusal(evidence: Evidence) -> Decision | None:
+    """The refusal, if the member has provably lost data. A member with data outlasts the objection of a peer that its
+    own history knows, because stopping it would not bring the lost log back."""
+    for peer, response in evidence.responses.items():
+        if response.verdict is Verdict.REPLACED:
+            if evidence.is_empty or response.is_stranger:
+                return Decision(Action.REFUSE, Reason.OTHER_LOG, peer)
+        elif response.lost_entry:
+            return Decision(Action.REFUSE, Reason.OLD_COPY, peer)
+    if not evidence.is_empty:
+        return None
+    if evidence.displaced_by is not None:
+        return Decision(Action.REFUSE, Reason.DISPLACED, evidence.displaced_by.sender)
+    if evidence.outsider and not evidence.peers and not evidence.cluster_exists:
+        return Decision(Action.REFUSE, Reason.HAS_GROWN, evidence.outsider)
+    return None
+
+
+# ---- some peer has data
+
+
+def _join(evidence: Evidence, settings: Settings) -> Decision:
+    if _counts_on_no_silent_peer(settings):
+        is_recorded = not evidence.silent or len(evidence.started) > len(evidence.peers) // 2
+    else:
+        is_recorded = _is_recorded_by_enough_voters(evidence)
+    return Decision(Action.JOIN, Reason.RECORDED) if is_recorded else _wait(Reason.TOO_FEW_RESPONSES)
+
+
+def _counts_on_no_silent_peer(settings: Settings) -> bool:
+    """Whether the member must assume that a silent peer has data. With --auto-join, wiping a member is routine."""
+    return settings.auto_join and settings.is_founder
+
+
+def _is_recorded_by_enough_voters(evidence: Evidence) -> bool:
+    """Whether more than half of the other voters have responded, or all peers while the voters are unknown."""
+    responded = len([voter for voter in evidence.voters if voter in evidence.responses])
+    if evidence.knows_voters:
+        return responded > len(evidence.voters) // 2
+    return 0 < responded == len(evidence.voters)
+
+
+# ---- no peer that has responded has data
+
+
+def _found(evidence: Evidence, settings: Settings) -> Decision:
+    if not settings.may_found:
+        return _wait(Reason.EXPECTS_CLUSTER)
+    if evidence.cluster_exists or evidence.has_heard_of_change:
+        return _wait(Reason.CLUSTER_EXISTS)
+    obstacle = cluster_in_the_way(evidence, settings)
+    if obstacle is not None:
+        return _wait(obstacle)
+    unexplained = evidence.connections - (len(evidence.peers) - len(evidence.silent))
+    if not has_listened(settings, evidence.ticks, unexplained):
+        return _wait(Reason.LISTENING)
+    if not _has_enough_founders(evidence, settings):
+        return _wait(Reason.TOO_FEW_RESPONSES)
+    return Decision(Action.FOUND, Reason.NOBODY_HAS_DATA)
+
+
+def _has_enough_founders(evidence: Evidence, settings: Settings) -> bool:
+    if _counts_on_no_silent_peer(settings):
+        return not evidence.silent
+    has_waited = evidence.has_empty_majority and evidence.empty_majority_ticks >= settings.patience_ticks
+    return not evidence.peers or has_waited or _is_recorded_by_enough_voters(evidence)
+
+
+def cluster_in_the_way(evidence: Evidence, settings: Settings) -> Reason | None:
+    """Why a running cluster keeps this member from founding one; None if none does. Only a foreign cluster stops doing
+    so by falling silent."""
+    if evidence.was_contacted:
+        return Reason.CONTACTED
+    if any(cluster.relation is Relation.OWN for cluster in evidence.clusters):
+        return Reason.OWN_CLUSTER
+    if doubts(evidence):
+        return Reason.UNKNOWN_CLUSTER
+    sighted_at = evidence.other_sighted_at
+    if sighted_at is not None and evidence.ticks - sighted_at < settings.silence_ticks:
+        return Reason.OTHER_CLUSTER
+    return None
+
+
+def doubts(evidence: Evidence) -> list[Sighting]:
+    """The clusters that may be this member's own. One is gone when fellow founders run at the addresses of all its
+    members, so a new cluster can replace one of any release host after host."""
+    unknown = [cluster.sighting for cluster in evidence.clusters if cluster.relation is Relation.UNKNOWN]
+    return [sighting for sighting in unknown if not _is_replaced(sighting, evidence.founder_addresses)]
+
+
+def _is_replaced(sighting: Sighting, founder_addresses: set[str]) -> bool:
+    for urls in sighting.urls.values():
+        if founder_addresses.isdisjoint([without_scheme(url) for url in urls.split(",")]):
+            return False
+    return bool(sighting.urls)
+
+
+def has_listened(settings: Settings, ticks: int, unexplained: int) -> bool:
+    """Whether a cluster that knows this member's address would have sent it a message after `ticks`.
+
+    A cluster may have grown, so that a wiped founder lists none of its members. But they redial its address within
+    LISTEN_SECONDS, and then send a message every few ticks, also without a leader. So the member listens for that long,
+    and then for as long as its peer port has `unexplained` connections. The upper limit keeps a port scanner or a load
+    balancer's probe from delaying a new cluster forever.
+    """
+    return ticks >= settings.listen_ticks_min and (unexplained <= 0 or ticks >= settings.listen_ticks_max)
+
+
+def _wait(reason: Reason) -> Decision:
+    return Decision(Action.WAIT, reason)

@@ -1,0 +1,146 @@
+"""The inputs of the decision (decision.py): a member's settings, and the evidence that it has gathered.
+
+participation.py, lookout.py and auto_join/applicant.py add to the evidence, and never withdraw a finding. Three fields
+are readings of the present instead: `connections`, `empty_majority_ticks` and `founder_addresses`. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
+
+from cluster.datadir.contacts import Contact
+from cluster.ipc.peer_messages import Verdict
+from cluster.ipc.sighting import Sighting
+
+PATIENCE_ELECTIONS: Final = 3
+"""How many election timeouts a new cluster waits for missing members, and for the silence of another cluster."""
+
+
+class Settings(NamedTuple):
+    """What the operator has asked for.
+
+    Attributes:
+      patience_ticks: how long a majority of empty founders waits for the others.
+      silence_ticks: another cluster counts as running for this long after a sighting.
+      listen_ticks_min, listen_ticks_max: how long a founder listens for a cluster before it founds one.
+      is_founder: the member's ID comes from --initial-cluster, and not from a running cluster.
+      expects_cluster: --initial-cluster-state is existing.
+      may_found: False if the member expects a cluster, unless it was restored or is not provisional.
+      auto_join: the member has --auto-join and is provisional, so it can apply for a new ID.
+    """
+
+    patience_ticks: int
+    silence_ticks: int
+    listen_ticks_min: int = 0
+    listen_ticks_max: int = 0
+    is_founder: bool = True
+    expects_cluster: bool = False
+    may_found: bool = True
+    auto_join: bool = False
+
+
+class Response(NamedTuple):
+    """A peer's response to this member's introduction.
+
+    Attributes:
+      lost_entry: the index of an entry that this member had according to the peer, and that its log lacks; otherwise 0.
+      is_stranger: the peer has never been a member according to this member's store.
+    """
+
+    verdict: Verdict
+    lost_entry: int = 0
+    is_stranger: bool = False
+
+    @property
+    def objects(self) -> bool:
+        """Whether the peer has known this member with data that it no longer has."""
+        return self.verdict is Verdict.REPLACED or self.lost_entry != 0
+
+
+@dataclass
+class Evidence:
+    """What a member knows about itself and about the clusters around it. The defaults are those of a first start."""
+
+    # ---- its own past
+
+    is_empty: bool = True
+    """The member has never voted or acknowledged anything with this log. A log that was just restored is empty, too."""
+    is_admitted: bool = False
+    """It has begun to participate since this process started."""
+    is_barred: bool = False
+    """It must never participate under its present ID. Stored in refused.json."""
+
+    # ---- the newest membership that it knows
+
+    peers: list[int] = field(default_factory=list)
+    voters: list[int] = field(default_factory=list)
+    """The peers that vote; all peers while that is unknown."""
+    knows_voters: bool = True
+    """False for an added member until a peer has sent it the membership."""
+    cluster_exists: bool = False
+    """This member was added to a cluster, or the membership is not the first one."""
+
+    # ---- its peers
+
+    responses: dict[int, Response] = field(default_factory=dict)
+    """The last one of each peer."""
+    was_contacted: bool = False
+    """A member with data has sent this provisional founder a message under its present ID. Stored in peers.json."""
+    has_heard_of_change: bool = False
+    """A message has shown that the cluster has changed its members, so it has been founded."""
+    outsider: int = 0
+    """A member that has this one in its cluster under the present ID, but is none of its peers."""
+
+    # ---- clusters that do not know its ID
+
+    clusters: list[Contact] = field(default_factory=list)
+    """The running clusters that it has sighted, also at earlier starts. Stored in contacts.json."""
+    displaced_by: Sighting | None = None
+    """A sighting of the member's own cluster, which has no member with the present ID."""
+    other_sighted_at: int | None = None
+    """The tick of the last sighting of a cluster that is not known to be the member's own."""
+    founder_addresses: set[str] = field(default_factory=set)
+    """The addresses of this founder, and of those others that had responded by the last tick."""
+
+    # ---- time
+
+    ticks: int = 0
+    """How long the member has waited for its admission."""
+    empty_majority_ticks: int = 0
+    """How long it has belonged to an empty majority without a break."""
+    connections: int = 0
+    """The number of connections at the peer port."""
+
+    @property
+    def silent(self) -> list[int]:
+        """The peers that have not responded."""
+        return [peer for peer in self.peers if peer not in self.responses]
+
+    @property
+    def started(self) -> list[int]:
+        """The peers that have responded that their logs are not empty."""
+        return [peer for peer, response in self.responses.items() if response.verdict is Verdict.STARTED]
+
+    @property
+    def has_objection(self) -> bool:
+        return any(response.objects for response in self.responses.values())
+
+    @property
+    def has_empty_majority(self) -> bool:
+        """Whether all peers that have responded are empty, and are a majority together with this member."""
+        is_majority = len(self.responses) + 1 > (len(self.peers) + 1) // 2
+        return is_majority and not self.started and not self.has_objection
+
+    def use_members(self, peers: Iterable[int], voters: Collection[int], *, has_changed: bool) -> None:
+        """Record the newest membership. `voters` is empty if they are unknown."""
+        self.peers = sorted(peers)
+        self.voters = [peer for peer in self.peers if peer in voters or not voters]
+        self.knows_voters = bool(voters)
+        self.cluster_exists = has_changed or not voters
+
+    def tick(self) -> None:
+        """Record that the member has waited for another tick."""
+        self.ticks += 1
+        self.empty_majority_ticks = self.empty_majority_ticks + 1 if self.has_empty_majority else 0

@@ -1,0 +1,125 @@
+"""The session with this node's apply process: which process may send, and the responses to its requests.
+
+cluster/ipc/message_types.py explains sessions. A response reaches only the process that has made the request
+(request_ids.py).
+"""
+
+from __future__ import annotations
+
+from cluster.ipc.message_types import (
+    Applied,
+    Attached,
+    ChangeRefused,
+    Fenced,
+    ReadDelayed,
+    ReadFailed,
+    ReadReady,
+    Rejected,
+)
+from cluster.raft.core import ProposalDropped, Raft
+from cluster.raft.ready import Ready
+from cluster.replica.links.interface import Link
+from cluster.replica.loop.request_ids import RequestIds
+from cluster.runtime.metrics import RaftMetrics
+
+
+class ApplySession:
+    """Session numbers must differ from all earlier ones, also from those of earlier processes. So they follow `first`,
+    which comes from the epoch. `nonce`: see request_ids.py."""
+
+    def __init__(self, core: Raft, link: Link, metrics: RaftMetrics, *, first: int, nonce: int = 0) -> None:
+        self._core = core
+        self._link = link
+        self._metrics = metrics
+        self._nonce = nonce
+        self._epoch = 0
+        self._ids = RequestIds(0, nonce)
+        self._appended = (0, 0, 0, 0)  # the last own batch that it appended as the leader: term, session, number, index
+        self.number = first
+        self.is_attached = False
+        self.silent_ticks = 0
+        """How long ago apply has last reported. The next two are from that report."""
+        self.has_old_members = False
+        self.is_store_impaired = False
+
+    # ---- who may send
+
+    def check_epoch(self, epoch: int) -> bool:
+        """Whether the apply process `epoch` may attach. If not, it was paused and its successor owns the store, so it
+        is fenced."""
+        if epoch >= self._epoch:
+            return True
+        self._link.reply(Fenced(self._epoch))
+        return False
+
+    def open(self, epoch: int) -> None:
+        """Begin a new session with the apply process `epoch`."""
+        self.number += 1
+        if epoch != self._epoch:
+            self._ids = RequestIds(epoch, self._nonce)
+        self._epoch = epoch
+        self.is_attached = True
+        self.silent_ticks = 0
+        self._link.reply(Attached(self.number))
+
+    def check(self, session: int) -> bool:
+        """Whether a message of `session` belongs to the present one. If not, its sender is fenced."""
+        if self.is_attached and session == self.number:
+            return True
+        self._link.reply(Fenced(self._epoch))
+        return False
+
+    def on_report(self, report: Applied) -> None:
+        self.silent_ticks = 0
+        self.has_old_members = bool(report.has_old_members)
+        self.is_store_impaired = bool(report.is_impaired)
+
+    # ---- requests
+
+    def request_id(self, number: int) -> int:
+        """The ID under which the core and the peers know apply's request `number`."""
+        return self._ids.id_of(number)
+
+    def is_repeat(self, number: int) -> bool:
+        """Whether this leader's log has apply's batch `number`, or a later one, uncommitted. Apply repeats a batch that
+        takes long. Such a copy could never be applied (cluster/apply/proposer/proposals.py), and would slow the
+        link."""
+        term, session, last_number, index = self._appended
+        is_appended = number <= last_number and term == self._core.term and session == self.number
+        return is_appended and index > self._core.commit
+
+    def propose(self, number: int, data: bytes) -> None:
+        """Give a batch to the core, and tell apply if it is dropped."""
+        core = self._core
+        try:
+            core.propose(data, self._ids.id_of(number))
+        except ProposalDropped as dropped:
+            self._link.to_apply(Rejected(self.number, number, str(dropped)))
+            return
+        if core.leader == core.id:
+            self._appended = (core.term, self.number, number, core.log.last_index)
+
+    # ---- responses
+
+    def respond(self, ready: Ready) -> None:
+        """Pass on the core's read indexes and rejections."""
+        for context, index in ready.reads:
+            if number := self._ids.number_of(context):
+                self._link.to_apply(ReadReady(self.number, number, index))
+        for context in ready.failed_reads:
+            self._metrics.read_indexes_failed.add()
+            if number := self._ids.number_of(context):
+                self._link.to_apply(ReadFailed(self.number, number))
+        for context, reason in ready.rejected:
+            if number := self._ids.number_of(context):
+                self._link.to_apply(Rejected(self.number, number, reason))
+
+    def report_delay(self, context: int, bound: int) -> None:
+        """Tell apply that a read index waits for a follower's disk."""
+        if number := self._ids.number_of(context):
+            self._link.to_apply(ReadDelayed(self.number, number, bound))
+
+    def report_refusal(self, request_id: int, refusal: int) -> None:
+        """Tell apply that the leader has refused its change of the membership."""
+        if number := self._ids.number_of(request_id):
+            self._link.to_apply(ChangeRefused(self.number, number, refusal))
