@@ -16,6 +16,7 @@ from cluster.ipc.join import RestoreCheck
 from cluster.ipc.message_types import Applied, Attach, Fenced
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
+from cluster.replica.health.monitor import Health
 from cluster.replica.identity.guard import IdentityGuard
 from cluster.replica.identity.log_check import MembersFound
 from cluster.replica.identity.member_changes import MemberRemoved
@@ -25,7 +26,6 @@ from cluster.replica.links.raft_link import RaftLink
 from cluster.replica.loop.apply_feed import SLICE_BYTES
 from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.loop.log_retention import LogRetention
-from cluster.replica.loop.monitor import Health
 from cluster.replica.loop.raftd import REACH_TICKS, Parts, Raftd
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger

@@ -28,6 +28,7 @@ from cluster.ipc.message_types import Status
 from cluster.raft import message as peer
 from cluster.raft.core import Config, Raft
 from cluster.raft.log import Log
+from cluster.replica.health.monitor import Health
 from cluster.replica.identity.auto_join.applicant import Applicant
 from cluster.replica.identity.auto_join.sponsor import policy_of
 from cluster.replica.identity.evidence import PATIENCE_ELECTIONS, Evidence, Settings
@@ -40,7 +41,6 @@ from cluster.replica.identity.refusals import LogLost
 from cluster.replica.identity.second_cluster import SecondCluster
 from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.loop.log_retention import LogRetention
-from cluster.replica.loop.monitor import Health
 from cluster.replica.loop.raftd import REACH_TICKS, Parts, Raftd
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger

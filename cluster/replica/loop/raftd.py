@@ -69,13 +69,13 @@ from cluster.ipc.peer_messages import (
 from cluster.ipc.priorities import unpack_priorities
 from cluster.raft import message as peer
 from cluster.raft.core import Append, Raft, SnapshotMetadata
+from cluster.replica.health.monitor import Health, Vitals
 from cluster.replica.identity.guard import IdentityGuard
 from cluster.replica.links.interface import Input, Link
 from cluster.replica.loop.apply_feed import ApplyFeed
 from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.loop.call_relay import CallRelay
 from cluster.replica.loop.log_retention import LogRetention
-from cluster.replica.loop.monitor import Health, Vitals
 from cluster.replica.loop.snapshots import Snapshots
 from cluster.replica.peers import Peers
 from cluster.runtime.metrics import RaftMetrics

@@ -13,8 +13,8 @@ from cluster.replica.health.crash_detector import CrashDetector
 from cluster.replica.health.distances import Distances
 from cluster.replica.health.handover import Handover
 from cluster.replica.health.leader_contact import LeaderContact
+from cluster.replica.health.reporter import RaftReporter, Wal
 from cluster.replica.identity.guard import IdentityGuard
-from cluster.replica.loop.reporter import RaftReporter, Wal
 from cluster.replica.peers import Peers
 from cluster.runtime import log as logger
 from cluster.runtime.metrics import RaftMetrics
