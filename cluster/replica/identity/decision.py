@@ -17,7 +17,8 @@ others. Each of its members has been recorded by half of its peers, so it cannot
 
 **One loss cannot be detected:** a majority is empty, and all members with data stay silent for longer than that wait.
 This looks like a new cluster. To make it rarer, a member introduces itself until every peer has responded, and stops if
-a stranger then objects. A founder with --auto-join excludes this loss, because it takes no silent peer for empty.
+one that its store does not know objects. A founder with --auto-join excludes this loss, because it takes no silent peer
+for empty.
 
 **An old copy** of a log has the same ID as the log. But members exchange the durable indexes of their stores, and a
 response includes the last one that the peer has received. This detects a copy that is older than the last flush of the
@@ -120,7 +121,7 @@ def _refusal(evidence: Evidence) -> Decision | None:
     own history knows, because stopping it would not bring the lost log back."""
     for peer, response in evidence.responses.items():
         if response.verdict is Verdict.REPLACED:
-            if evidence.is_empty or response.is_stranger:
+            if evidence.is_empty or response.is_from_unknown_peer:
                 return Decision(Action.REFUSE, Reason.OTHER_LOG, peer)
         elif response.lost_entry:
             return Decision(Action.REFUSE, Reason.OLD_COPY, peer)

@@ -46,12 +46,12 @@ class Response(NamedTuple):
 
     Attributes:
       lost_entry: the index of an entry that this member had according to the peer, and that its log lacks; otherwise 0.
-      is_stranger: the peer has never been a member according to this member's store.
+      is_from_unknown_peer: the peer has never been a member according to this member's store.
     """
 
     verdict: Verdict
     lost_entry: int = 0
-    is_stranger: bool = False
+    is_from_unknown_peer: bool = False
 
     @property
     def objects(self) -> bool:

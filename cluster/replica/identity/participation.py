@@ -239,7 +239,7 @@ class Participation:
         if log_id != self._log_id:  # it is about an earlier log of this member
             return
         lost_entry = held if held > self._core.log.last_index else 0
-        response = Response(verdict, lost_entry, is_stranger=sender not in self._peers.store.ids)
+        response = Response(verdict, lost_entry, is_from_unknown_peer=sender not in self._peers.store.ids)
         self._evidence.responses[sender] = response
         decision = self._decide()
         if response.objects and decision.action is Action.APPLY:

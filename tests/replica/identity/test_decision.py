@@ -22,7 +22,7 @@ EMPTY = Response(Verdict.EMPTY)
 STARTED = Response(Verdict.STARTED)
 REPLACED = Response(Verdict.REPLACED)
 OLD_COPY = Response(Verdict.STARTED, lost_entry=9)
-STRANGER = Response(Verdict.REPLACED, is_stranger=True)
+REPLACED_BY_UNKNOWN = Response(Verdict.REPLACED, is_from_unknown_peer=True)
 SIGHTING = Sighting(7, 8, 6, {7: "http://m7:2380"}, {})
 ADMISSIONS = (Action.JOIN, Action.FOUND)
 
@@ -39,7 +39,7 @@ def choices(**values):
 
 def memberships(sizes):
     """The peers with their responses. The decision cannot tell voters apart, so their order is left out."""
-    responses = (None, EMPTY, STARTED, REPLACED, OLD_COPY, STRANGER)
+    responses = (None, EMPTY, STARTED, REPLACED, OLD_COPY, REPLACED_BY_UNKNOWN)
     for voters, learners in sizes:
         peers = list(range(2, 2 + voters + learners))
         groups = [combinations_with_replacement(responses, count) for count in (voters, learners)]
@@ -89,7 +89,7 @@ def check(evidence, settings):
     if action is Action.CONTINUE:
         assert evidence.is_admitted or not evidence.is_empty, "an empty member skips its admission"
         assert OLD_COPY not in responses.values()
-        assert STRANGER not in responses.values()
+        assert REPLACED_BY_UNKNOWN not in responses.values()
     if action in (*ADMISSIONS, Action.WAIT):
         assert evidence.is_empty, "a member with data is held up, although its vote may be needed"
         assert not evidence.is_admitted
