@@ -17,8 +17,8 @@ others. Each of its members has been recorded by half of its peers, so it cannot
 
 **One loss cannot be detected:** a majority is empty, and all members with data stay silent for longer than that wait.
 This looks like a new cluster. To make it rarer, a member introduces itself until every peer has responded, and stops if
-one that its store does not know objects. A founder with --auto-join excludes this loss, because it takes no silent peer
-for empty.
+one that its store does not know objects. With --auto-join a founder takes no silent peer for empty, so all listed
+members must have lost their data.
 
 **An old copy** of a log has the same ID as the log. But members exchange the durable indexes of their stores, and a
 response includes the last one that the peer has received. This detects a copy that is older than the last flush of the

@@ -1,7 +1,8 @@
 """The inputs of the decision (decision.py): a member's settings, and the evidence that it has gathered.
 
-participation.py, lookout.py and auto_join/applicant.py add to the evidence, and never withdraw a finding. Three fields
-are readings of the present instead: `connections`, `empty_majority_ticks` and `founder_addresses`. Pure.
+participation.py, lookout.py and auto_join/applicant.py add to the evidence, and none of them clears a finding. Two
+kinds of field can still lose information. A peer's newer response replaces its last one, and `clusters` has a limit.
+And `connections`, `empty_majority_ticks` and `founder_addresses` are readings of the present. Pure.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ Such a founder is empty, or has only restored --initial-backup. A member that an
 imported etcd's data, have no lookout. Evidence arrives in two ways: the members of a cluster send to every peer address
 that they know, and the lookout asks the listed members that do not respond to the introduction.
 
-    a message for this member's ID   ──▶ a contact, stored in peers.json
+    a message for this member's ID   ──▶ `was_contacted`, stored in peers.json
     any other message or response    ──▶ a sighting. cluster/ipc/sighting.py tells whose cluster it is, and
-                                         known_clusters.py stores that in contacts.json
+                                         known_clusters.py stores it as a `Contact` in contacts.json
 
 A crash before such a write is like a message that was lost. Pure.
 """

@@ -22,7 +22,7 @@ class LogLost(Exception):
     """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one.
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
-    (cluster/datadir/own_log.py). `blames_settings`: --initial-cluster lists the members of a cluster that exists.
+    (cluster/datadir/own_log.py). `blames_settings`: the member lists others, but their cluster lacks its ID.
     """
 
     def __init__(self, reason: str, by_peers: bool = False, *, blames_settings: bool = False) -> None:
