@@ -61,6 +61,8 @@ class Action(Enum):
 
 
 class Reason(Enum):
+    """Why. The texts for the operator are in refusals.py, lookout.py and auto_join/applicant.py."""
+
     PARTICIPATED = "it has participated with this log"
     RECORDED = "enough peers have recorded this log as its first"
     NOBODY_HAS_DATA = "enough founders are empty, and no cluster has appeared"
@@ -129,7 +131,7 @@ def _refusal(evidence: Evidence) -> Decision | None:
         return None
     if evidence.displaced_by is not None:
         return Decision(Action.REFUSE, Reason.DISPLACED, evidence.displaced_by.sender)
-    if evidence.outsider and not evidence.peers and not evidence.cluster_exists:
+    if evidence.outsider is not None and not evidence.peers and not evidence.cluster_exists:
         return Decision(Action.REFUSE, Reason.HAS_GROWN, evidence.outsider)
     return None
 

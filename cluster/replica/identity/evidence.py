@@ -91,7 +91,7 @@ class Evidence:
     """A member with data has sent this provisional founder a message under its present ID. Stored in peers.json."""
     has_heard_of_change: bool = False
     """A message has shown that the cluster has changed its members, so it has been founded."""
-    outsider: int = 0
+    outsider: int | None = None
     """A member that has this one in its cluster under the present ID, but is none of its peers."""
 
     # ---- clusters that do not know its ID

@@ -36,7 +36,7 @@ from cluster.runtime.metrics import RaftMetrics
 
 
 class GuardOptions(NamedTuple):
-    """What a member needs once it has been admitted.
+    """The inputs of the checks and exchanges other than the admission.
 
     Attributes:
       policy: how it responds to applicants.

@@ -56,7 +56,7 @@ PASTS = choices(is_empty=(True, False), is_admitted=(False, True), is_barred=(Fa
 SIGNS = [
     choices(was_contacted=(False, True)),
     choices(has_heard_of_change=(False, True)),
-    choices(outsider=(0, 7)),
+    choices(outsider=(None, 7)),
     choices(displaced_by=(None, SIGHTING)),
     choices(other_sighted_at=(None, -SILENCE, LISTEN_MAX)),
     [
