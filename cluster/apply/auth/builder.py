@@ -45,7 +45,14 @@ class Auth(NamedTuple):
 def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Propose) -> Auth:
     keyspace, clock, jwt = session.keyspace, session.clock, options.jwt
     logins = Logins(
-        keyspace, clock, options.token_seconds, options.secret, calls.origins.is_gone, jwt, options.key_user
+        keyspace,
+        clock,
+        options.token_seconds,
+        options.secret,
+        calls.origins.is_gone,
+        calls.origins.is_local,
+        jwt,
+        options.key_user,
     )
     root = RootPassword(session, options.root_password_hash)
     passwords = Passwords(

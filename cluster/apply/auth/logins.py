@@ -13,7 +13,8 @@ and their users log in again. A token expires when it has not been used at this 
 invalid when its user is deleted or the password changes, because it stores the hash that the password was checked
 against. A token contains the index of the log entry that created it. If this member has not applied that entry yet, the
 client's calls wait for it (cluster/apply/writes/reception.py). All clients of a gateway share one connection, so all of
-them would wait. Tokens are therefore signed with the cluster's secret, and a forged one causes no wait.
+them would wait. Tokens are therefore signed with the cluster's secret, and a forged one causes no wait. A connection
+sends a token only once. So a slot keeps a token that is not valid yet, and its next calls look it up again.
 
 With --auth-token=jwt, tokens are JWTs and do not go through the log (cluster/apply/auth/jwt_tokens.py).
 
@@ -29,13 +30,13 @@ from __future__ import annotations
 
 import hmac
 from collections.abc import Callable
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.apply.auth.jwt_tokens import Claims, JwtTokens
 from cluster.apply.proposer.callers import Principal
 from cluster.ipc import owners
 from cluster.ipc.owners import Owner
-from cluster.ipc.token_limits import HIGHEST_SLOT, TOKEN_BYTES_MAX
+from cluster.ipc.token_limits import HIGHEST_SLOT, SLOTS_MAX, TOKEN_BYTES_MAX
 from kvorum import errors
 from storage.keyspace import Commit, Keyspace
 from storage.state import auth
@@ -44,6 +45,10 @@ from storage.state.auth import Auth
 PURGE_TICKS = 100
 CHECKED_MAX: Final = 16
 """The limit of JWT checks in a turn. A check takes 0.1 to 0.2 ms, and any client can send forged tokens."""
+RECHECK_TICKS: Final = 10
+"""An invalid JWT in a slot is checked again at most this often. Other tokens cost only a look-up."""
+UNRESOLVED_MAX: Final = 4
+"""The invalid tokens that are kept for a remote connection, the newest ones. A gateway's are all kept."""
 NODE = Principal("", 0, node=True)
 
 
@@ -63,12 +68,20 @@ class _Login:
         self.principal = NODE
 
 
+class _Unresolved(NamedTuple):
+    """A token in a slot that was not valid, or was not checked."""
+
+    token: bytes
+    due_tick: int
+
+
 class Logins:
     """Args:
     clock: monotonic seconds.
     ttl_seconds: the time after which an unused token expires.
     secret: the token of this node's own processes.
     is_gone: whether a client has disconnected.
+    is_local: whether it is a process of this node.
     jwt: verifies JWTs; None selects simple tokens.
     key_user: the user that a client's CURVE key is mapped to, or "".
     """
@@ -80,12 +93,15 @@ class Logins:
         ttl_seconds: int,
         secret: bytes,
         is_gone: Callable[[bytes], bool],
+        is_local: Callable[[bytes], bool],
         jwt: JwtTokens | None,
         key_user: Callable[[bytes], str],
     ) -> None:
         self._keyspace, self._clock, self._ttl, self._secret = keyspace, clock, ttl_seconds, secret
         self._is_gone, self._jwt, self._key_user = is_gone, jwt, key_user
+        self._is_local = is_local
         self._tokens: dict[bytes, _Login] = {}
+        self._unresolved: dict[bytes, dict[int, _Unresolved]] = {}  # by connection and slot, the oldest first
         self._slots: dict[bytes, dict[int, _Login]] = {}  # by connection
         self._closed_slots: dict[bytes, dict[int, _Login]] = {}  # of the connections that the last purge found closed
         self._own = _Login("", b"", 0.0)
@@ -114,15 +130,38 @@ class Logins:
         index = 0 if token in self._tokens else auth.entry_of(self._keyspace.auth, token)
         return index if index > self._keyspace.applied[0] else 0
 
-    def bind(self, identity: bytes, slot: int, token: bytes) -> None:
-        """Put a token into a slot of a client's connection. An invalid one frees the slot."""
+    def bind(self, identity: bytes, slot: int, token: bytes, *, checks: bool = True) -> None:
+        """Put a token into a slot of a client's connection. An empty or oversized one frees the slot. Without `checks`,
+        the token is checked only when a call uses it."""
         if slot > HIGHEST_SLOT:
             return
-        login = self._find(token)
+        if identity in self._unresolved:
+            self._unresolved[identity].pop(slot, None)
+        login = self._find(token) if checks else None
         if login is not None:
             self._slots.setdefault(identity, {})[slot] = login
-        elif identity in self._slots:
+            return
+        if identity in self._slots:
             self._slots[identity].pop(slot, None)
+        if 0 < len(token) <= TOKEN_BYTES_MAX:
+            pause_ticks = RECHECK_TICKS if checks and self._jwt is not None else 0
+            self._keep_unresolved(identity, slot, _Unresolved(token, self._ticks + pause_ticks))
+
+    def _keep_unresolved(self, identity: bytes, slot: int, unresolved: _Unresolved) -> None:
+        kept = self._unresolved.setdefault(identity, {})
+        kept[slot] = unresolved
+        if len(kept) > UNRESOLVED_MAX and (len(kept) > SLOTS_MAX or not self._is_local(identity)):
+            del kept[next(iter(kept))]
+
+    def _resolve_again(self, identity: bytes, slot: int) -> _Login | None:
+        """Look up the token that was not valid when it was put into this slot. Returns its login if it is by now."""
+        kept = self._unresolved.get(identity)
+        unresolved = kept.get(slot) if kept is not None else None
+        if unresolved is None or unresolved.due_tick > self._ticks or self.exhausted:
+            return None
+        self.bind(identity, slot, unresolved.token)
+        slots = self._slots.get(identity)
+        return slots.get(slot) if slots is not None else None
 
     def _find(self, token: bytes) -> _Login | None:
         for secret in (self._secret, self._keyspace.auth.secret):
@@ -178,6 +217,8 @@ class Logins:
             return Principal(user, self._keyspace.auth.revision)
         slots = self._slots.get(identity)
         login = slots.get(slot) if slots is not None else None
+        if login is None:
+            login = self._resolve_again(identity, slot)
         if login is None:
             raise errors.InvalidAuthToken
         return self._principal_of(login)
@@ -237,3 +278,4 @@ class Logins:
         if self._ticks % PURGE_TICKS == 0:
             closed = [identity for identity in self._slots if self._is_gone(identity)]
             self._closed_slots = {identity: self._slots.pop(identity) for identity in closed}
+            self._unresolved = {one: kept for one, kept in self._unresolved.items() if not self._is_gone(one)}

@@ -224,8 +224,8 @@ class Reception:
                 if may_wait and self._start_deferring(identity, record):
                     self._defer_records(identity, records[number:], session)
                     break
-                invalid = may_wait and self._logins.exhausted  # too many bytes are deferred, so reject it unchecked
-                self._logins.bind(identity, record.id, b"" if invalid else record.payload)
+                is_overloaded = may_wait and self._logins.exhausted  # too many bytes are deferred
+                self._logins.bind(identity, record.id, record.payload, checks=not is_overloaded)
                 users.pop(record.id, None)
                 may_wait = True
                 continue

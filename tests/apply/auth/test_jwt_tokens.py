@@ -21,7 +21,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from cluster.apply.auth.jwt_tokens import Claims, JwtTokens
-from cluster.apply.auth.logins import CHECKED_MAX
+from cluster.apply.auth.logins import CHECKED_MAX, RECHECK_TICKS
+from cluster.apply.writes import reception
 from cluster.config.settings import ConfigError
 from cluster.config.tokens import Jwt, parse
 from kvorum import errors, wire
@@ -195,3 +196,28 @@ def test_forged_signatures_hold_up_nobody_else(tmp_path: Path, monkeypatch: pyte
         assert len(checked) - before <= 2 * CHECKED_MAX
     assert member.answers(b"eve")[1][0] == INVALID[0]
     assert len(checked) == count + 1
+
+
+def test_a_token_that_was_refused_unchecked_works_later(tmp_path, monkeypatch):
+    monkeypatch.setattr(reception, "DEFERRED_BYTES_MAX", -1)
+    tokens = JwtTokens(options(tmp_path, "HS256"))
+    member = Member(jwt=tokens)
+    call = wire.encode(Method.RANGE, Kind.CALL, 1, 1, get(b"a", serializable=True).SerializeToString())
+    member.send(*[put_in(2, b"forged")] * CHECKED_MAX, put_in(1, tokens.sign("ada", 99)), call)
+    assert member.answers()[1][0] == INVALID[0]
+    assert member.ask(get(b"a"))[0] == 0
+
+
+def test_an_invalid_token_is_checked_again_only_after_a_pause(tmp_path, monkeypatch):
+    """It may come from a machine whose clock is ahead."""
+    tokens = JwtTokens(options(tmp_path, "HS256"))
+    member = Member(jwt=tokens)
+    checked = []
+    with monkeypatch.context() as patch:
+        patch.setattr(tokens, "read", checked.append)
+        member.send(put_in(1, tokens.sign("ada", 99)))
+        for _ in range(20):
+            assert member.ask(get(b"a")) == INVALID
+    assert len(checked) == 1
+    member.tick(RECHECK_TICKS)
+    assert member.ask(get(b"a"))[0] == 0

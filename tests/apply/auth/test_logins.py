@@ -8,7 +8,7 @@ from google.protobuf.message import Message
 
 from cluster.apply.auth import logins
 from cluster.apply.writes.reception import DEFER_SECONDS
-from cluster.ipc.token_limits import HIGHEST_SLOT
+from cluster.ipc.token_limits import HIGHEST_SLOT, SLOTS_MAX
 from kvorum import errors, wire
 from kvorum import etcd_pb2 as pb
 from kvorum.errors import Code
@@ -226,7 +226,9 @@ def test_only_this_nodes_processes_can_name_a_user(member: Member, secret: bytes
 
 def test_without_a_secret_nobody_can_name_a_user() -> None:
     keyspace = Member().keyspace
-    without_secret = logins.Logins(keyspace, lambda: 0.0, TTL, b"", lambda client: False, None, lambda client: "")
+    without_secret = logins.Logins(
+        keyspace, lambda: 0.0, TTL, b"", lambda client: False, lambda client: False, None, lambda client: ""
+    )
     assert without_secret.user_of(b"\0root") == ""
 
 
@@ -286,6 +288,48 @@ def test_a_token_that_never_comes_is_invalid_in_the_end(member: Member) -> None:
     member.now += DEFER_SECONDS
     member.turn()
     assert member.answers(b"late")[77][0] == Code.UNAUTHENTICATED
+
+
+def log_in_elsewhere(member, prefix):
+    member.apply.raft.propose(Method.LOGIN, pb.Login(name="ada", password=HASH, prefix=prefix))
+    member.commit(*proposals(member))
+
+
+def refused_token(member, slot, prefix="new"):
+    """Put the token of the next entry into a slot, and let the wait for that entry end."""
+    token = auth.new_token(member.keyspace.auth, prefix, member.keyspace.applied[0] + 1)
+    member.send(put_in(slot, token.encode()))
+    member.now += DEFER_SECONDS
+    member.turn()
+    assert member.ask(get(b"a"), slot) == INVALID
+
+
+@pytest.mark.parametrize("request_", [get(b"a"), pb.PutRequest(key=b"a")], ids=["read", "write"])
+def test_a_token_that_was_refused_works_once_its_entry_is_applied(member, request_):
+    refused_token(member, 1)
+    log_in_elsewhere(member, "new")
+    assert member.ask(request_)[0] == 0
+
+
+@pytest.mark.parametrize("replacement", [b"", b"other"])
+def test_a_refused_token_that_was_replaced_does_not_return(member, replacement):
+    refused_token(member, 1)
+    member.send(put_in(1, replacement))
+    log_in_elsewhere(member, "new")
+    assert member.ask(get(b"a")) == INVALID
+
+
+@pytest.mark.parametrize(("is_local", "limit"), [(False, logins.UNRESOLVED_MAX), (True, SLOTS_MAX)])
+def test_a_connection_keeps_a_limited_number_of_invalid_tokens(member, is_local, limit):
+    gone = set()
+    table = logins.Logins(member.keyspace, lambda: 0.0, TTL, b"", gone.__contains__, lambda _: is_local, None, str)
+    for slot in range(1, 2 * limit):
+        table.bind(b"c", slot, b"forged")
+    assert list(table._unresolved[b"c"]) == list(range(limit, 2 * limit))
+    gone.add(b"c")
+    for _ in range(logins.PURGE_TICKS):
+        table.tick()
+    assert not table._unresolved
 
 
 @pytest.mark.parametrize("forged", [b"x.99999", b"." * 33 + b"99999", b"\xff" * 40 + b".99999", b"x.\xb2"])
