@@ -63,7 +63,15 @@ class Succession:
 
     def best(self, voters: Mapping[int, Progress], transferee: int) -> int:
         """For a leader that cannot continue: even an unhealthy voter. A healthy `transferee` remains the choice."""
-        ranks = [(self._rank(id, one, transferee), id) for id, one in voters.items() if self._is_active(one)]
+        return self._first(voters, transferee, self.priorities)
+
+    def nearest(self, voters: Mapping[int, Progress]) -> int:
+        """The first voter by health and distance alone, for a task other than leading."""
+        return self._first(voters, 0, {})
+
+    def _first(self, voters: Mapping[int, Progress], transferee: int, priorities: Mapping[int, int]) -> int:
+        active = {id: one for id, one in voters.items() if self._is_active(one)}
+        ranks = [(self._rank(id, one, transferee, priorities.get(id, 0)), id) for id, one in active.items()]
         return max(ranks)[1] if ranks else 0
 
     def ready(self, voters: Mapping[int, Progress], transferee: int) -> int:
@@ -91,11 +99,11 @@ class Succession:
                 return probation
         return PROBATION_ELECTIONS * self._config.election_ticks
 
-    def _rank(self, id: int, progress: Progress, transferee: int) -> list[float]:
+    def _rank(self, id: int, progress: Progress, transferee: int, priority: int) -> list[float]:
         if not self._is_ready(id, progress) or not self._keeps_up(progress):
             return [0.0, float(id not in self.unable), float(self._responds(progress)), float(progress.match)]
         has_commit = progress.match >= self._log.committed
-        return [1.0, float(id == transferee), float(self.priorities.get(id, 0)), float(has_commit), -progress.distance]
+        return [1.0, float(id == transferee), float(priority), float(has_commit), -progress.distance]
 
     def _is_active(self, progress: Progress) -> bool:
         return progress.silent_ticks < self._config.election_ticks

@@ -118,12 +118,12 @@ class Snapshots:
     # ---- the leader
 
     def on_wanted(self, member: int, index: int) -> None:
-        """Arrange a snapshot that contains entry `index` for `member`, preferably from a follower that has caught
-        up."""
+        """Arrange a snapshot that contains entry `index` for `member`, preferably from the nearest healthy
+        follower."""
         core, session = self._host.core, self._host.session
         index = max(index, core.log.configurations.since)  # it must have the current membership, with `member`
         self._requested[member] = self._ticks
-        source = core.best_successor()
+        source = core.succession.nearest(core.other_voters())
         if session:
             self._link.to_apply(SnapshotWanted(session, member, index, core.id if source in (0, member) else source))
 

@@ -25,7 +25,7 @@ from cluster.replica.identity.log_check import MembersFound, StoreAtStart
 from cluster.replica.loop.snapshots import REPEAT_TICKS
 from storage.log.configuration import Configuration, encode
 from storage.log.entry import HardState
-from tests.replica.raftd_harness import ELECTION, RaftdHarness
+from tests.replica.raftd_harness import ELECTION, RaftdHarness, acknowledged
 
 
 def behind() -> tuple[RaftdHarness, int]:
@@ -116,6 +116,19 @@ def test_a_leader_still_names_sources_to_a_member_of_an_earlier_release() -> Non
     session = harness.make_leader()
     harness.turn(SnapshotNeeded(2, 5, b""))
     assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, 1)]
+
+
+@pytest.mark.parametrize(("unable", "source"), [(set(), 3), ({3}, 4)])
+def test_the_source_is_the_nearest_healthy_follower_whatever_the_priorities(unable, source):
+    harness = RaftdHarness(members=5, terms=(1,) * 9, hard_state=HardState(1, 0, 9))
+    session = harness.make_leader()
+    core = harness.core
+    harness.turn(*(acknowledged(core.term, core.log.last_index, sender) for sender in (3, 4, 5)))
+    core.set_distances({3: 0.001, 4: 0.002, 5: 0.1})
+    core.succession.priorities = {5: 9}
+    core.succession.unable = unable
+    harness.turn(SnapshotNeeded(2, 5, b""))
+    assert harness.sent_to_apply(SnapshotWanted) == [SnapshotWanted(session, 2, 5, source)]
 
 
 def test_a_damaged_store_is_replaced_only_by_a_snapshot_that_the_log_continues() -> None:
