@@ -118,6 +118,13 @@ class RaftMetrics(MemberMetricSet):
             "Committed entries that a peer has not acknowledged to this leader. 0 if this member does not lead.",
             (("server_id", ""),),
         )
+        self.peer_lag_seconds = self.per_member(
+            self.gauge,
+            "kvorum_raft_peer_lag_seconds",
+            "How long ago the oldest entry was committed that a peer has not acknowledged to this leader. 0 if there "
+            "is none, or if this member does not lead.",
+            (("server_id", ""),),
+        )
         self.clock_skew_seconds = self.gauge(
             "kvorum_clock_skew_seconds",
             "How far this member's clock is ahead of the median of the members' clocks. Negative if it is behind.",

@@ -234,15 +234,23 @@ def lag(one: pb.StatusResponse, survey: Survey) -> int:
     return max(survey.committed, one.raftIndex, one.raftAppliedIndex) - one.raftAppliedIndex
 
 
+def _lag_seconds(one: Seen, survey: Survey) -> float:
+    """The age of the oldest write that a member lacks, as the leader reports it. etcd and 0.7.0 report none."""
+    leader = survey.leader
+    return 0.0 if leader is None else leader.metrics.get(f'kvorum_raft_peer_lag_seconds{{server_id="{one.id:x}"}}', 0.0)
+
+
 def _behind(survey: Survey) -> Iterator[Problem]:
+    remedy = (
+        "It catches up by itself if its disk and its network are fast enough: watch `kvorumctl top`. Reads at this "
+        "member wait meanwhile."
+    )
     for one, status in survey.answering:
+        kind = "This learner" if status.isLearner else "It"
         if (behind := lag(status, survey)) > thresholds.LAG_ENTRIES:
-            kind = "This learner" if status.isLearner else "It"
-            remedy = (
-                "It catches up by itself if its disk and its network are fast enough: watch `kvorumctl top`. Reads "
-                "at this member wait meanwhile."
-            )
             yield Problem(one.name, f"{kind} is {behind:,} log entries behind.", remedy)
+        elif (seconds := _lag_seconds(one, survey)) > thresholds.LAG_SECONDS:
+            yield Problem(one.name, f"{kind} lacks the writes of the last {seconds:.0f} s.", remedy)
 
 
 _SLOW_DISK = "Find other users of the disk with `iostat -x 5` and move them away, or use a dedicated SSD."

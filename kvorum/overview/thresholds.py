@@ -10,6 +10,8 @@ _HOUR, _DAY = 3600, 86400
 
 LAG_ENTRIES = 5000
 """A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
+LAG_SECONDS = 10
+"""A member is also behind if it lacks a write that is older. A switch to a standby would lose all writes since."""
 HANG_SECONDS = 15
 """Every process runs its event loop at least once per heartbeat interval. Prometheus sees that a loop has not run
 between two scrapes, so this is also the interval of ops/prometheus/prometheus.yml."""

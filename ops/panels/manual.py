@@ -8,7 +8,11 @@ from kvorum.overview import thresholds as t
 
 _ALL, _PROMETHEUS, _ALERT = "all", "alert, tile", "alert"
 _ROWS = (
-    ("MemberBehind", f"A member lacks more than {t.LAG_ENTRIES:,} entries", _ALL),
+    (
+        "MemberBehind",
+        f"A member lacks more than {t.LAG_ENTRIES:,} entries, or a write from over {t.LAG_SECONDS} s ago",
+        _ALL,
+    ),
     ("ProcessHangs", f"An event loop stands still for {t.HANG_SECONDS} s (in Prometheus: between two scrapes)", _ALL),
     (
         "SlowDisk",

@@ -67,6 +67,9 @@ LAG = """max by (instance) (
     or etcd_server_id * on (server_id) group_left ()
         max by (server_id) (kvorum_raft_peer_lag_entries{job="$cluster"}))"""
 """The larger of two figures, each from one scrape: the member's own backlog, and what the leader has yet to send it."""
+LAG_SECONDS = """max by (instance) (etcd_server_id * on (server_id) group_left ()
+    max by (server_id) (kvorum_raft_peer_lag_seconds{job="$cluster"}))"""
+"""The age of the oldest write that the member lacks."""
 VOTING = f"(etcd_server_has_leader == 1 unless on (instance) ({hung('raft|apply')} or {CUT_OFF}))"
 """The members that take part in consensus, which needs neither the watch process nor the gateway."""
 REJECTS = f"rate(kvorum_apply_too_many_requests_total[5m]) > {t.REJECTIONS_PER_SECOND}"
@@ -113,7 +116,7 @@ FAILURES = (
 WARNINGS = (
     State("Damaged store", "orange", "kvorum_store_rebuilding == 1"),
     State("Slow disk", "orange", SLOW_DISK),
-    State("Behind", "orange", f"{LAG} > {t.LAG_ENTRIES}"),
+    State("Behind", "orange", f"{LAG} > {t.LAG_ENTRIES} or {LAG_SECONDS} > {t.LAG_SECONDS}"),
     State("Overloaded", "orange", f"{REJECTS} or {READS_LATE}"),
     State("Cannot lead", "orange", "kvorum_raft_can_lead == 0"),
     State("Quota nearly used", "orange", f"{QUOTA_USED} > {t.QUOTA_SHARE}"),

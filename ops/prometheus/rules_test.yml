@@ -181,6 +181,24 @@ tests:
               summary: "c of cluster kvorum-etcd is 20000 entries behind"
               runbook_url: docs/monitoring.md#kvorummemberbehind
 
+  - name: a standby lacks few entries but many seconds (c), and a distant one keeps up (d)
+    interval: 1m
+    input_series:
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="c", server_id="3"}', values: "1x30"}
+      - {series: 'etcd_server_id{job="kvorum-etcd", instance="d", server_id="4"}', values: "1x30"}
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum-etcd", instance="a", server_id="3"}', values: "220x30"}
+      - {series: 'kvorum_raft_peer_lag_seconds{job="kvorum-etcd", instance="a", server_id="3"}', values: "22x30"}
+      - {series: 'kvorum_raft_peer_lag_entries{job="kvorum-etcd", instance="a", server_id="4"}', values: "900x30"}
+      - {series: 'kvorum_raft_peer_lag_seconds{job="kvorum-etcd", instance="a", server_id="4"}', values: "1x30"}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: KvorumMemberBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: kvorum-etcd, instance: c}
+            exp_annotations:
+              summary: "c of cluster kvorum-etcd is 220 entries behind"
+              runbook_url: docs/monitoring.md#kvorummemberbehind
+
   - name: busy members without any lag are scraped at different moments
     interval: 1m
     input_series:

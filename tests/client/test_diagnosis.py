@@ -31,6 +31,12 @@ def test_a_learner_that_keeps_up_may_be_a_standby() -> None:
     assert found(seen(1), seen(2), seen(3), seen(4, learner=True, metrics={"kvorum_member_published": 1})) == []
 
 
+@pytest.mark.parametrize(("seconds", "what"), [(2, []), (22, ["This learner lacks the writes of the last 22 s."])])
+def test_a_standby_is_judged_by_the_age_of_what_it_lacks(seconds, what):
+    leader = seen(1, metrics={'kvorum_raft_peer_lag_seconds{server_id="1a"}': seconds})
+    assert [one.what for one in found(leader, seen(2), seen(3), seen(0x1A, learner=True))] == what
+
+
 def test_a_member_that_does_not_answer() -> None:
     problem = only(seen(1), seen(2), seen(3, error="connection refused"))
     assert (problem.member, problem.what) == ("n3", "It does not answer: connection refused.")

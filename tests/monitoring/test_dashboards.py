@@ -277,6 +277,10 @@ OUTAGES: dict[str, tuple[Samples, dict[str, Any]]] = {
         {series("kvorum_raft_peer_lag_entries", "a", server_id="idc"): "6000x22"},
         DEGRADED | {"node-c": "orange Behind"},
     ),
+    "a member lacks an old write": (
+        {series("kvorum_raft_peer_lag_seconds", "a", server_id="idc"): "22x22"},
+        DEGRADED | {"node-c": "orange Behind"},
+    ),
     "an election": (becomes(3, "raft_term"), {CHANGES: "1"}),
     "a current backup": (backup("0+15x22"), {"Backup age": "1"}),
     "a stopped backup": (backup("20x2 stale"), {"Backup age": "red 310"}),

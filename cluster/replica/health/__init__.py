@@ -6,7 +6,7 @@ monitor.py.
                                    ├─▶ crash_detector.py   an early election after the leader's crash
                                    ├─▶ distances.py        the round trips by which the core chooses among members
                                    ├─▶ leader_contact.py   for how long it has been out of touch
-                                   └─▶ reporter.py         metrics, and log lines (cluster_log.py)
+                                   └─▶ reporter.py         metrics (commit_times.py), and log lines (cluster_log.py)
 
 Raft's safety depends on none of this.
 """

@@ -65,7 +65,7 @@ class Health:
         self._distances = Distances(core, clock)
         self._crashes = CrashDetector(core)
         cluster_log = ClusterLog(core.id, peers.reach_ticks, tick_seconds)
-        self._reporter = RaftReporter(core, wal, metrics, peers, identity, self._handover, cluster_log)
+        self._reporter = RaftReporter(core, wal, metrics, peers, identity, self._handover, cluster_log, tick_seconds)
 
     # ---- the peers
 

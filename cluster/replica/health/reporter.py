@@ -7,6 +7,7 @@ from typing import Protocol
 
 from cluster.raft.core import Raft, Role
 from cluster.replica.health.cluster_log import ClusterLog
+from cluster.replica.health.commit_times import CommitTimes
 from cluster.replica.health.handover import Handover
 from cluster.replica.identity.guard import IdentityGuard
 from cluster.replica.peers import Peers
@@ -43,10 +44,13 @@ class RaftReporter:
         identity: IdentityGuard,
         handover: Handover,
         cluster_log: ClusterLog,
+        tick_seconds: float,
     ) -> None:
         self._core, self._wal, self._metrics, self._peers = core, wal, metrics, peers
         self._identity, self._handover, self._cluster_log = identity, handover, cluster_log
         self._stats = wal.stats()
+        self._tick_seconds = tick_seconds
+        self._commit_times = CommitTimes()
         self.full = False
         """Whether the WAL has no space for proposals."""
         self._counted_term = core.term  # a term has one leader, and a restart must not count it again
@@ -83,11 +87,16 @@ class RaftReporter:
     def _report_peers(self, now: int, stuck_peers: Sequence[int], durable: Callable[[int], int]) -> None:
         metrics, peers = self._metrics, self._peers
         reachable = {peer_id: peers.reachable(peer_id, now) for peer_id in peers.urls}
+        seconds = now * self._tick_seconds
+        commit = self._core.commit
+        self._commit_times.record(commit, seconds)
         for peer_id, is_reachable in reachable.items():
             is_active = is_reachable and peer_id not in stuck_peers
             metrics.peer_disconnected[peer_id].add(metrics.peer_active[peer_id].value > is_active)
             metrics.peer_active[peer_id].set(is_active)
-            metrics.peer_lag_entries[peer_id].set(self._lag(peer_id, durable(peer_id)))
+            lag = self._lag(peer_id, durable(peer_id))
+            metrics.peer_lag_entries[peer_id].set(lag)
+            metrics.peer_lag_seconds[peer_id].set(self._commit_times.seconds_behind(commit - lag, seconds))
         if self._identity.participates:
             self._cluster_log.peers(peers.urls, reachable, now)
 

@@ -246,7 +246,7 @@ groups:
             of cluster {{ $labels.job }} is up but has no leader or is not participating in Raft
           runbook_url: docs/monitoring.md#kvorummembercutoff
 
-      # The member has not applied entries that it has, or the leader reports that it lacks them.
+      # The member has not applied entries that it has, or the leader reports that it lacks many, or an old one.
       - alert: KvorumMemberBehind
         expr: |
           etcd_server_proposals_committed_total{job=~".*kvorum.*"} - etcd_server_proposals_applied_total{job=~".*kvorum.*"} > 5000
@@ -254,6 +254,12 @@ groups:
             etcd_server_id{job=~".*kvorum.*"}
               * on (job, server_id) group_left () max by (job, server_id) (kvorum_raft_peer_lag_entries{job=~".*kvorum.*"})
           ) > 5000
+          or max without (server_id) (
+            etcd_server_id{job=~".*kvorum.*"}
+              * on (job, server_id) group_left () max by (job, server_id) (
+                kvorum_raft_peer_lag_entries{job=~".*kvorum.*"} and kvorum_raft_peer_lag_seconds{job=~".*kvorum.*"} > 10
+              )
+          )
         for: 10m
         labels: {severity: warning}
         annotations:
