@@ -36,6 +36,10 @@ REPEATED_PROBE_BYTES_MAX = 512
 """A probe is repeated with every heartbeat, so the copies of a larger one could fill a slow link."""
 
 
+BACKLOG_HEARTBEATS = 1
+"""A member has a backlog if its entries take so many heartbeat intervals longer than its heartbeats."""
+
+
 class TransferRefused(ValueError):
     """The leadership can't be transferred: this member is not the leader, or the other one is not a voter."""
 
@@ -73,6 +77,9 @@ class Leadership:
         self.last_change = 0
         """The newest entry that may change the configuration. No other change is allowed until it is committed."""
         self.offers = Offers()
+        self._heartbeats: deque[tuple[int, int]] = deque(
+            maxlen=config.election_ticks
+        )  # round, last index; newest first
         self._progress: dict[int, Progress] = {}
         self._set_members(members)
         self._own = self._progress[config.id]
@@ -117,7 +124,9 @@ class Leadership:
     def voters_keep_up(self) -> bool:
         """Whether every voter is sent new entries at once, and so could soon close an offer."""
         for peer, progress in self._peers:
-            if peer in self._voters and (progress.state is not ProgressState.REPLICATE or progress.inflight.full):
+            if peer not in self._voters:
+                continue
+            if progress.state is not ProgressState.REPLICATE or progress.inflight.full or progress.has_backlog:
                 return False
         return True
 
@@ -290,9 +299,20 @@ class Leadership:
     def heartbeat(self, round: int) -> None:
         """Send the periodic heartbeat to all members. The responses also reveal lost appends. `round` is the newest
         round of reads."""
+        self._heartbeats.appendleft((round, self._log.last_index))
         for peer, progress in self._peers:
+            progress.has_backlog = progress.match < self._due_index(progress)
             progress.heartbeat_acknowledged = False
             self._send_heartbeat(peer, progress, round)
+
+    def _due_index(self, progress: Progress) -> int:
+        """The last entry that was sent well before a heartbeat to which the member has responded, or an election
+        timeout ago. Heartbeats cover the same distance as entries, but pass their backlog."""
+        heartbeats = self._heartbeats
+        age = BACKLOG_HEARTBEATS + len([round for round, _ in heartbeats if round > progress.read_round])
+        if age < len(heartbeats):
+            return heartbeats[age][1]
+        return heartbeats[-1][1] if len(heartbeats) == heartbeats.maxlen else 0
 
     def resend(self, peer: int, round: int) -> None:
         """Send this member its periodic heartbeat now, and repeat a request to take over."""

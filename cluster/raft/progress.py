@@ -94,6 +94,8 @@ class Progress:
     heartbeat_acknowledged: bool = True
     """The member has responded to the latest periodic heartbeat. Only the first response makes an append due, because
     reads cause many heartbeats."""
+    has_backlog: bool = False
+    """At the latest periodic heartbeat, its entries were waiting for its link or its disk."""
     recent_active: bool = False
     """The leader has received a message from this member since the last quorum check."""
     silent_ticks: int = 1 << 30
