@@ -54,6 +54,11 @@ class PeerNetwork(NamedTuple):
         return (self.suspect_ms + max(1000, 2 * self.heartbeat_ms)) / 1000
 
     @property
+    def confirmation_seconds(self) -> float:
+        """How long a new connection keeps its messages without a response to its probe, if there is another one."""
+        return 2 * self.round_trip_ms / 1000
+
+    @property
     def redial_seconds(self) -> float:
         """How long an address gets to accept a connection, and then to respond to a probe on an idle one."""
         return max(REDIAL_SECONDS, 5 * self.heartbeat_ms / 1000)

@@ -1,21 +1,25 @@
 """The link to one other member. Two members communicate if either can dial the other.
 
-    the dialled connection is confirmed (peer_probe.py) ────▶ send on it or its express one (peer_connections.py)
-    it is not, and there is a return path (return_path.py) ─▶ send on the connection that the member has dialled
-    neither ────────────────────────────────────────────────▶ try the dialled connection
+                       it has ended, stays unconfirmed (peer_probe.py) or keeps getting stuck
+    dialled connection ──────────────────────────────────────────────────────────────────────▶ return path
+    (peer_connections.py) ◀─────────────────────────────────────────────────────────────────── (return_path.py)
+                       it has ended, or it has delivered all data and the dialled one is confirmed
 
-Dialling and probing continue meanwhile, so messages return to the member's URL once it is right again. An open
-connection that stays unconfirmed is dialled again, which resolves the name again. Each message takes one connection,
-and Raft tolerates the reordering at a switch.
+One of the two is the *carrier*, which takes all messages that do not go express. It is left only when it has failed or
+is empty, because a message that overtakes entries or proposals causes copies of them. Dialling and probing continue
+meanwhile, so messages return to the member's URL once it is right again. An open connection that stays unconfirmed is
+dialled again, which resolves the name again.
 
 Only responses show that a connection works. The sockets end one that stays silent (cluster/ipc/sockets.py), whichever
-member has dialled it, and then the rules above apply. A path can also pass probes and stop at the first large message.
-So if the dialled connection gets stuck repeatedly, the return path is preferred for a while.
+member has dialled it. A path can also pass probes and stop at the first large message. So if the dialled connection
+gets stuck repeatedly, the return path is preferred for a while. A backlog makes no connection look stuck: the sockets'
+heartbeats count every byte, a probe is the first message of its connection, and its response comes back on it.
 
 A connection that ends can lose requests of this member, and responses for which the other one waits. So as soon as
 another connection takes messages, this member sends a RECONNECTED notice on it, and both members repeat what is pending
 (`Raftd._resend`). Releases up to 0.6.0 send no notice, but their probes show that a connection is new. A full queue
-causes no notice, because copies would only fill it further.
+causes no notice, because copies would only fill it further. Notices can come several times, and timers repeat requests
+too. That is cheap except for proposals, and the carrier takes each of those only once (forwarded_proposals.py).
 
 A connection is used in both directions only if the member's URL and all of this member's peer ports agree in their use
 of TLS. Otherwise it could carry entries in plain text to an https member, or admit messages without a certificate.
@@ -23,6 +27,7 @@ of TLS. Otherwise it could carry entries in plain text to an https member, or ad
 
 from __future__ import annotations
 
+import time
 from typing import Final
 
 from cluster.config.listeners import encrypted
@@ -33,11 +38,12 @@ from cluster.ipc import sockets
 from cluster.ipc.message_types import PeerLost
 from cluster.ipc.peer_protocol import HEAD, VERSION
 from cluster.ipc.transport import Sockets
-from cluster.replica.links.peer_codec import Encoded, encode_control
+from cluster.replica.links.forwarded_proposals import ForwardedProposals
+from cluster.replica.links.peer_codec import Encoded, Ping, encode_control, encode_pong
 from cluster.replica.links.peer_connections import PeerConnections, is_suspect
 from cluster.replica.links.peer_failures import PeerFailures
 from cluster.replica.links.peer_route import PeerRoute
-from cluster.replica.links.return_path import ReturnPath
+from cluster.replica.links.return_path import ReturnPath, reply_briefly
 
 _IDS: Final = slice(2, HEAD.size)
 
@@ -68,7 +74,11 @@ class MemberLink:
         self._stuck_at: float | None = None  # when it was last lost in that state
         self._avoid_until = 0.0
         self._avoids_dialled = False
-        self._used_return = False  # at the last call of `resume`
+        self._uses_return = False  # the return path is the carrier
+        self._returned_data_ns = 0  # when it last took a message with data
+        self._offered_at: float | None = None  # when the member last offered a new connection
+        self.proposals = ForwardedProposals()
+        """Those that the carrier has taken."""
         self._probed_on: dict[int, bytes] = {}  # the connections of the member's last probes, by their OFFERS_RETURN
         self._peer_has_reconnected = False
         self.connections = self._dial()
@@ -87,15 +97,19 @@ class MemberLink:
     def _wants_return(self) -> bool:
         return self._avoids_dialled or not self.connections.probe.confirmed
 
-    def _uses_return(self) -> bool:
-        return self._return.is_proven and self._wants_return()
+    @property
+    def awaits_empty_return(self) -> bool:
+        """Whether the dialled connection takes over once a timed PING shows that the return path has no data left."""
+        return self._uses_return and not self._wants_return()
 
     def send(self, head: bytes, body: bytes, express: bool) -> bool:
         """Returns False if the message was not sent: the queue is full, or there is no connection."""
         if express and self.connections.send_express(head, body):
             return True
-        if self._uses_return():
-            if self._return.send(head, body):
+        if self._uses_return:
+            if self._return.is_proven and self._return.send(head, body):
+                if body:
+                    self._returned_data_ns = time.monotonic_ns()
                 return True
             if self._return.is_proven:
                 return False
@@ -105,23 +119,52 @@ class MemberLink:
             return True
         self._dialled_failed = True
         if not self.connections.is_open():
-            self.connections.has_lost_messages = True
+            self._on_carrier_lost()
         return False
+
+    def _on_carrier_lost(self) -> None:
+        self.connections.has_lost_messages = True
+        self.proposals.forget()
 
     def resume(self, now: float) -> bool:
         """Call this when a connection may have changed. Returns whether pending messages must be sent again now."""
         connections = self.connections
         if not connections.probe.confirmed and connections.probe.tick(connections.main, now):
             self._dialled_sent = True
-        if self._uses_return() != self._used_return:  # the connection that was left may be dead
-            connections.has_lost_messages = True
+        self._choose_carrier(now)
         must_resend = self._peer_has_reconnected
         self._peer_has_reconnected = False
         if connections.has_lost_messages:
             must_resend = self.send(self._ping(protocol.RECONNECTED), b"", express=False)
             connections.has_lost_messages = not must_resend
-        self._used_return = self._uses_return()
         return must_resend
+
+    def _choose_carrier(self, now: float) -> None:
+        """Leave a carrier that has failed."""
+        if self._uses_return and not self._return.is_open():
+            self._on_return_ended()
+        if self._uses_return or not self._wants_return() or not self._return.is_open():
+            return
+        connections = self.connections
+        may_yet_respond = connections.probe.unanswered_seconds(now) < self._network.confirmation_seconds
+        if self._avoids_dialled or not connections.is_open() or not may_yet_respond:
+            self._uses_return = True
+            self._returned_data_ns = time.monotonic_ns()
+            self._on_carrier_lost()
+
+    def on_timed_pong(self, sent_ns: int) -> None:
+        """Handle the response to a PING that the carrier has taken at that time, after all earlier messages."""
+        self.has_ponged = True
+        if self.awaits_empty_return and sent_ns > self._returned_data_ns:
+            self._uses_return = False
+
+    def respond_to_probe(self, identity: bytes, probe: Ping) -> bool:
+        """Send the response back on the connection that the member has offered, where it waits behind none of this
+        member's data. Returns whether that was possible."""
+        kind, head, body = encode_pong(probe, 0, 0)  # without the clocks, because the caller may be anybody
+        return self._is_two_way() and reply_briefly(
+            self._sockets, self._listener, identity, self.head(kind) + head, body
+        )
 
     def on_probe(self, identity: bytes, number: int) -> None:
         """Note whether this PING shows that the member has replaced a connection."""
@@ -142,7 +185,8 @@ class MemberLink:
         return found
 
     def loss(self, now: float) -> PeerLost | None:
-        """The failure of the dialled connection since the last call, if any."""
+        """The failure of the dialled connection since the last call, if any. There is none to report while the member
+        works over the connections that it has dialled."""
         poller, main = self._sockets.poller, self.connections.main
         has_ended, refusals = poller.disconnected(main), poller.closed_ports(main)
         if not has_ended and not refusals:
@@ -150,10 +194,13 @@ class MemberLink:
         if self._was_suspect:
             self._on_stuck(now)
         self.connections.lost()
-        if has_ended and not self._used_return:
-            self.connections.has_lost_messages = True
+        has_lost_carrier = has_ended and not self._uses_return
+        if has_lost_carrier:
+            self._on_carrier_lost()
         self._has_used_return = False
-        return PeerLost(self._id, refusals)
+        if not self.is_at_port():
+            return PeerLost(self._id, refusals)
+        return PeerLost(self._id, 0) if has_lost_carrier else None  # a closed port only shows that it has moved
 
     def _on_stuck(self, now: float) -> None:
         if self._stuck_at is not None and now - self._stuck_at < 2 * self._network.avoid_seconds:
@@ -169,19 +216,32 @@ class MemberLink:
         """Whether the member is heard without a connection at the peer port."""
         return self._has_used_return and not self.is_at_port()
 
-    def on_offer(self, identity: bytes) -> None:
-        """A new connection of the member may come from a new address, while the old one still looks open."""
-        used_return = self._uses_return()
+    def on_offer(self, identity: bytes, now: float) -> None:
+        """Handle a probe that offers its connection as the return path."""
         if self._is_two_way() and self._return.on_offer(identity):
-            self.connections.doubt()
-            if used_return:
+            self._offered_at = now
+            if self._uses_return:
                 self._on_return_ended()
+            self._doubt_if_moved(now)
             if not self.connections.is_open():
                 self._ask_for_introduction()
 
+    def _doubt_if_moved(self, now: float) -> None:
+        """Require a new confirmation if the dialled connection falls silent when the member makes a new one. That may
+        come from a new address, while the old connection still looks open. One that responds is not probed again,
+        because the probe would wait behind its backlog."""
+        if self._offered_at is None:
+            return
+        if self.connections.has_missed_heartbeats():
+            self.connections.doubt()
+            self._offered_at = None
+        elif now - self._offered_at > self._network.suspect_ms / 1000:
+            self._offered_at = None
+
     def _on_return_ended(self) -> None:
+        self._uses_return = False
         self.connections.suspend_express()
-        self.connections.has_lost_messages = True
+        self._on_carrier_lost()
 
     def _ask_for_introduction(self) -> None:
         self._return.ask(self._ping(protocol.ASKS_INTRODUCTION))
@@ -210,12 +270,14 @@ class MemberLink:
         is_claimed = self._return.on_verdict(log_id, is_recorded=is_recorded)
         if is_claimed and not is_recorded and not self.connections.probe.confirmed:
             self._return.send_verdict(head, body)
+        self._choose_carrier(time.monotonic())
 
     def tick(self, now: float) -> None:
         """Call this before `received` is cleared."""
         if self.received:
             self._heard_at = now
         self._avoids_dialled = now < self._avoid_until
+        self._doubt_if_moved(now)
         probe = self.connections.probe
         if reason := self._sockets.poller.refusal(self.connections.main):
             self._failures.failed(for_clients(self.route.address), reason)
@@ -229,9 +291,11 @@ class MemberLink:
         self._dialled_sent = self._dialled_failed = False
         if self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now):
             self.connections.close()
-            has_lost_messages = self.connections.has_lost_messages or not self._used_return
+            has_lost_messages = self.connections.has_lost_messages
             self.connections = self._dial()
             self.connections.has_lost_messages = has_lost_messages
+            if not self._uses_return:
+                self._on_carrier_lost()
             if not self._is_two_way():
                 self._return = ReturnPath(self._sockets, self._listener)
         self._check_silence(now)
@@ -239,7 +303,7 @@ class MemberLink:
     def _check_silence(self, now: float) -> None:
         self._was_suspect = is_suspect(self._network, self._sockets, self.connections.main)
         is_return_suspect = self._return.is_suspect(self._network)
-        uses_return = self._uses_return()
+        uses_return = self._uses_return
         if is_return_suspect or (self._was_suspect and not uses_return):
             self.is_stuck = True
         elif uses_return or self.connections.probe.confirmed:

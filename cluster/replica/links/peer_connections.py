@@ -81,6 +81,10 @@ class PeerConnections:
         """Whether the main connection is open."""
         return self._sockets.poller.silence_ms(self.main) is not None
 
+    def has_missed_heartbeats(self) -> bool:
+        """Whether the main connection is open, and halfway to being suspect."""
+        return 2 * (self._sockets.poller.silence_ms(self.main) or 0) >= self._network.suspect_ms
+
     def check_express(self) -> bool:
         """Call this after each wait. Returns whether the express connection has just ended."""
         if self._express == _NONE or not self._sockets.disconnected(self._express):

@@ -178,6 +178,8 @@ class RaftLink:
             if isinstance(item, peer.Message):
                 self._count(item.sender, frames)
                 self._peers[item.sender].connections.wants_express = self._has_express
+                if item.type is peer.MessageType.PROPOSE_REPLY:
+                    self._peers[item.sender].proposals.forget()
                 yield item
             elif item is None and len(frames) == 2 and frames[1].startswith(protocol.APPLICATION_HEAD):
                 yield ApplicationRequest(frames[0], frames[1][_HEAD_BYTES:])
@@ -200,8 +202,8 @@ class RaftLink:
                         links_may_have_changed = True
                     yield item
         for lost in losses:
-            if lost.member in self._peers:  # a closed port does not count while the member is connected: it has moved
-                yield lost._replace(refusals=0) if self._peers[lost.member].is_at_port() else lost
+            if lost.member in self._peers:
+                yield lost
         if links_may_have_changed:
             yield from self._reconnections()
         for frames in self._sockets.receive(self._apply):
@@ -299,13 +301,13 @@ class RaftLink:
 
     def _ping(self) -> None:
         """Ping all peers periodically, and when this machine's clock steps: after a suspension, the readings of theirs
-        are outdated. A peer that has just appeared is pinged at once."""
+        are outdated. A peer that has just appeared is pinged at once, and so is one whose link waits for that."""
         now, own = time.monotonic(), _own_offset()
         is_due = now >= self._ping_at or abs(own - self._own_offset) > AGREEMENT
         if is_due:
             self._ping_at, self._own_offset = now + PING_SECONDS, own
         for id, other in self._peers.items():
-            if is_due or (other.received and not other.has_ponged):
+            if is_due or (other.received and not other.has_ponged) or other.awaits_empty_return:
                 self._send_control(id, codec.encode_ping(time.monotonic_ns()))
 
     def _publish_clock(self) -> None:
@@ -339,10 +341,14 @@ class RaftLink:
             if self._log_id is not None:
                 self._peers[ping.sender].introduce(self._log_id)
             return
+        other = self._peers[ping.sender]
         if ping.number & protocol.PROBE:
-            self._peers[ping.sender].on_probe(identity, ping.number)
+            other.on_probe(identity, ping.number)
         if ping.number & protocol.OFFERS_RETURN and identity:
-            self._peers[ping.sender].on_offer(identity)
+            has_responded = other.respond_to_probe(identity, ping)
+            other.on_offer(identity, time.monotonic())
+            if has_responded:
+                return
         now, chosen = time.monotonic_ns(), self._clock.chosen
         cluster = 0 if chosen is None else now + chosen
         self._send_control(ping.sender, codec.encode_pong(ping, _in_range(now + _own_offset()), _in_range(cluster)))
@@ -354,7 +360,7 @@ class RaftLink:
         now = time.monotonic_ns()
         seconds = (now - pong.sent) / 1e9
         if 0 <= seconds < ECHO_SECONDS_MAX:  # not from before a restart of this machine
-            self._peers[pong.sender].has_ponged = True
+            self._peers[pong.sender].on_timed_pong(pong.sent)
             self._metrics.peer_round_trip_seconds[pong.sender].observe(seconds)
             if pong.wall:
                 self._clock.observe(pong.sender, pong.sent, now, pong.wall, pong.cluster)
@@ -399,8 +405,20 @@ class RaftLink:
 
     def send(self, messages: Sequence[peer.Message]) -> None:
         for message in messages:
-            head, body = peer.encode(message)
-            self._send(message.to, RAFT, head, body, message.type in EXPRESS_TYPES)
+            if message.type is peer.MessageType.PROPOSE:
+                self._forward(message)
+            else:
+                head, body = peer.encode(message)
+                self._send(message.to, RAFT, head, body, message.type in EXPRESS_TYPES)
+
+    def _forward(self, proposal: peer.Message) -> None:
+        """Send a proposal to the leader, unless the connection has taken it before."""
+        leader = self._peers.get(proposal.to)
+        if leader is None or leader.proposals.is_copy(proposal.term, proposal.context):
+            return
+        head, body = peer.encode(proposal)
+        if self._send(proposal.to, RAFT, head, body, False):
+            leader.proposals.record(proposal.term, proposal.context)
 
     def send_durable_index(self, index: int, can_lead: bool) -> None:
         for id in self._peers:
@@ -471,15 +489,17 @@ class RaftLink:
         kind, head, body = encoded
         self._send(to, kind, head, body, kind in _EXPRESS_KINDS)
 
-    def _send(self, to: int, kind: int, head: bytes, body: bytes, express: bool) -> None:
+    def _send(self, to: int, kind: int, head: bytes, body: bytes, express: bool) -> bool:
+        """Send a message to a member. Returns whether a connection has taken it."""
         other = self._peers.get(to)
         if other is None:
-            return  # a new member, whose address is not known yet
+            return False  # a new member, whose address is not known yet
         head = (other.raft_head if kind == RAFT else other.head(kind)) + head
         if other.send(head, body, express):
             other.sent += len(head) + len(body)
-        else:  # not connected, or the queue is full: Raft repeats the message
-            self._metrics.peer_send_failures[to].add()
+            return True
+        self._metrics.peer_send_failures[to].add()  # not connected, or the queue is full: Raft repeats the message
+        return False
 
     def share_status(self, status: Status) -> None:
         self._shared_status.set_status(status)

@@ -51,6 +51,12 @@ class ReturnPath:
         self._identity, self._claimed_log = identity, None
         self._has_verdict = self.is_proven = False
 
+    def is_open(self) -> bool:
+        """Whether the connection is proven to be the member's, and has not ended."""
+        if self.is_proven and self._sockets.address(self._listener, self._identity) is None:
+            self._use(b"")
+        return self.is_proven
+
     def is_suspect(self, network: PeerNetwork) -> bool:
         """Whether the member's messages have stopped on the connection that it has offered."""
         return is_suspect(network, self._sockets, self._listener, self._identity)

@@ -47,7 +47,8 @@ class Member:
         self.were_stuck: set[int] = set()
 
     def has_confirmed(self, peer: int) -> bool:
-        return self.link._peers[peer].connections.probe.confirmed
+        other = self.link._peers[peer]
+        return other.connections.probe.confirmed and not other.awaits_empty_return
 
     def turn(self) -> None:
         self.link.wait(idle=False, disk=False)
@@ -110,8 +111,7 @@ class World:
         return request.body
 
     def confirm(self, *members: Member) -> None:
-        """Wait until these use the connections that they have dialled. A member doubts its own when the other one's
-        first probe arrives, and replaces a connection that stays in doubt."""
+        """Wait until these use the connections that they have dialled."""
         others = {STAYER: MOVER, MOVER: STAYER}
         self.until(lambda: all(member.has_confirmed(others[member.config.member_id]) for member in members))
 
@@ -248,12 +248,12 @@ def test_a_name_is_resolved_again_if_it_led_to_another_member(world: World) -> N
     world.deliver(stayer, mover)
 
 
-def test_a_refusal_at_the_old_address_is_no_crash(world: World) -> None:
+def test_a_refusal_at_the_old_address_is_no_loss(world: World) -> None:
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
     world.deliver(stayer, mover)
     stayer.inputs.clear()
-    world.until(lambda: any(isinstance(item, PeerLost) for item in stayer.inputs))
-    assert {item for item in stayer.inputs if isinstance(item, PeerLost)} == {PeerLost(MOVER, 0)}
+    world.run(150)  # for several attempts to connect
+    assert not [item for item in stayer.inputs if isinstance(item, PeerLost)]
 
 
 def test_a_member_that_has_moved_notices_a_crash(world: World) -> None:
@@ -287,7 +287,7 @@ def test_a_caller_gets_nothing_of_a_member_that_it_only_claims_to_be(world: Worl
     world.until(lambda: protocol.INTRODUCED in caller.received())
     stayer.link.send_introduced(MOVER, LOGS[MOVER], Verdict.STARTED, 0)
     world.run(10, lambda: (stayer.link.send_request(MOVER, 1, b"secret"), stayer.link.send_introduction(MOVER, 101)))
-    assert caller.received() <= {protocol.PING, protocol.INTRODUCED}
+    assert caller.received() <= {protocol.PING, protocol.PONG, protocol.INTRODUCED}
 
 
 def test_nothing_goes_in_plain_text_to_a_member_with_tls(world: World) -> None:

@@ -75,7 +75,10 @@ def test_a_closed_port_counts_only_once_the_peers_own_connection_has_ended(port:
     """Nobody listens at the peer's port. While it is heard, that is a failure of a proxy or a firewall."""
     assert port.next_loss().refusals > 0
     assert port.deliver(FLOOR, PEER)
-    assert port.next_loss() == PeerLost(PEER, 0)
+    end = time.monotonic() + 1.2  # for two attempts to connect
+    while time.monotonic() < end:
+        port.link.wait(idle=True, disk=False)
+        assert not [item for item in port.link.receive() if isinstance(item, PeerLost)]
     port.caller.close()
     eventually(lambda: port.next_loss().refusals)
 
