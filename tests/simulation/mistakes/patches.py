@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
 from types import SimpleNamespace
 
@@ -41,7 +41,7 @@ def _run_job(job: launcher.Job, config: NodeConfig, environment: object) -> None
 
 
 @contextmanager
-def simulated(world: World) -> Iterator[None]:
+def simulated(world: World, poller: Callable[[], sockets.Poller] = sockets.Poller) -> Iterator[None]:
     clock = SimpleNamespace(**vars(time))
     clock.monotonic = clock.thread_time = clock.perf_counter = lambda: 1000 + world.now / SECOND
     clock.monotonic_ns = lambda: 10**12 + 1000 * world.now
@@ -77,7 +77,7 @@ def simulated(world: World) -> Iterator[None]:
         id(time.monotonic): clock.monotonic,
         id(threading): SimpleNamespace(Thread=kernel.Thread, Event=kernel.Event),
         id(Heap): Idle,
-        id(Poller): sockets.Poller,
+        id(Poller): poller,
         id(Process): lambda name: kernel.current(),
         id(RocksEngine): volumes.Store,
         id(WriteAheadLog): volumes.Wal,

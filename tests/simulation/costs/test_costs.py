@@ -1,0 +1,130 @@
+"""What faults of the links between members cost. The mutants show that each judge finds what it is meant for."""
+
+from statistics import median
+
+import pytest
+
+from cluster.ipc.message_types import PeerLost
+from cluster.raft.leadership import Leadership
+from cluster.raft.message import MessageType
+from cluster.raft.offers import Offers
+from cluster.replica.links.forwarded_proposals import ForwardedProposals
+from cluster.replica.links.member_link import MemberLink
+from tests.seeds import fixed_or_new
+from tests.simulation.costs.judges import check_overload
+from tests.simulation.costs.scenarios import Direction, Fault, Scenario, cluster, draw, run
+from tests.simulation.costs.tcp import Wire
+from tests.simulation.safety import Violation
+from tests.simulation.world import MILLISECOND, SECOND
+
+SCENARIOS = {
+    "a reset on a narrow link": Scenario(Fault.RESET),
+    "a reset of the follower's own connections": Scenario(Fault.RESET, Direction.OUT, delay_ms=20),
+    "a reset of the others' connections": Scenario(Fault.RESET, Direction.IN, delay_ms=20),
+    "a backlog without a fault": Scenario(Fault.NONE, rate=500_000),
+    "a refusal that moves a backlog to the return path": Scenario(Fault.REFUSAL, Direction.OUT, seconds=0.3),
+}
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("name", SCENARIOS)
+def test_scenario(name):
+    run(SCENARIOS[name])
+
+
+@fixed_or_new(range(100))
+def test_many_seeds(seeds):
+    for seed in seeds():
+        try:
+            run(draw(seed), seed)
+        except Exception as error:
+            error.add_note(f"python -m tests.simulation.costs {seed} --trace")
+            raise
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("name", ["a reset on a narrow link", "a backlog without a fault"])
+def test_the_judges_find_copies(name, monkeypatch):
+    monkeypatch.setattr(ForwardedProposals, "is_copy", lambda self, term, request_id: False)
+    with pytest.raises(Violation, match=r"^(time|work):"):
+        run(SCENARIOS[name])
+
+
+def fill_the_leaders_link(rate):
+    """Many small calls at a follower, some of which do not wait for their responses. Returns them."""
+    with cluster(0) as three:
+        three.start()
+        uplink = Wire(rate, 400 * MILLISECOND)
+        for _, path in three.paths(three.preferred, Direction.OUT):
+            path.wire = uplink
+        follower = three.hosts[2]
+        for _ in range(20):
+            three.load.start(follower, 100, times=25, interval=0.4)
+        three.load.start(follower, 1, times=200, interval=0.05, waits=False)
+        three.load.start(follower, None, times=400, interval=0.025, waits=False)
+        three.site.wait(30)
+        three.await_service(2)
+        three.check_rest()
+        return three.load.calls
+
+
+@pytest.mark.parametrize(
+    "rate",
+    [
+        pytest.param(24_000, marks=pytest.mark.integration),
+        *(pytest.param(rate, marks=pytest.mark.soak) for rate in (28_000, 36_000, 48_000)),
+    ],
+)
+def test_offers_leave_a_full_link_to_the_entries(rate, monkeypatch):
+    """The model is a leader that makes no offers."""
+    calls = fill_the_leaders_link(rate)
+    monkeypatch.setattr(Offers, "choose", lambda self, distances: None)
+    check_overload(calls, fill_the_leaders_link(rate))
+
+
+@pytest.mark.soak
+def test_the_judge_finds_offers_on_a_full_link(monkeypatch):
+    monkeypatch.setattr(Leadership, "_due_index", lambda self, progress: 0)
+    calls = fill_the_leaders_link(24_000)
+    with pytest.raises(Violation, match=r"^overload:"):
+        check_overload(calls, calls)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(("callers", "delay_ms"), [(1, 25), (30, 25), (30, 90)])
+def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
+    with cluster(0) as three:
+        for host in three.hosts:
+            three.narrow(host, 10**8, delay_ms * MILLISECOND)
+        three.start()
+        for _ in range(callers):
+            three.load.start(three.hosts[2], 100, times=20, interval=0.01)
+        three.site.wait(8)
+        assert all(call.has_succeeded for call in three.load.calls)
+        seconds = median(call.ended_at - call.sent_at for call in three.load.calls) / SECOND
+        assert seconds < 1.3 * 2 * delay_ms / 1000
+        assert three.traffic.messages[MessageType.OFFER]
+
+
+def prefer_a_member_that_cannot_be_dialled():
+    with cluster(0) as three:
+        three.set_fault(three.preferred, Fault.REFUSAL, Direction.IN, is_on=True)
+        three.site.start(*three.hosts[1:])
+        three.site.wait(6)
+        three.site.start()
+        three.await_service(5)
+        three.await_preferred()
+        three.check_rest()
+
+
+@pytest.mark.integration
+def test_a_member_that_works_over_its_own_connections_gets_the_leadership():
+    prefer_a_member_that_cannot_be_dialled()
+
+
+@pytest.mark.soak
+def test_the_judge_finds_a_preferred_member_that_never_leads(monkeypatch):
+    loss = MemberLink.loss
+    monkeypatch.setattr(MemberLink, "loss", lambda self, now: loss(self, now) or PeerLost(self._id, 0))
+    with pytest.raises(Violation, match="rest: the preferred member does not lead"):
+        prefer_a_member_that_cannot_be_dialled()
