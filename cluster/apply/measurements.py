@@ -5,7 +5,7 @@
     settings, leases, strain, clock ─┘
 
 The supervisor serves all metrics, but only on its HTTP port. With Status, a client of the native port needs no second
-address. Histogram buckets and labelled metrics are left out, so a response has about 100 numbers. They are read on
+address. Histogram buckets and most labelled metrics are left out, so a response has about 100 numbers. They are read on
 demand, in less than a millisecond, and add no work to other requests.
 """
 
@@ -36,6 +36,7 @@ _FAILURES = (
     *(Code.INTERNAL, Code.UNAVAILABLE, Code.DATA_LOSS),
 )
 """The server-side errors, as in the alert KvorumCallsFail."""
+_PEER_LAG = "kvorum_raft_peer_lag_seconds"
 
 
 class Measurements:
@@ -84,9 +85,9 @@ class Measurements:
         found = []
         for process, metrics in metric_sets(self._config.gateways).items():
             path = os.path.join(metrics_directory(self._config.run_dir), process)
-            found.append(
-                (path, metrics, [one for one in metrics.series if one.labels in ((), (("process", process),))])
-            )
+            own_labels = ((), (("process", process),))
+            wanted = [one for one in metrics.series if one.labels in own_labels or one.name == _PEER_LAG]
+            found.append((path, metrics, wanted))
         return found
 
     def _from_metric_sets(self) -> Iterator[tuple[str, float]]:
@@ -94,12 +95,16 @@ class Measurements:
             cells = metrics.read(path)
             if not cells:
                 continue
-            for name, kind, _, labels, bounds, at in series:
+            for one in series:
+                name, kind, _, _, bounds, at = one
+                labels = metrics.labels(one, cells)
+                if labels is None:  # no member has this slot
+                    continue
                 if kind == "histogram":
                     yield f"{name}_count", sum(cells[at : at + len(bounds) + 1])
                     yield f"{name}_sum", cells[at + len(bounds) + 1]
                 else:
-                    yield f'{name}{{process="{labels[0][1]}"}}' if labels else name, cells[at]
+                    yield f'{name}{{{labels[0][0]}="{labels[0][1]}"}}' if labels else name, cells[at]
 
     def _from_native_calls(self) -> Iterator[tuple[str, float]]:
         """Totals over all methods. The duration omits streams, which last as long as their clients want."""

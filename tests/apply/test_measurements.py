@@ -26,6 +26,7 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     assert isinstance(gateway, GatewayMetrics)
     apply.puts.add(5)
     raft.peer_sent_bytes[7].add(1)
+    raft.peer_lag_seconds[0x1A].set(22)
     raft.wal_fsync_seconds.observe(0.002)
     raft.wal_fsync_seconds.observe(0.004)
     gateway.calls.add(3)
@@ -40,6 +41,8 @@ def test_they_come_from_the_processes_the_disk_and_the_certificates(tmp_path: Pa
     assert found["etcd_disk_wal_fsync_duration_seconds_count"] == 2
     assert round(found["etcd_disk_wal_fsync_duration_seconds_sum"], 6) == 0.006
     assert found["kvorum_leases"] == 2
+    lags = {name: value for name, value in found.items() if "peer_lag" in name and value}
+    assert lags == {'kvorum_raft_peer_lag_seconds{server_id="1a"}': 22}
     assert found["process_resident_memory_bytes"] > 1 << 20
     assert found['kvorum_disk_free_bytes{directory="data"}'] > 0
     assert abs(found["kvorum_time_seconds"] - time.time()) < 60
