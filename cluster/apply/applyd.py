@@ -82,6 +82,7 @@ from cluster.ipc.message_types import (
     WatchAck,
     WatchAttach,
     WatchDetach,
+    Withheld,
 )
 from cluster.ipc.transport import ClientFrame
 from cluster.raft.message import DropReason
@@ -369,6 +370,9 @@ class Applyd:
             case Resend():
                 if item.session == session:
                     self._must_resend = True
+            case Withheld():
+                if item.session == session:
+                    self.raft.proposals.follow_up(self.raft.ticks)
             case Upcoming():
                 self._lessor.lookahead.add(item.entries)
                 self.feed.on_upcoming(item.entries)

@@ -5,7 +5,7 @@
                       Stopping
     raft  ──▶ apply   Attached, Fenced, Committed, Status, ReadReady, ReadFailed, Rejected, ForwardedRequest,
                       ForwardedResponse, ChangeRefused, SnapshotWanted, Fetch, Install, Discard, Upcoming, Resend,
-                      ReadDelayed
+                      ReadDelayed, Withheld
     watch ──▶ apply   WatchAttach, WatchAck, WatchDetach, HistoryRequest, RevisionRequest, Identify, AuditLines
     apply ──▶ watch   WatchAttached, WatchLost, Changes, Progress, History, RevisionPart, Rules, Identified
 
@@ -43,6 +43,11 @@ class PeerReconnected(NamedTuple):
     creates it; it is never sent."""
 
     member: int
+
+
+class CopyWithheld(NamedTuple):
+    """A repeated proposal was not sent, because the connection to the leader has taken it before. A link creates it; it
+    is never sent."""
 
 
 class FromRemoved(NamedTuple):
@@ -306,6 +311,13 @@ class Resend(NamedTuple):
     session: int
 
 
+class Withheld(NamedTuple):
+    """The leader has got a repeated batch before, or will get it. It may have refused that batch without apply's
+    knowledge, so apply proposes a later one (`Proposals.follow_up`)."""
+
+    session: int
+
+
 class ReadReady(NamedTuple):
     """The response to ReadIndex: the reads can be served when entry `upto` is applied."""
 
@@ -551,5 +563,5 @@ Message = (
     | ForwardedRequest | ForwardedResponse | SnapshotOffer | SnapshotReady | SnapshotWanted | Fetch | Install | Discard
     | Replay | WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest | WatchAttached | WatchLost
     | Changes | Progress | History | RevisionPart | Identify | Identified | Rules | AuditLines | Damaged | Upcoming
-    | ReadDelayed
+    | ReadDelayed | Withheld
 )  # fmt: skip

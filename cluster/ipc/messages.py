@@ -40,6 +40,7 @@ _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {
     46: (types.Damaged, struct.Struct("<QB")),
     48: (types.Resend, struct.Struct("<Q")),
     49: (types.ReadDelayed, struct.Struct("<QQQ")),
+    52: (types.Withheld, struct.Struct("<Q")),
     20: (types.WatchAttach, struct.Struct("<QB")),
     21: (types.WatchAck, struct.Struct("<QQq")),
     23: (types.WatchDetach, struct.Struct("<Q")),

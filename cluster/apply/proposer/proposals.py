@@ -223,6 +223,12 @@ class Proposals:
         for pending in self._pending.values():
             pending.lost = max(0, pending.attempts - 1)
 
+    def follow_up(self, now: int) -> None:
+        """Propose an empty batch behind batches whose copies were not sent, unless a later one follows them anyway. If
+        they are only slow, they are applied first. If they are lost, it overtakes them, and they get new numbers."""
+        if self.requests and next(reversed(self._pending.values())).attempts > 1:
+            self.add([], [], now)
+
     def expire(self, limit: int) -> Iterable[Pending]:
         """Remove the batches that arrived at or before tick `limit`, oldest first."""
         for pending in [each for each in self._pending.values() if each.arrived <= limit]:

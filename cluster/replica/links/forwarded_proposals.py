@@ -5,7 +5,10 @@ ended has lost nothing, so a copy on it would only lengthen the backlog that mad
 
 The IDs of proposals ascend (cluster/replica/loop/request_ids.py), and a batch is never applied after a later one of its
 process (cluster/apply/proposer/proposals.py). So the newest ID stands for all before it: each of those was either
-taken too, or gets a new ID when the newest is applied. Pure.
+taken too, or gets a new ID when the newest is applied.
+
+The leader may still have dropped a batch, or its refusal may be lost. So apply learns that a copy was withheld, and
+sends an empty batch after it. Pure.
 """
 
 from __future__ import annotations

@@ -5,7 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Protocol
 
-from cluster.ipc.message_types import FromOutsider, FromRemoved, Message, PeerLost, PeerReconnected, Status, Tick
+from cluster.ipc.message_types import (
+    CopyWithheld,
+    FromOutsider,
+    FromRemoved,
+    Message,
+    PeerLost,
+    PeerReconnected,
+    Status,
+    Tick,
+)
 from cluster.ipc.peer_messages import (
     ApplicationRequest,
     DurableIndex,
@@ -43,7 +52,17 @@ FromPeer = (
     | Sighting
     | SnapshotNeeded
 )
-Input = Tick | PeerLost | PeerReconnected | FromPeer | peer.Message | Message | JoinRequest | ApplicationRequest
+Input = (
+    Tick
+    | PeerLost
+    | PeerReconnected
+    | CopyWithheld
+    | FromPeer
+    | peer.Message
+    | Message
+    | JoinRequest
+    | ApplicationRequest
+)
 
 
 class Link(Protocol):

@@ -7,8 +7,8 @@
 
 One of the two is the *carrier*, which takes all messages that do not go express. It is left only when it has failed or
 is empty, because a message that overtakes entries or proposals causes copies of them. Dialling and probing continue
-meanwhile, so messages return to the member's URL once it is right again. An open connection that stays unconfirmed is
-dialled again, which resolves the name again.
+meanwhile, so messages return to the member's URL once it is right again and the load has a gap. An open connection that
+stays unconfirmed is dialled again, which resolves the name again.
 
 Only responses show that a connection works. The sockets end one that stays silent (cluster/ipc/sockets.py), whichever
 member has dialled it. A path can also pass probes and stop at the first large message. So if the dialled connection

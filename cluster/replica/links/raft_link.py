@@ -12,6 +12,7 @@ from cluster.ipc import peer_protocol as protocol
 from cluster.ipc import sockets
 from cluster.ipc.message_types import (
     Attached,
+    CopyWithheld,
     FromOutsider,
     FromRemoved,
     Message,
@@ -115,6 +116,7 @@ class RaftLink:
         self._versions = PeerVersions()
         self._refusals = sockets.Refusals()
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
+        self._has_withheld = False  # a proposal, since the last tick
         self._ping_at = 0.0
         self._clock, self._shared_clock = ClusterClock(node.member_id), SharedClock(node.run_dir)
         self._shared_status = SharedStatus(node.run_dir)
@@ -228,6 +230,9 @@ class RaftLink:
             for challenge in self._snapshots.challenges():
                 self._send_challenge(challenge)
             yield from self._reconnections()
+            if self._has_withheld:
+                self._has_withheld = False
+                yield CopyWithheld()
             yield Tick()
 
     def _reconnections(self) -> list[PeerReconnected]:
@@ -414,7 +419,10 @@ class RaftLink:
     def _forward(self, proposal: peer.Message) -> None:
         """Send a proposal to the leader, unless the connection has taken it before."""
         leader = self._peers.get(proposal.to)
-        if leader is None or leader.proposals.is_copy(proposal.term, proposal.context):
+        if leader is None:
+            return
+        if leader.proposals.is_copy(proposal.term, proposal.context):
+            self._has_withheld = True
             return
         head, body = peer.encode(proposal)
         if self._send(proposal.to, RAFT, head, body, False):

@@ -38,6 +38,7 @@ from cluster.ipc.message_types import (
     Attach,
     ChangeMembership,
     ChangeRefused,
+    CopyWithheld,
     Damaged,
     ForwardRequest,
     ForwardResponse,
@@ -56,6 +57,7 @@ from cluster.ipc.message_types import (
     Status,
     Stopping,
     Tick,
+    Withheld,
 )
 from cluster.ipc.peer_messages import (
     DurableIndex,
@@ -253,6 +255,9 @@ class Raftd:
                 self._health.on_peer_lost(item)
             case PeerReconnected(member):
                 self._resend(member)
+            case CopyWithheld():
+                if self._apply.is_attached:
+                    self.link.to_apply(Withheld(self._apply.number))
             case SnapshotNeeded():
                 self._snapshots.on_needed(item)
                 if item.sources:

@@ -50,6 +50,21 @@ def test_the_judges_find_copies(name, monkeypatch):
         run(SCENARIOS[name])
 
 
+@pytest.mark.integration
+def test_a_batch_that_the_leader_has_dropped_is_proposed_again(monkeypatch):
+    """No connection ends, and no other write follows it. The same happens if a refusal is lost."""
+    with cluster(0) as three:
+        three.start()
+        monkeypatch.setattr(three.site.clients, "_hosts", [])
+        three.site.wait(2)
+        with monkeypatch.context() as patch:
+            patch.setattr(Leadership, "propose", lambda self, data: None)
+            three.load.start(three.hosts[2], 100, times=1)
+            three.site.wait(0.5)
+        three.site.wait(2 * three.election)
+        assert [call.has_succeeded for call in three.load.calls] == [True]
+
+
 def fill_the_leaders_link(rate):
     """Many small calls at a follower, some of which do not wait for their responses. Returns them."""
     with cluster(0) as three:
