@@ -37,7 +37,9 @@ REPEATED_PROBE_BYTES_MAX = 512
 
 
 BACKLOG_HEARTBEATS = 1
-"""A member has a backlog if its entries take so many heartbeat intervals longer than its heartbeats."""
+"""A member has a backlog if an entry takes so many heartbeat intervals longer than its distance explains."""
+DISTANCE_GROWTH = 0.01
+"""The distance grows by at most this share of the time that passes. So a queue does not count as distance at first."""
 
 
 class TransferRefused(ValueError):
@@ -126,7 +128,7 @@ class Leadership:
         for peer, progress in self._peers:
             if peer not in self._voters:
                 continue
-            if progress.state is not ProgressState.REPLICATE or progress.inflight.full or progress.has_backlog:
+            if progress.state is not ProgressState.REPLICATE or progress.inflight.full or progress.backlog_heartbeats:
                 return False
         return True
 
@@ -301,18 +303,26 @@ class Leadership:
         round of reads."""
         self._heartbeats.appendleft((round, self._log.last_index))
         for peer, progress in self._peers:
-            progress.has_backlog = progress.match < self._due_index(progress)
+            self._check_backlog(progress)
             progress.heartbeat_acknowledged = False
             self._send_heartbeat(peer, progress, round)
 
+    def _check_backlog(self, progress: Progress) -> None:
+        """Judge whether the member's entries wait. That then holds for an election timeout, because the offers that a
+        shorter pause allows would bring the backlog back."""
+        if progress.read_round:
+            unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
+            progress.distance_heartbeats = min(unanswered, progress.distance_heartbeats + DISTANCE_GROWTH)
+        if progress.match < self._due_index(progress):
+            progress.backlog_heartbeats = self._config.election_ticks
+        elif progress.backlog_heartbeats:
+            progress.backlog_heartbeats -= 1
+
     def _due_index(self, progress: Progress) -> int:
-        """The last entry that was sent well before a heartbeat to which the member has responded, or an election
-        timeout ago. Heartbeats cover the same distance as entries, but pass their backlog."""
+        """The last entry that the member has had time to acknowledge, at its distance."""
         heartbeats = self._heartbeats
-        age = BACKLOG_HEARTBEATS + len([round for round, _ in heartbeats if round > progress.read_round])
-        if age < len(heartbeats):
-            return heartbeats[age][1]
-        return heartbeats[-1][1] if len(heartbeats) == heartbeats.maxlen else 0
+        age = int(min(progress.distance_heartbeats + BACKLOG_HEARTBEATS, self._config.election_ticks - 1))
+        return heartbeats[age][1] if age < len(heartbeats) else 0
 
     def resend(self, peer: int, round: int) -> None:
         """Send this member its periodic heartbeat now, and repeat a request to take over."""

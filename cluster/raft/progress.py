@@ -94,8 +94,11 @@ class Progress:
     heartbeat_acknowledged: bool = True
     """The member has responded to the latest periodic heartbeat. Only the first response makes an append due, because
     reads cause many heartbeats."""
-    has_backlog: bool = False
-    """At the latest periodic heartbeat, its entries were waiting for its link or its disk."""
+    distance_heartbeats: float = math.inf
+    """Its round trip without a queue, in heartbeat intervals and rounded up."""
+    backlog_heartbeats: int = 0
+    """For so many more periodic heartbeats it counts as having a backlog: entries that wait for its link or its
+    disk."""
     recent_active: bool = False
     """The leader has received a message from this member since the last quorum check."""
     silent_ticks: int = 1 << 30

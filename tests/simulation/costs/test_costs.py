@@ -106,7 +106,7 @@ def test_the_judge_finds_offers_on_a_full_link(monkeypatch):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("callers", "delay_ms"), [(1, 25), (30, 25), (30, 90)])
+@pytest.mark.parametrize(("callers", "delay_ms"), [(1, 25), (30, 25), (30, 49), (30, 130)])
 def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
     with cluster(0) as three:
         for host in three.hosts:
@@ -114,7 +114,7 @@ def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
         three.start()
         for _ in range(callers):
             three.load.start(three.hosts[2], 100, times=20, interval=0.01)
-        three.site.wait(8)
+        three.site.wait(12)
         assert all(call.has_succeeded for call in three.load.calls)
         seconds = median(call.ended_at - call.sent_at for call in three.load.calls) / SECOND
         assert seconds < 1.3 * 2 * delay_ms / 1000
