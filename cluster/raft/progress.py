@@ -134,10 +134,9 @@ class Progress:
     def maybe_decrease(self, index: int, probe: int) -> None:
         """Move `next` back after the member rejected the append at `index`; the logs may agree at `probe`. Stale
         rejections, which have another index, are ignored."""
-        if self.state is ProgressState.REPLICATE:
-            if index > self.match:
-                self.become_probe(self.match + 1)
-        elif self.state is ProgressState.PROBE and index == self.next - 1:
+        is_pipelined = self.state is ProgressState.REPLICATE and index > self.match
+        is_probe = self.state is ProgressState.PROBE and index == self.next - 1
+        if is_pipelined or is_probe:
             self.become_probe(max(min(index, probe + 1), self.match + 1))
 
     def suspect_loss(self, last_index: int) -> None:

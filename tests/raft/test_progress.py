@@ -80,14 +80,14 @@ def test_an_acknowledgement_of_what_was_sent_before_a_loss_was_suspected_counts(
     assert (progress.match, progress.next, progress.state) == (8, 9, ProgressState.REPLICATE)
 
 
-def test_a_refusal_while_replicating_starts_over_from_what_is_known() -> None:
-    """An earlier append was lost."""
+def test_a_refusal_while_replicating_starts_over_where_the_logs_may_agree() -> None:
+    """An earlier append was lost, and so was the acknowledgement of entry 6."""
     progress = replicating(match=5, next=9)
     progress.inflight.add(8, 10)
     progress.sent_commit = 8
     progress.append_due = True
     progress.maybe_decrease(7, 6)
-    assert (progress.state, progress.match, progress.next) == (ProgressState.PROBE, 5, 6)
+    assert (progress.state, progress.match, progress.next) == (ProgressState.PROBE, 5, 7)
     assert (len(progress.inflight), progress.sent_commit, progress.append_due) == (0, 5, False)
 
 
