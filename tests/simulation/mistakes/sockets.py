@@ -92,6 +92,8 @@ class Caller(Source):
                 listener.callers[self._identity] = self
                 while self._queue:
                     self.send(self._queue.pop(0), b"")
+                if dealer.notify_open:
+                    self.notify()
                 return
             self.closed_ports += 1
             if dealer.notify_closed_port:
@@ -181,7 +183,12 @@ class Poller:
         caller = self._sources[source].callers.get(name)
         return None if caller is None else caller.host.addresses[0]
 
+    def silence_ms(self, source: int, name: bytes = b"") -> int | None:
+        socket = self._sources[source]
+        is_open = socket.listener is not None if isinstance(socket, Caller) else name in socket.callers
+        return 0 if is_open else None
+
     def _nothing(self, *arguments: object) -> int:
         return 0
 
-    refusal = silence_ms = queued_bytes = serve_version = pause = _nothing
+    refusal = queued_bytes = serve_version = pause = _nothing
