@@ -38,8 +38,9 @@ REPEATED_PROBE_BYTES_MAX = 512
 
 BACKLOG_HEARTBEATS = 1
 """A member has a backlog if an entry takes so many heartbeat intervals longer than its distance explains."""
-DISTANCE_GROWTH = 0.01
-"""The distance grows by at most this share of the time that passes. So a queue does not count as distance at first."""
+DISTANCE_STEP = 0.01
+"""The distance follows the round trips by at most so much at each heartbeat. So neither a new queue nor a late tick
+changes it."""
 
 
 class TransferRefused(ValueError):
@@ -312,7 +313,8 @@ class Leadership:
         shorter pause allows would bring the backlog back."""
         if progress.read_round:
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
-            progress.distance_heartbeats = min(unanswered, progress.distance_heartbeats + DISTANCE_GROWTH)
+            distance = progress.distance_heartbeats or float(unanswered)
+            progress.distance_heartbeats = distance + max(-DISTANCE_STEP, min(DISTANCE_STEP, unanswered - distance))
         if progress.match < self._due_index(progress):
             progress.backlog_heartbeats = self._config.election_ticks
         elif progress.backlog_heartbeats:
@@ -321,7 +323,9 @@ class Leadership:
     def _due_index(self, progress: Progress) -> int:
         """The last entry that the member has had time to acknowledge, at its distance."""
         heartbeats = self._heartbeats
-        age = int(min(progress.distance_heartbeats + BACKLOG_HEARTBEATS, self._config.election_ticks - 1))
+        if not progress.distance_heartbeats:
+            return 0
+        age = min(int(progress.distance_heartbeats + 0.5) + BACKLOG_HEARTBEATS, self._config.election_ticks - 1)
         return heartbeats[age][1] if age < len(heartbeats) else 0
 
     def resend(self, peer: int, round: int) -> None:

@@ -94,8 +94,8 @@ class Progress:
     heartbeat_acknowledged: bool = True
     """The member has responded to the latest periodic heartbeat. Only the first response makes an append due, because
     reads cause many heartbeats."""
-    distance_heartbeats: float = math.inf
-    """Its round trip without a queue, in heartbeat intervals and rounded up."""
+    distance_heartbeats: float = 0.0
+    """Its round trip without a queue, in heartbeat intervals and rounded up; 0 until it has responded."""
     backlog_heartbeats: int = 0
     """For so many more periodic heartbeats it counts as having a backlog: entries that wait for its link or its
     disk."""

@@ -112,6 +112,10 @@ def test_a_put_at_a_distant_follower_takes_one_round_trip(callers, delay_ms):
         for host in three.hosts:
             three.narrow(host, 10**8, delay_ms * MILLISECOND)
         three.start()
+        three.preferred.is_paused = True  # its next heartbeat finds none in flight
+        three.site.wait(0.3)
+        three.preferred.is_paused = False
+        three.site.wait(0.5)
         for _ in range(callers):
             three.load.start(three.hosts[2], 100, times=20, interval=0.01)
         three.site.wait(12)
