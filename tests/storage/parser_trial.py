@@ -185,11 +185,11 @@ def compare_parsers(method: int, payload: bytes) -> list[str]:
         accepted.append("normalizer")
         assert _library_form(kind, canonical) == canonical == normalize(kind, canonical)
         assert found == verdict(_expected, method, canonical)
-    accepted = verdict(methods.accept, method, payload, requests.Limits(max_txn_ops=1 << 20))
-    if isinstance(accepted, type):
-        assert found is accepted or method == Method.ALARM  # an unknown action is refused only here
+    received = verdict(methods.accept, method, payload, requests.Limits(max_txn_ops=1 << 20))
+    if isinstance(received, type):
+        assert found is received or method == Method.ALARM  # an unknown action is refused only here
     else:
-        proposed = accepted[1]
+        proposed = received[1]
         assert _library_form(kind, proposed) == canonical, "an earlier release must understand what is proposed"
         assert verdict(methods.parse, method, proposed) == found
         if proposed is payload and payload != canonical:
