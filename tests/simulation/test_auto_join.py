@@ -10,6 +10,7 @@ import pytest
 
 from cluster.replica.identity import decision
 from cluster.replica.identity.auto_join import applicant, sponsor
+from storage.log.entry import EntryKind
 from tests.simulation.calm import calm
 from tests.simulation.hosts import Hosts, await_true
 from tests.simulation.run import Probe, Run
@@ -181,6 +182,13 @@ def test_two_old_disks_that_return_together_form_no_cluster(seed):
             hosts.mount(host, disk)
 
 
+def knows_the_membership(run, hosts):
+    """Whether a running store has the last change. Those that have applied it may all be down."""
+    known = run.admin.membership.index
+    entries = [entry for host in hosts.all for entry in host.node.disk.synced.entries]
+    return not any(entry.kind == EntryKind.CONFIG and entry.index > known for entry in entries)
+
+
 def lose_disks_at_random(seed):
     """Adds lost, returning and again lost disks to the random faults. At most a minority of the hosts is affected."""
 
@@ -199,7 +207,7 @@ def lose_disks_at_random(seed):
         run.faults.start()
         for _ in range(25):
             run.let(rng.randint(100 * MILLISECOND, 4 * SECOND))
-            if hosts.is_whole and rng.random() < 0.7:
+            if hosts.is_whole and knows_the_membership(run, hosts) and rng.random() < 0.7:
                 affected = rng.sample(hosts.all, rng.randint(1, len(hosts.all) // 2))
                 disks |= {host: hosts.empty(host) for host in affected}
                 seen["two disks lost"] += len(affected) > 1

@@ -258,6 +258,10 @@ class Site:
             host.url = copy.url
             self.clients.writes = [write for write in self.clients.writes if write.time < copy.time]
         self.has_undetectable_copy = was_undetectable
+        unfounded = [host for host in self._copies if not host.facts.cluster]
+        if 2 * len(unfounded) > len(self._copies):  # the operator has rolled back the write that names the cluster
+            for host in unfounded:
+                host.facts = host.facts._replace(is_restored=True)
 
     # ---- steps: outages
 
