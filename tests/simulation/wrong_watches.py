@@ -9,7 +9,7 @@ from cluster.watch.broadcast import ParsedChange, event_field
 from cluster.watch.clients import WatchClients
 from cluster.watch.delivery import Delivery
 from cluster.watch.encoding import encode_response
-from cluster.watch.streams import Parcel, Response, Stream, Watcher, WatcherState
+from cluster.watch.streams import Parcel, Response, Watcher, WatcherState
 from cluster.watch.watchd import Watchd
 
 
@@ -25,8 +25,8 @@ class WithMutantPart(Watchd):
 
 
 class _Drops(WatchClients):
-    def send(self, stream: Stream, responses: list[Response]) -> bool:
-        super().send(stream, responses)
+    def send(self, *arguments: Any) -> bool:
+        super().send(*arguments)
         return True
 
 
