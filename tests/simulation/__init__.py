@@ -17,6 +17,8 @@
     store_checks.py         checks all that readers see         headers.py               checks response headers
     session_model.py        which writes of a session count
     mutants.py, wrong_*.py  versions with a known bug, to prove that the checks find it
+    mistakes/               an operator's mistakes, on nodes that start from their main()
+    costs/                  the cost of faults, on the shipped links between members
 
 `python -m tests.simulation --seed N` repeats a run exactly, `--trace` prints what happens, `--seeds A:B` runs many.
 """
