@@ -80,9 +80,8 @@ class Leadership:
         self.last_change = 0
         """The newest entry that may change the configuration. No other change is allowed until it is committed."""
         self.offers = Offers()
-        self._heartbeats: deque[tuple[int, int]] = deque(
-            maxlen=config.election_ticks
-        )  # round, last index; newest first
+        # The round and the last index at each recent periodic heartbeat, the newest first.
+        self._heartbeats: deque[tuple[int, int]] = deque(maxlen=config.election_ticks)
         self._progress: dict[int, Progress] = {}
         self._set_members(members)
         self._own = self._progress[config.id]

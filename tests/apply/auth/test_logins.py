@@ -311,6 +311,16 @@ def test_a_token_that_was_refused_works_once_its_entry_is_applied(member, reques
     assert member.ask(request_)[0] == 0
 
 
+def test_a_token_from_before_the_clusters_secret_works_once_its_entry_is_applied(member):
+    """Directly after `auth enable`, a member cannot tell such a token from a forged one, so it does not wait."""
+    member.keyspace.auth = member.keyspace.auth._replace(secret=b"")
+    token = auth.new_token(member.keyspace.auth, "new", member.keyspace.applied[0] + 1)
+    member.send(put_in(1, token.encode()))
+    assert member.ask(get(b"a")) == INVALID
+    log_in_elsewhere(member, "new")
+    assert member.ask(get(b"a"))[0] == 0
+
+
 @pytest.mark.parametrize("replacement", [b"", b"other"])
 def test_a_refused_token_that_was_replaced_does_not_return(member, replacement):
     refused_token(member, 1)
