@@ -118,8 +118,8 @@ class FallbackTransport(CallTransport):
         elif attempt := self._attempt_of(connection):  # a lookup has named the native port
             attempt.may_turn = attempt.has_native_port = True
             silence = LIBRARY_SILENCE_SECONDS if attempt.endpoint.url.options.is_library else SILENCE_SECONDS
-            attempt.silent_at = now + silence + SILENCE_LOOKUPS * (now - attempt.began_at)
-            attempt.silent_at = min(attempt.silent_at, (now + connection.give_up_at) / 2)
+            silence += SILENCE_LOOKUPS * (now - attempt.began_at)
+            attempt.silent_at = now + min(silence, connection.limit_seconds / 2)
         super()._open(connection, address, now)
 
     def _lost_to_client_port(self, connection: Connection, now: float) -> None:

@@ -212,7 +212,7 @@ class CallTransport(Transport[Connection]):
 
     def _open(self, connection: Connection, address: str, now: float) -> None:
         if address.startswith("http://") and not isinstance(address, ClientUrl):
-            self._look_up(connection, "")
+            self._look_up(connection, "", now)
         else:
             self._dial(connection, address, self._keys.reread(), now)
 
@@ -268,7 +268,7 @@ class CallTransport(Transport[Connection]):
             self._close_socket(self._sockets.pop(connection))
             connection.phase, connection.found, connection.expected = Phase.DIALING, "", None
             self._looked_up_again = connection
-            self._look_up(connection, "")
+            self._look_up(connection, "", now)
             return
         if connection in self._referred:
             reason = f"{connection.found}: {reason}" if connection.found else reason
@@ -277,11 +277,12 @@ class CallTransport(Transport[Connection]):
         elif foreign and connection is self._channel.current and connection.endpoint.startswith("tcp://"):
             self._close_socket(self._sockets.pop(connection))
             self._channel.endpoints.observe(connection.endpoint, reason)
-            self._look_up(connection, f"{reason}: ")
+            self._look_up(connection, f"{reason}: ", now)
             return
         super()._ended(connection, now, reason, foreign=foreign)
 
-    def _look_up(self, connection: Connection, before: str) -> None:
+    def _look_up(self, connection: Connection, before: str, now: float) -> None:
+        self._channel.dialing(connection, connection.endpoint, now)
         lookup = self._lookups[connection] = _Lookup(self._resolver, connection.endpoint, before)
         self._watch(lookup.done.fileno())
 

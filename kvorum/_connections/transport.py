@@ -88,6 +88,7 @@ class AnyChannel(Protocol[C]):
 
     def reseed(self, seed: bytes) -> None: ...
     def tick(self, now: float) -> None: ...
+    def dialing(self, connection: C, address: str, now: float) -> None: ...
     def connected(self, connection: C, now: float) -> None: ...
     def lost(self, connection: C, now: float, reason: str) -> None: ...
     def next_batch(self) -> bytes: ...
@@ -145,6 +146,9 @@ class Transport(Generic[C]):
         channel = self._channel
         if self._resolving:
             self._collect_addresses(now)
+        if now >= channel.wake_at:  # the caller may not have polled since its last call
+            for socket in self._sockets.values():
+                socket.unread = socket.monitor_unread = True
         again = True
         while again:
             again = False
@@ -255,6 +259,7 @@ class Transport(Generic[C]):
     def _dial(self, connection: C, address: str, curve: Curve | None, now: float) -> None:
         self._forget_name(connection)
         if has_name(address):
+            self._channel.dialing(connection, address, now)
             lookup = self._resolver.start(address)
             self._resolving[connection] = _NamedDial(address, curve, lookup, [])
             self._watch(lookup.done.fileno())
@@ -293,6 +298,7 @@ class Transport(Generic[C]):
         except zmq.ZMQError as error:
             self._lost(connection, now, str(error))
             return
+        self._channel.dialing(connection, address, now)
         self._sockets[connection] = socket
         if isinstance(address, ClientUrl) and self._finalizer is None:
             finalizer = self._finalizer = weakref.finalize(self, _close_dropped, self._by_fd, os.getpid())

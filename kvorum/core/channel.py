@@ -64,10 +64,10 @@ from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 __all__ = ["DIAL_SECONDS"]
 
 DIAL_SECONDS = 2.0
-"""The default time limit for connecting, the ZeroMQ handshake and Hello together (etcdctl's --dial-timeout). When it
-expires, the next endpoint is tried."""
+"""The default time limit for each step of connecting, such as the handshake or Hello (etcdctl's --dial-timeout). When
+it expires, the next endpoint is tried."""
 SUSPECT_SECONDS = 1.0
-"""A node is suspected when a call has waited for it this long without a response."""
+"""A node is suspected when a call has waited this long for its response. The wait for a connection does not count."""
 SUSPECT_CALLS = 3
 """A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
 many in a row, over SUSPECT_SECONDS."""
@@ -286,6 +286,7 @@ class Channel:
         if current is None:
             pass
         elif current.phase < Phase.READY and now >= current.give_up_at:
+            self.endpoints.ran_out(current.limit_seconds)
             self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
         elif self.login is not None and self.outbox and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
@@ -325,7 +326,7 @@ class Channel:
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now, self.endpoints.handshake_seconds(now, self.dial_seconds))
+            self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
             self.opening.append(self.current)
         else:
             self._fail_if_refused_everywhere()
@@ -349,7 +350,8 @@ class Channel:
                 if call.deadline <= now:
                     connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
-                    if now - call.submitted_at >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS:
+                    waited = now - max(call.submitted_at, connection.ready_at)
+                    if waited >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS:
                         suspect = True
                 else:
                     earliest = min(earliest, call.deadline)
@@ -364,13 +366,16 @@ class Channel:
 
     # ---- the connection's side
 
+    def dialing(self, connection: Connection, address: str, now: float) -> None:
+        """Start the time limit of a lookup or a handshake at `address`."""
+        connection.begin_step(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
+        self._set_wake()
+
     def connected(self, connection: Connection, now: float) -> None:
         """ZeroMQ's handshake is done. next_batch() returns Hello now."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
-            limit_seconds = self.endpoints.hello_seconds(now, self.dial_seconds)
-            connection.give_up_at += limit_seconds - connection.limit_seconds
-            connection.limit_seconds = limit_seconds
+            connection.await_hello(now, self.dial_seconds)
 
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""
@@ -545,6 +550,7 @@ class Channel:
             self._set_wake()
             return
         connection.phase = Phase.READY
+        connection.ready_at = now
         connection.sessions = hello.sessions
         connection.cancels = hello.cancellation
         connection.direct = is_direct(connection.found or connection.endpoint, hello)
@@ -555,7 +561,7 @@ class Channel:
         self._sender.request_bytes_max = max(BATCH_BYTES_MAX - overhead, hello.request_bytes_max)
         own_addresses = (member.native for member in hello.members if member.member_id == connection.member_id)
         connection.advertised = usable(own_addresses, connection.endpoint)
-        self.endpoints.succeeded(connection.endpoint)
+        self.endpoints.succeeded(connection.endpoint, now - connection.dialed_at)
         self._learn(connection, hello)
         self._set_wake()
 
@@ -568,6 +574,7 @@ class Channel:
 
     def _login_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         assert self.login is not None
+        connection.ready_at = now
         if status and self._leave_learner(connection, _error(status, payload), now):
             return
         try:
@@ -601,6 +608,7 @@ class Channel:
 
     def _open_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         connection.open_id = 0
+        connection.ready_at = now
         if status:
             self._policy.open_failed(connection, _error(status, payload), now)
             self._after_error(connection, _error(status, payload), now)

@@ -7,6 +7,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from kvorum.core.call import Call
+from kvorum.core.dial import Dial
 from kvorum.wire import Kind, encode
 
 UNPROCESSED = 0x100
@@ -39,7 +40,7 @@ class Identity(NamedTuple):
     """Empty for a node of 0.5.0 or earlier."""
 
 
-class Connection:
+class Connection(Dial):
     """One connection, and the calls that were sent over it."""
 
     __slots__ = (
@@ -47,13 +48,10 @@ class Connection:
         "cancellations",
         "cancels",
         "direct",
-        "endpoint",
         "expected",
         "farewell",
         "found",
-        "give_up_at",
         "hello_id",
-        "limit_seconds",
         "may_be_etcd",
         "member_id",
         "open_id",
@@ -63,23 +61,21 @@ class Connection:
         "probe_at",
         "probe_due",
         "probe_id",
+        "ready_at",
         "sessions",
         "silent_since",
-        "timed_out",
         "timeouts",
         "token",
         "unfit",
     )
 
     def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
-        self.endpoint = endpoint
+        super().__init__(endpoint, now, limit_seconds)
         self.found = ""  # the native address that was looked up, if the endpoint is another port
         self.expected: Identity | None = None  # the node that must respond there
         self.direct = True  # another connection to the endpoint would lead to the same member
-        self.timed_out = False  # it has ended because the other end was silent
         self.advertised: list[str] = []  # that member's own address, if it is usable
-        self.limit_seconds = limit_seconds  # for getting ready
-        self.give_up_at = now + limit_seconds
+        self.ready_at = now  # the latest response that calls have had to wait for: Hello, a login or SessionOpen
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0

@@ -11,10 +11,13 @@ to the one that failed longest ago. Without `spread`, it follows the list, in wh
 A firewall may hide the discovered addresses, so that only a given one works, such as a load balancer's. Three rules
 keep a reconnect short then. A lost connection to an endpoint that may be a balancer is first made again. After each
 failure of an endpoint that was not given and has never worked, the client returns to one of the others, the *proven*
-ones. And the first dials get little time to connect.
+ones. And the first dials get little time.
 
-A connection that has timed out is not made again first, because its member may be silent. But the fault may as well be
-that connection's alone, and the other endpoints hidden. So the next dials also get little time for Hello.
+That time depends on no clock, so it is the same for a client that calls once a minute. It starts at what a dial has
+taken before, and grows with the time that was lost in dials since, until it suffices at any distance.
+
+A connection that has timed out is not made again first, because its member may be silent. Only then do client URLs get
+little time too: none of them is hidden, and the next member may be much farther away than the last.
 
 Pure: the caller passes in the time and a `random.Random`.
 """
@@ -25,7 +28,7 @@ import math
 from collections.abc import Iterable, Iterator
 from random import Random
 
-from kvorum.core.client_urls import Chosen, url_of
+from kvorum.core.client_urls import Chosen, ClientUrl, url_of
 from kvorum.errors import KvorumError
 
 DEFAULT_PORT = 2381
@@ -35,8 +38,9 @@ BACKOFF_MIN = 0.05
 BACKOFF_MAX = 1.0
 """The maximum backoff in seconds."""
 REDIAL_SECONDS = 0.3
-"""The time for the ZeroMQ handshake at the start of a reconnect. It grows with the time that the reconnect has
-taken."""
+"""The least time for a step of a dial."""
+DIAL_MARGIN = 1.25
+"""A step also gets at least this many times as long as the quickest dial has taken."""
 LEARNER = "rpc not supported for learner"
 """How an etcd learner's refusal ends. Its code and its prefix depend on the release."""
 
@@ -137,9 +141,9 @@ class Endpoints:
         self._list = [_Endpoint(address, proven=True) for address in addresses]
         self._turn = 0
         self._given = len(self._list)
-        self._has_worked = False
+        self._quickest_seconds = math.inf  # of any dial, from the start of its handshake to the first response
+        self._lost_seconds = 0.0  # in dials that have run out of time since an endpoint worked
         self._has_timed_out = False  # the last connection that has worked
-        self._reconnect_at = self._dialed_at = -math.inf  # of the first and the latest dial since an endpoint worked
         self.spread = spread
         self.draw()
 
@@ -178,18 +182,11 @@ class Endpoints:
                 return self._list[at].address
         return None
 
-    def handshake_seconds(self, now: float, longest: float) -> float:
-        """The time that a dial which begins now has for the ZeroMQ handshake."""
-        if not self._has_worked or len(self._list) == 1:
+    def step_seconds(self, address: str, longest: float) -> float:
+        """The time for a step of a dial at `address` (kvorum.core.dial). `longest` is the dial timeout."""
+        if len(self._list) == 1 or (isinstance(address, ClientUrl) and not self._has_timed_out):
             return longest
-        if now > self._dialed_at + longest + BACKOFF_MAX:
-            self._reconnect_at = now
-        self._dialed_at = now
-        return min(longest, max(REDIAL_SECONDS, (now - self._reconnect_at) / 2))
-
-    def hello_seconds(self, now: float, longest: float) -> float:
-        """The time for a dial including Hello. Over gRPC, Hello also waits for the handshakes."""
-        return self.handshake_seconds(now, longest) if self._has_timed_out else longest
+        return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self._lost_seconds / 2))
 
     def next(self) -> str:
         """The endpoint at the position, even if it is backing off."""
@@ -213,13 +210,19 @@ class Endpoints:
         others = (e for e in self._list if e.address != address)
         return any(not e.reason.endswith(LEARNER) for e in others)
 
-    def succeeded(self, address: str) -> None:
+    def succeeded(self, address: str, dial_seconds: float = 0.0) -> None:
+        """Record that a node has responded, `dial_seconds` after the start of the handshake."""
         e = self._find(address)
         e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
         e.note = e.symptom = ""
-        e.proven = self._has_worked = True
+        e.proven = True
+        self._quickest_seconds = min(self._quickest_seconds, dial_seconds)
+        self._lost_seconds = 0.0
         self._has_timed_out = False
-        self._dialed_at = -math.inf
+
+    def ran_out(self, limit_seconds: float) -> None:
+        """Record that a step of a dial has reached this limit."""
+        self._lost_seconds += limit_seconds
 
     def failed(
         self,

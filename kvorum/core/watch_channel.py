@@ -191,7 +191,7 @@ class WatchChannel:
             watch.state = State.OVER
         self._watches = {}
         self.doubts = {}
-        self._leave(self.current or Connection("", NEVER))
+        self._leave(self.current or Connection("", 0.0, NEVER))
         self.opening.clear()
         self.closing.clear()
 
@@ -246,6 +246,8 @@ class WatchChannel:
             if any(watch.state is State.WAITING for watch in self._watches):
                 self._dial(now)
         elif now >= current.give_up_at:
+            if current.phase < Phase.READY:
+                self.endpoints.ran_out(current.limit_seconds)
             self._drop(current, now, "does not answer")
             self._dial(now)
         elif not self._watches and now >= self._idle_since + IDLE_SECONDS:
@@ -275,7 +277,7 @@ class WatchChannel:
     def _dial(self, now: float) -> None:
         address = self.endpoints.choose(now)
         if address is not None:
-            self.current = Connection(address, now + self._routes.handshake_seconds(address, now, self._dial_seconds))
+            self.current = Connection(address, now, self._routes.step_seconds(address, self._dial_seconds))
             self.opening.append(self.current)
 
     def _probe(self, connection: Connection, now: float) -> None:
@@ -293,12 +295,17 @@ class WatchChannel:
 
     # ---- the connection's side
 
+    def dialing(self, connection: Connection, address: str, now: float) -> None:
+        """Start the time limit of a handshake at `address`, to which the endpoint has led."""
+        connection.begin_step(address, now, self._routes.step_seconds(connection.endpoint, self._dial_seconds))
+        self._set_wake()
+
     def connected(self, connection: Connection, now: float) -> None:
         if connection.phase is not Phase.DIALING:
             return
         if connection.endpoint in self._routes.request_ports:
             connection.phase = Phase.HELLO_SENT
-            connection.give_up_at = now + self.endpoints.hello_seconds(now, self._dial_seconds)
+            connection.await_hello(now, self._dial_seconds)
             self._outbox.append(HELLO)
         else:
             self._ready(connection, now)
@@ -334,7 +341,7 @@ class WatchChannel:
             self.lost(connection, now, f"belongs to another cluster: {header.cluster_id:x}")
             return False
         if not connection.answered:
-            connection.answered = self._routes.worked(connection.endpoint, now)
+            connection.answered = self._routes.worked(connection, now)
         return True
 
     def _ready(self, connection: Connection, now: float) -> None:
@@ -515,7 +522,7 @@ class WatchChannel:
             self._deliver(watch, None)
         else:
             if not connection.answered:
-                connection.answered = self._routes.worked(connection.endpoint, now)
+                connection.answered = self._routes.worked(connection, now)
             taken = watch.take(response, len(payload))
             if taken is None:
                 return

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 
 from kvorum.core.connection import Phase
+from kvorum.core.dial import Dial
 from kvorum.core.login import NEVER
 from kvorum.core.watch import Watch
 
@@ -19,27 +20,23 @@ class Topic:
         self.published_at = now
 
 
-class Connection:
-    """One connection for streams, to a node's watch port or request port, and one to its broadcasts."""
+class Connection(Dial):
+    """One connection for streams, to a node's watch port or request port, and one to its broadcasts. Once it is
+    ready, `give_up_at` is the limit of a probe."""
 
     __slots__ = (
         "answered",
         "broadcast",
-        "endpoint",
-        "give_up_at",
         "phase",
         "probe_at",
         "probe_stream",
         "probes",
         "progress_at",
-        "timed_out",
     )
 
-    def __init__(self, endpoint: str, give_up_at: float) -> None:
-        self.endpoint = endpoint
+    def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
+        super().__init__(endpoint, now, limit_seconds)
         self.phase = Phase.DIALING
-        self.timed_out = False  # it has ended because the other end was silent
-        self.give_up_at = give_up_at  # when dialing or a probe has taken too long
         self.probe_at = NEVER
         self.progress_at = NEVER
         self.probe_stream = 0  # the stream without a watch; 0 if it is not open

@@ -15,6 +15,7 @@ from random import Random
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import ClientUrl, url_of
+from kvorum.core.dial import Dial
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
@@ -89,16 +90,18 @@ class Routes:
         self.request_ports.add(address)
         self.endpoints.prefer(address)
 
-    def handshake_seconds(self, endpoint: str, now: float, longest: float) -> float:
-        longest = self.endpoints.handshake_seconds(now, longest)
+    def step_seconds(self, endpoint: str, longest: float) -> float:
+        """The time for a step of a dial of this endpoint."""
+        longest = self.endpoints.step_seconds(endpoint, longest)
         return min(longest, FALLBACK_SECONDS) if endpoint in self._fallback else longest
 
-    def worked(self, endpoint: str, now: float) -> bool:
+    def worked(self, connection: Dial, now: float) -> bool:
         """A node of this cluster has responded. Returns whether its endpoint counts as working now."""
+        endpoint = connection.endpoint
         self._fallback.pop(endpoint, None)
         if self.is_leaderless(endpoint, now):
             return False
-        self.endpoints.succeeded(endpoint)
+        self.endpoints.succeeded(endpoint, now - connection.dialed_at)
         return True
 
     def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool, timed_out: bool) -> None:

@@ -110,7 +110,8 @@ class Client(WatchMethods, BrowseMethods):
       spread: choose endpoints, and the addresses of a name, at random, so that clients spread over the cluster.
         False: keep their order.
       shuffle: the deprecated name of `spread`.
-      dial_timeout: seconds to wait for an endpoint before the next one is tried. A reconnect begins with less.
+      dial_timeout: seconds to wait for each step of connecting, such as a handshake, before the next endpoint is
+        tried. A reconnect begins with less.
       user, password: for a cluster with authentication. The client logs in before its first call, and again when its
         token is refused. With a wrong password, every call fails with AuthFailed.
       curve_server_key, curve_client_key: for a cluster that encrypts with CURVE, ZeroMQ's encryption: the paths of the

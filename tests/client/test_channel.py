@@ -212,13 +212,15 @@ def test_without_a_node_calls_wait_until_their_deadline_and_end_as_unreachable()
 
 
 def test_after_an_endpoint_that_does_not_answer_the_next_is_tried() -> None:
-    """DIAL_SECONDS is for connecting, the handshake and Hello together."""
+    """Hello has DIAL_SECONDS from the end of the handshake."""
     harness = Harness(A, B)
     harness.call()
     connection = harness.dial()
     harness.advance(DIAL_SECONDS / 2)
     harness.core.connected(connection, harness.now)
     harness.sent()
+    harness.advance(DIAL_SECONDS / 2)
+    assert harness.core.closing == []
     harness.advance(DIAL_SECONDS / 2)
     assert harness.core.closing == [connection]
     assert harness.connect().endpoint == B

@@ -129,14 +129,18 @@ def test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_on
     endpoints, now, dials = behind_a_firewall(spread), 100.0, []
     endpoints.failed("tcp://balancer:1", now, "connection lost", again=True)
     while now < 120:
-        address, seconds = endpoints.choose(now), endpoints.handshake_seconds(now, 2.0)
+        address = endpoints.choose(now)
+        seconds = endpoints.step_seconds(address, 2.0)
         dials.append((address, seconds))
-        now += seconds if address in ABC else 0
+        if address in ABC:
+            now += seconds
+            endpoints.ran_out(seconds)
         endpoints.failed(address, now, "no answer")
     assert [address for address, _ in dials[:6:2]] == ["tcp://balancer:1"] * 3
     assert sorted(address for address, _ in dials[1:6:2]) == ABC
     assert (dials[0][1], dials[5][1], dials[-1][1]) == pytest.approx((0.3, 0.3, 2.0))
-    assert endpoints.handshake_seconds(now + 60, 2.0) == 0.3, "the client has made no call for a while"
+    endpoints.succeeded("tcp://balancer:1")
+    assert endpoints.step_seconds(ABC[0], 2.0) == 0.3
 
 
 def test_an_endpoint_that_keeps_ending_its_connections_is_not_tried_first_again() -> None:

@@ -232,17 +232,18 @@ def test_lookups_take_turns_and_lead_to_the_native_port_of_the_same_address(monk
 
 
 def test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection():
-    harness = calls.Harness(calls.A, calls.B, calls.C)
+    urls = [ProtocolRule().choose(f"https://{host}:1") for host in "abc"]
+    harness = calls.Harness(*urls)
     harness.read(timeout=60)
     harness.connect().timed_out = True
     harness.lose()
     began = harness.now
     tried = []
-    while (connection := harness.dial()).endpoint != calls.A:
+    while (connection := harness.dial()).endpoint != urls[0]:
         tried.append(connection.endpoint)
         harness.core.connected(connection, harness.now)
         harness.advance(connection.give_up_at - harness.now + 0.001)
-    assert tried == [calls.B, calls.C]
+    assert tried == urls[1:]
     assert harness.now - began < DIAL_SECONDS / 2
 
 

@@ -1,0 +1,39 @@
+"""The time limit of a connection that is not ready yet.
+
+    resolve a name ──▶ look up the native port ──▶ handshake ──▶ Hello
+
+Each step that a dial needs has a limit of its own, which starts when the client begins the step. So the number of
+steps does not matter, nor does the time between two calls, in which a synchronous client takes no step.
+Endpoints.step_seconds() gives the limit. Pure.
+"""
+
+from __future__ import annotations
+
+from kvorum.core.client_urls import ClientUrl
+
+
+class Dial:
+    """The base class of both channels' connections."""
+
+    __slots__ = ("_is_grpc", "dialed_at", "endpoint", "give_up_at", "limit_seconds", "timed_out")
+
+    def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
+        self.endpoint = endpoint
+        self.timed_out = False  # it has ended because the other end was silent
+        self.begin_step(endpoint, now, limit_seconds)
+
+    def begin_step(self, address: str, now: float, limit_seconds: float) -> None:
+        """Start the limit of a lookup or a handshake at `address`."""
+        self._is_grpc = isinstance(address, ClientUrl)
+        self.dialed_at = now
+        self._allow(now, limit_seconds)
+
+    def await_hello(self, now: float, dial_seconds: float) -> None:
+        """Give Hello the whole dial timeout, because the node has completed a handshake. A gRPC socket has not: it
+        takes Hello at once, so its step goes on."""
+        if not self._is_grpc:
+            self._allow(now, dial_seconds)
+
+    def _allow(self, now: float, limit_seconds: float) -> None:
+        self.limit_seconds = limit_seconds
+        self.give_up_at = now + limit_seconds

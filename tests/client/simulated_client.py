@@ -1,0 +1,349 @@
+"""A client's channels and transports on a simulated network, in simulated time.
+
+Only the sockets, the HTTP lookups and the members are simulated. A member responds at once, so all delays are round
+trips. The asyncio client pumps its transports whenever something is due. The synchronous client pumps the calls'
+transport only while a call waits, but its sockets work in their own threads meanwhile.
+"""
+
+from __future__ import annotations
+
+import heapq
+import itertools
+import math
+from collections import deque
+from contextlib import ExitStack
+from dataclasses import dataclass
+from random import Random
+from typing import NamedTuple
+from unittest import mock
+
+from kvorum import errors, wire
+from kvorum import etcd_pb2 as pb
+from kvorum._connections import fallback, lookup, transport
+from kvorum._connections.etcd3 import endpoints_of
+from kvorum._connections.resolver import NotFound
+from kvorum._connections.sockets import HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS
+from kvorum.core.call import Call
+from kvorum.core.channel import DIAL_SECONDS, Channel
+from kvorum.core.client_urls import ClientUrl, GrpcOptions
+from kvorum.core.connection import Identity
+from kvorum.core.login import Login
+from kvorum.core.protocols import ProtocolRule
+from kvorum.core.watch import Watch
+from kvorum.core.watch_channel import WatchChannel
+from kvorum.keys import Keyring
+from kvorum.sync.watch_thread import HELLO_SECONDS
+from kvorum.wire import Kind, Method
+
+CLUSTER = 7
+CLIENT_PORT, REQUEST_PORT, WATCH_PORT = 2379, 2381, 2382
+ZEROMQ_SILENCE_SECONDS = (HEARTBEAT_MS + HEARTBEAT_TIMEOUT_MS) / 1000
+GRPC_SILENCE_SECONDS = GrpcOptions().keepalive_seconds + GrpcOptions().keepalive_timeout_seconds
+LOOKUP_ROUND_TRIPS = 2
+
+
+class Protocol(NamedTuple):
+    """How a member is listed, and the round trips of a connection before its Hello, including TCP's."""
+
+    endpoint: str
+    round_trips: int
+    is_etcd: bool = False
+    has_curve: bool = False
+
+
+PROTOCOLS = {
+    "native": Protocol("tcp://{}:2381", 3),
+    "curve": Protocol("tcp://{}:2381", 4, has_curve=True),
+    "lookup": Protocol("http://{}:2379", 3),
+    "lookup-curve": Protocol("http://{}:2379", 4, has_curve=True),
+    "client-port": Protocol("{}:2379", 3),
+    "tls": Protocol("https://{}:2379", 4),
+    "etcd": Protocol("http://{}:2379", 3, is_etcd=True),
+    "etcd-tls": Protocol("https://{}:2379", 5, is_etcd=True),
+}
+
+
+@dataclass
+class Member:
+    """`state` is "serving", "dead" (it refuses connections), "frozen" or "refusing" (the client's key)."""
+
+    id: int
+    round_trip: float
+    state: str = "serving"
+    is_removed: bool = False
+
+    @property
+    def host(self):
+        return f"10.0.0.{self.id}"
+
+    @property
+    def endpoint(self):
+        native, watch = (f"tcp://{self.host}:{port}" for port in (REQUEST_PORT, WATCH_PORT))
+        return pb.Endpoint(member_id=self.id, native=native, watch=watch)
+
+
+class Socket:
+    """Stands for a ZeroMQ socket or a GrpcSocket."""
+
+    def __init__(self, world, address):
+        self._world = world
+        self._is_grpc = isinstance(address, ClientUrl)
+        self.member = world.member_at(address)
+        self.fds = (next(world.numbers),)
+        self.curve = None
+        self.up = self.foreign = self.timed_out = self.refused = False
+        self.unread = self.monitor_unread = True
+        self.reason = ""
+        self.is_stalled = self.is_closed = False
+        self._has_handshake = False
+        self._ending = ""
+        self._arrived = deque()
+        self._handshake_at = world.now + world.protocol.round_trips * self.member.round_trip
+        self._begin(is_client_port=address.endswith(f":{CLIENT_PORT}"))
+
+    def _begin(self, is_client_port):
+        member, after = self.member, self._world.after
+        if member.state == "dead":
+            after(member.round_trip, lambda: self.end("connection refused"))
+        elif member.state == "frozen":
+            self.is_stalled = True
+        elif is_client_port and not self._is_grpc:
+            self.foreign = True
+            after(2 * member.round_trip, lambda: self.end("does not speak ZeroMQ"))
+        elif member.state == "refusing":
+            self.refused = True
+            after(self._handshake_at - self._world.now, lambda: self.end("does not allow this client's CURVE key"))
+        else:
+            after(self._handshake_at - self._world.now, self._finish_handshake)
+
+    def _finish_handshake(self):
+        self._has_handshake = not self.is_stalled
+        self._world.readable.add(self.fds[0])
+
+    def end(self, reason):
+        self._ending = self._ending or reason
+        self._world.readable.add(self.fds[0])
+
+    def stall(self):
+        """Stop forwarding. The socket's heartbeats end it later."""
+        self.is_stalled = True
+        self._world.after(GRPC_SILENCE_SECONDS if self._is_grpc else ZEROMQ_SILENCE_SECONDS, self._time_out)
+
+    def _time_out(self):
+        self.timed_out = self._is_grpc
+        self.end("connection lost")
+
+    def send(self, batch):
+        if self._ending:
+            return False
+        delay = max(0.0, self._handshake_at - self._world.now) + self.member.round_trip
+        self._world.after(delay, lambda: self._respond(batch))
+        return True
+
+    def _respond(self, batch):
+        if self.is_stalled or self._ending:
+            return
+        responses = (self._world.response(self.member, one, self._is_grpc) for one in wire.decode(batch))
+        if response := b"".join(responses):
+            self._arrived.append(response)
+            self._world.readable.add(self.fds[0])
+
+    def receive(self):
+        return self._arrived.popleft() if self._arrived else None
+
+    def read_monitor(self):
+        self.monitor_unread = False
+        self.up = self._is_grpc or self._has_handshake
+        self.reason = self.reason or self._ending
+
+    def abandon(self, reason):
+        self.reason = reason
+
+    def close(self):
+        self.is_closed = True
+
+
+class Lookup:
+    """Stands for Hello over HTTP. It is its own `done`."""
+
+    def __init__(self, world, endpoint, before=""):
+        self.before, self.result, self.done = before, None, self
+        self._world = world
+        self._fd = next(world.numbers)
+        member = world.member_at(endpoint)
+        if member.state == "dead":
+            self._finish(member.round_trip, NotFound("connection refused"))
+        elif member.state != "frozen":
+            found = member.endpoint.native, Identity(member.id, CLUSTER)
+            is_etcd = world.protocol.is_etcd
+            self._finish(LOOKUP_ROUND_TRIPS * member.round_trip, lookup.NoNativePort("etcd") if is_etcd else found)
+
+    def _finish(self, seconds, result):
+        def finish():
+            self.result = result
+            self._world.readable.add(self._fd)
+
+        self._world.after(seconds, finish)
+
+    def fileno(self):
+        return self._fd
+
+    def close(self):
+        pass
+
+
+class World(ExitStack):
+    """Members at these distances, and one client that lists the first `listed` of them. Use it in a `with`."""
+
+    def __init__(self, protocol, round_trips, *, listed=None, is_sync=False, has_user=False, seed=None):
+        super().__init__()
+        self.protocol = PROTOCOLS[protocol]
+        self.members = [Member(id, round_trip) for id, round_trip in enumerate(round_trips, 1)]
+        self.now = 1000.0
+        self.numbers = itertools.count(1)
+        self.readable = set()
+        self.sockets = []
+        self._events = []
+        self._unpolled = set()  # readable, but the calls' transport does not know it yet
+        self._is_new_call = False
+        self._is_sync = is_sync
+        self._has_user = has_user
+        self._hello = None
+        self._hello_at = math.inf
+        rule = ProtocolRule(GrpcOptions(is_library=True), has_curve=self.protocol.has_curve)
+        texts = [self.protocol.endpoint.format(member.host) for member in self.members[:listed]]
+        self.calls = Channel.to(
+            endpoints_of(texts, None, None, rule),
+            Random(seed or 0),
+            discover=True,
+            spread=seed is not None,
+            dial_seconds=DIAL_SECONDS,
+            login=Login("ada", "password") if has_user else None,
+            exactly_once=True,
+        )
+        self.watches = WatchChannel(Random(seed or 0), has_user=has_user, calls=self.calls)
+        self._call_transport = fallback.FallbackTransport(self.calls, id, id, Keyring())
+        self._watch_transport = transport.WatchTransport(self.watches, id, id)
+        self.enter_context(mock.patch.object(transport, "_socket", self._new_socket))
+        self.enter_context(mock.patch.object(lookup, "_Lookup", lambda _, *rest: Lookup(self, *rest)))
+        self.enter_context(mock.patch.object(fallback, "Lookup", lambda _, endpoint: Lookup(self, endpoint)))
+
+    # ---- the network and the members
+
+    def _new_socket(self, address, *_):
+        self.sockets.append(Socket(self, address))
+        return self.sockets[-1]
+
+    def member_at(self, address):
+        return next(member for member in self.members if f"//{member.host}:" in address)
+
+    def open_sockets(self, member):
+        return [socket for socket in self.sockets if socket.member is member and not socket.is_closed]
+
+    def after(self, seconds, action):
+        heapq.heappush(self._events, (self.now + seconds, next(self.numbers), action))
+
+    def response(self, member, record, is_grpc):
+        """The encoded response to a record, or b"" if it gets none."""
+        header = pb.ResponseHeader(cluster_id=CLUSTER, member_id=member.id, revision=1)
+        if record.kind == Kind.STREAM_MESSAGE:
+            created = pb.WatchRequest.FromString(record.payload).HasField("create_request")
+            message = pb.WatchResponse(header=header, created=created)
+            return wire.encode(record.method, record.kind, 0, record.id, message.SerializeToString())
+        if record.kind != Kind.CALL:
+            return b""
+        if record.method == Method.HELLO:
+            message = self._hello_response(member, record, is_grpc)
+        else:
+            message = {
+                Method.AUTHENTICATE: pb.AuthenticateResponse(token="token"),
+                Method.SESSION_OPEN: pb.SessionOpenResponse(session=b"session"),
+                Method.STATUS: pb.StatusResponse(leader=1),
+            }.get(record.method, pb.PutResponse())
+        message.header.CopyFrom(header)
+        return wire.encode(record.method, Kind.REPLY, 0, record.id, message.SerializeToString())
+
+    def _hello_response(self, member, record, is_grpc):
+        if is_grpc:
+            members = [pb.Endpoint(member_id=member.id)]
+        elif self._has_user and not record.status:
+            members = [member.endpoint]
+        else:
+            members = [one.endpoint for one in self.members if not one.is_removed]
+        watches = pb.HelloRequest.FromString(record.payload).watches
+        return pb.HelloResponse(
+            protocol=wire.PROTOCOL, members=members, sessions=not is_grpc, cancellation=True, watches=watches
+        )
+
+    # ---- the client
+
+    def call(self, timeout, method=Method.RANGE):
+        """Make a call, and return it when it is finished."""
+        call = self._submit(method, timeout)
+        self.run(math.inf, until=lambda: call.finished)
+        return call
+
+    def _submit(self, method, timeout):
+        call = Call(method, b"", self.now + timeout, idempotent=method != Method.PUT)
+        self.calls.submit(call, self.now)
+        self._is_new_call = True
+        return call
+
+    def watch(self):
+        """Add a watch. The channel gets its Hellos as in the real clients."""
+        self._hello_at = self.now
+        self.watches.add(watch := Watch(b"k"), self.now)
+        return watch
+
+    def run(self, seconds, until=lambda: False):
+        """Let time pass, at most until the condition holds."""
+        end = self.now + seconds
+        for _ in range(100_000):
+            wait = self._pump()
+            if until() or self.now >= end:
+                return
+            event_at = self._events[0][0] if self._events else math.inf
+            self.now = min(end, event_at, self.now + max(wait, 1e-6))
+            while self._events and self._events[0][0] <= self.now:
+                heapq.heappop(self._events)[2]()
+        raise AssertionError("the client spins")
+
+    def _pump(self):
+        """Returns the seconds until the next pump is due."""
+        for fd in self.readable:
+            self._watch_transport.readable(fd)
+        self._unpolled |= self.readable
+        self.readable.clear()
+        waits = [math.inf]
+        if self.watches.needs_hello and self._hello is None:
+            if self.now >= self._hello_at:
+                self._hello = self._submit(Method.HELLO, HELLO_SECONDS)
+            else:
+                waits.append(self._hello_at - self.now)
+        if self.calls.load or not self._is_sync:
+            self._pump_calls()
+            waits.append(self._call_transport.wait(self.now))
+        if self._hello is not None and self._hello.finished:
+            self._pass_on_hello()
+            waits.append(0.0)
+        self._watch_transport.pump(self.now)
+        if self.watches.needs_hello and self._hello is None and self.now >= self._hello_at:
+            waits.append(0.0)
+        return min(*waits, self._watch_transport.wait(self.now))
+
+    def _pump_calls(self):
+        """A synchronous call pumps once before it polls."""
+        if self._is_sync and self._is_new_call:
+            self._call_transport.pump(self.now)
+        self._is_new_call = False
+        while self._unpolled:
+            self._call_transport.readable(self._unpolled.pop())
+        self._call_transport.pump(self.now)
+
+    def _pass_on_hello(self):
+        hello, self._hello = self._hello, None
+        self._hello_at = self.now + HELLO_SECONDS
+        if hello.error is None:
+            self.watches.learn(pb.HelloResponse.FromString(hello.reply), self.calls.address)
+        elif isinstance(hello.error, errors.Refused):
+            self.watches.hello_refused(hello.error, self.now)
