@@ -28,6 +28,9 @@ A pending read that times out, is cancelled or moves on is cancelled at its node
 
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
+With discovery, the channel repeats Hello every REFRESH_SECONDS, also without calls, and follows the members that it
+lists. If it has no connection then, it dials once.
+
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
 `opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
 malformed data ends the connection that it came from.
@@ -48,7 +51,7 @@ from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import is_direct, read_hello, require_cluster
+from kvorum.core.hello import Members, is_direct, read_hello, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
@@ -71,6 +74,7 @@ SUSPECT_SECONDS = 1.0
 SUSPECT_CALLS = 3
 """A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
 many in a row, over SUSPECT_SECONDS."""
+REFRESH_SECONDS = 30.0
 
 _REPLY = int(Kind.REPLY)
 _RECORDED_ERROR = int(Kind.RECORDED_ERROR)
@@ -100,6 +104,10 @@ class Channel:
         self.login = login
         self.cluster = 0
         """The ID of the cluster, from the first response to Hello."""
+        self.members: Members | None = None
+        """The latest complete list of members, with discovery. Any thread may read it."""
+        self.refresh_at = NEVER
+        """When Hello is to be repeated."""
         self._rng = rng
         self._discover = discover
         self.dial_seconds = dial_seconds
@@ -295,12 +303,17 @@ class Channel:
             self._suspect(current, now, "does not support sessions")
         elif now >= current.probe_at:
             self._probe(current, now)
-        if self.current is None and self.outbox:
+        is_stale = now >= self.refresh_at
+        if is_stale:
+            self.refresh_at = now + REFRESH_SECONDS
+        if self.current is None and (self.outbox or is_stale):
             self._dial(now)
+        elif self.current is not None and is_stale:
+            self.current.hello_due = self.current.phase is Phase.READY
         self._set_wake()
 
     def _set_wake(self) -> None:
-        wake = min(self._sweep_at, self._backlog.retry_at)
+        wake = min(self._sweep_at, self._backlog.retry_at, self.refresh_at)
         if self.current is None:
             if self.outbox:
                 wake = min(wake, self.endpoints.usable_at())
@@ -499,7 +512,7 @@ class Channel:
         elif id == connection.hello_id and connection.phase is Phase.HELLO_SENT:
             self._hello_answered(connection, status, payload, now)
         elif id == connection.hello_id and not status:
-            self._learn(connection, pb.HelloResponse.FromString(payload))
+            self._learn(connection, pb.HelloResponse.FromString(payload), now)
         elif self.login is not None and self.login.state is State.SENT and id == self.login.id:
             self._login_answered(connection, status, payload, now)
         elif id == connection.open_id and connection is self.current:
@@ -562,13 +575,19 @@ class Channel:
         own_addresses = (member.native for member in hello.members if member.member_id == connection.member_id)
         connection.advertised = usable(own_addresses, connection.endpoint)
         self.endpoints.succeeded(connection.endpoint, now - connection.dialed_at)
-        self._learn(connection, hello)
-        self._set_wake()
+        self._learn(connection, hello, now)
 
-    def _learn(self, connection: Connection, hello: pb.HelloResponse) -> None:
+    def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
+        """Follow the members in a response to Hello."""
         connection.member_id = connection.member_id or hello.header.member_id  # etcd tells it only to a user
-        if self._discover:
-            self.endpoints.learn(usable((member.native for member in hello.members), connection.endpoint))
+        if self._discover and any(member.native for member in hello.members):
+            addresses = usable((member.native for member in hello.members), connection.endpoint)
+            self.endpoints.learn(addresses)
+            if connection is self.current and len(hello.members) > 1:  # without a login, a node lists only itself
+                self.endpoints.retain([*addresses, connection.endpoint])
+                self.members = Members(hello, connection.found or connection.endpoint)
+            self.refresh_at = now + REFRESH_SECONDS
+        self._set_wake()
 
     # ---- the login
 

@@ -51,6 +51,7 @@ class Connection(Dial):
         "expected",
         "farewell",
         "found",
+        "hello_due",
         "hello_id",
         "may_be_etcd",
         "member_id",
@@ -79,6 +80,7 @@ class Connection(Dial):
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
+        self.hello_due = False  # Hello is to be repeated, for the list of members
         self.member_id = 0
         self.may_be_etcd = False  # the server does not know Hello
         self.sessions = False  # the node supports sessions

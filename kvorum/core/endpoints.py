@@ -168,6 +168,15 @@ class Endpoints:
         if not known:
             self.draw()
 
+    def retain(self, addresses: Iterable[str]) -> None:
+        """Forget the endpoints that are neither among these nor given."""
+        wanted = {*addresses, *self.given()}
+        kept = [e for e in self._list if e.address in wanted]
+        turn = sum(e.address in wanted for e in self._list[: self._turn])
+        self._turn = 0  # another thread may call next()
+        self._list = kept
+        self._turn = turn if turn < len(kept) else 0
+
     def prefer(self, address: str) -> None:
         """Try this endpoint next, unless it is backing off. It is added if it is new."""
         self.learn([address])
@@ -275,7 +284,7 @@ class Endpoints:
 
     def has_failed(self, address: str) -> bool:
         """Whether the last attempt at this endpoint has failed."""
-        return self._find(address).failures > 0
+        return any(e.address == address and e.failures for e in self._list)
 
     def all_failed(self) -> bool:
         """Whether the last attempt at each endpoint has failed."""

@@ -60,7 +60,10 @@ class Sender:
                 connection.token = login.token
                 parts.insert(0, token_record(login.token))
                 if login.token and self._discover:  # without a token, Hello listed only one endpoint
-                    parts.insert(1, self._hello(connection, TOKEN_SLOT))
+                    connection.hello_due = True
+        if connection.hello_due:
+            connection.hello_due = False
+            parts.append(self._hello(connection, slot))
         if connection.probe_due:
             connection.probe_due, connection.probe_id = False, self._new_id()
             parts.append(encode(Method.STATUS, CALL, slot, connection.probe_id, b""))

@@ -52,7 +52,7 @@ from kvorum.core import publications
 from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import hello_error, is_from_handshake, is_other_cluster
+from kvorum.core.hello import Members, hello_error, is_from_handshake, is_other_cluster
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -82,7 +82,7 @@ class WatchChannel:
     Args:
       has_user: the client can log in.
       on_leaderless: called with the ID of a member that has no leader, so that the client's calls leave it too.
-      calls: the channel of the client's calls. Only its listed endpoints, dial limit and cluster's ID are read.
+      calls: the channel of the client's calls. Only its endpoints, members, dial limit and cluster's ID are read.
     """
 
     def __init__(
@@ -114,6 +114,7 @@ class WatchChannel:
         self.deliveries: deque[Delivery] = deque()
         self._dial_seconds = self._calls.dial_seconds
         self._cluster = 0
+        self._members: Members | None = None  # the list that the routes have followed
         self._watches: dict[Watch, None] = {}
         self._streams: dict[int, Watch] = {}
         self._topics: dict[bytes, Topic] = {}
@@ -144,6 +145,7 @@ class WatchChannel:
         members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
         `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
         self._cluster = hello.header.cluster_id or self._calls.cluster or self._cluster
+        self._members = self._calls.members  # it is no newer than this response
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
         if token != self.refused_token or token == replaces:
@@ -275,6 +277,11 @@ class WatchChannel:
             self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle_at, silent_at)
 
     def _dial(self, now: float) -> None:
+        members = self._calls.members
+        if members is not None and members is not self._members:
+            self._members = members
+            self._routes.follow(members)
+            self.needs_endpoints |= self.endpoints.all_failed()
         address = self.endpoints.choose(now)
         if address is not None:
             self.current = Connection(address, now, self._routes.step_seconds(address, self._dial_seconds))

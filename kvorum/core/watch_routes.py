@@ -17,6 +17,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import ClientUrl, url_of
 from kvorum.core.dial import Dial
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
+from kvorum.core.hello import Members
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
 LEADERLESS_SECONDS = 10.0
@@ -51,13 +52,9 @@ class Routes:
 
     def learn(self, hello: pb.HelloResponse, via: str, others: bool) -> None:
         """See WatchChannel.learn()."""
-        members = hello.members
-        this = next((one for one in members if one.member_id == hello.header.member_id), pb.Endpoint())
-        own = usable([of_same_host(this.watch, via)], via)
-        self.member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
-        self.member_ids |= dict.fromkeys(own, hello.header.member_id)
-        given = self._listed.given()
-        self._watch_ports = own + usable([one.watch for one in members if others or one.native in given], via)
+        this = _responder(hello)
+        own = _own_watch_port(hello, via)
+        self._watch_ports = self._ports_of(hello, via, others)
         known = len(self.endpoints)
         has_served = via in self.request_ports and via in self.endpoints.proven()
         if isinstance(via, ClientUrl):
@@ -69,6 +66,24 @@ class Routes:
             self._knows_all, self._fallback = others, dict.fromkeys(own if this.native else (), via)
             self.use_watch_ports()
         self.has_new |= len(self.endpoints) > known
+
+    def follow(self, members: Members) -> None:
+        """Replace the members' ports by those of this list. There must be no connection."""
+        hello, via = members
+        watch_ports = self._ports_of(hello, via, others=True)
+        if set(self.endpoints) - self.request_ports:
+            self._watch_ports = watch_ports
+            self.endpoints.learn(dict.fromkeys(watch_ports))
+        self.endpoints.retain([*watch_ports, via, *self._listed, *filter(None, map(url_of, self._listed))])
+
+    def _ports_of(self, hello: pb.HelloResponse, via: str, others: bool) -> list[str]:
+        """The usable watch ports, starting with that of the responding member. Records the member of each."""
+        members = hello.members
+        own = _own_watch_port(hello, via)
+        self.member_ids |= {one: member.member_id for member in members for one in usable([member.watch], via)}
+        self.member_ids |= dict.fromkeys(own, hello.header.member_id)
+        given = self._listed.given()
+        return own + usable([one.watch for one in members if others or one.native in given], via)
 
     def use_watch_ports(self) -> None:
         """Add the watch ports of the latest Hello."""
@@ -131,6 +146,16 @@ class Routes:
         for endpoint in self.endpoints:
             if self.is_leaderless(endpoint, now):
                 self.endpoints.failed(endpoint, now, errors.NoLeader.text)
+
+
+def _responder(hello: pb.HelloResponse) -> pb.Endpoint:
+    """The endpoints of the member that has responded. They are empty if it has not published them."""
+    return next((one for one in hello.members if one.member_id == hello.header.member_id), pb.Endpoint())
+
+
+def _own_watch_port(hello: pb.HelloResponse, via: str) -> list[str]:
+    """The watch port of the member that has responded, if it is usable."""
+    return usable([of_same_host(_responder(hello).watch, via)], via)
 
 
 def _is_forwarded(via: str, native: str) -> bool:

@@ -558,7 +558,7 @@ def second_client(
 
     def connect() -> C:
         second = kind(
-            [channel.address, *channel.endpoints.proven()],
+            [channel.address, *channel.endpoints.given()],
             timeout=CALL_SECONDS,
             discover=discover,
             spread=False,
@@ -567,6 +567,7 @@ def second_client(
             password=password,
             exactly_once=False,  # the renewer's writes are safe to repeat, and it repeats them
         )
+        second._channel.endpoints.learn(channel.endpoints.proven(), proven=True)
         second._channel.endpoints.learn(channel.endpoints)
         second._keys.adopt(keys)
         second._channel.cluster = channel.cluster

@@ -3,6 +3,7 @@
     one thread        the caller sends its call, polls the sockets and reads the response itself
     several threads   one of them does the I/O for all; the others put their calls into the inbox and wait. Calls that
                       accumulate there are sent as one batch.
+    no call           kvorum.sync.idle_engines pumps the channel, so that it follows the cluster's members
 
 The *I/O lock* determines which thread does the I/O: only its holder touches the channel and the sockets. The inbox is a
 deque, whose append is atomic, so adding a call needs no lock.
@@ -30,6 +31,7 @@ from __future__ import annotations
 
 import os
 import threading
+import weakref
 from collections import deque
 from collections.abc import Callable
 from time import monotonic
@@ -39,8 +41,10 @@ from kvorum._connections.fallback import FallbackTransport
 from kvorum._connections.transport import FORKED
 from kvorum.core.call import Call
 from kvorum.core.channel import Channel
+from kvorum.core.login import NEVER
 from kvorum.core.range_stream import Stream
 from kvorum.keys import Keyring
+from kvorum.sync import idle_engines
 from kvorum.sync.wakeup import Bell, Poller
 
 __all__: list[str] = []
@@ -52,6 +56,8 @@ OVERDUE_SECONDS = 1.0
 
 Claim = tuple[int, Call]
 """A thread, and the call for which it wants the I/O lock."""
+_NO_CALL = Call(0, b"", 0.0)
+"""The call in the claim of _pump_if_idle()."""
 
 
 class Engine:
@@ -71,6 +77,7 @@ class Engine:
         self._sleeping = False
         self._in_callback = False
         self._spare: Engine | None = None
+        self._idle_pump: idle_engines.Pump | None = None
         self._closed = self._ended = False
         self._created_in = os.getpid()
         self._pid = 0  # of the process that has used it
@@ -161,6 +168,24 @@ class Engine:
         if self._pid == os.getpid():
             self._wake()
             self.drive(OVERDUE_SECONDS)
+        if self._idle_pump is not None:
+            idle_engines.discard(self._idle_pump)
+
+    def _pump_if_idle(self) -> None:
+        """Pump the channel, unless it has a call. The inbox is left alone, so no callback can run in this thread."""
+        claim = (threading.get_ident(), _NO_CALL)
+        if self._lock.setdefault(0, claim) is not claim:
+            return
+        try:
+            if self._sound and self._io is not None and not (self._closed or self.channel.load):
+                poller, transport = self._io
+                self._sound = False
+                for fd in poller.wait(0.0):
+                    transport.readable(fd)
+                transport.pump(monotonic())
+                self._sound = True
+        finally:
+            self._leave(claim)
 
     # ---- the I/O lock and waiting threads
 
@@ -209,11 +234,14 @@ class Engine:
         bell = call.waiter = Bell()
         self._calls[call] = None
         while not call.finished:
-            if self._lock.setdefault(0, claim) is claim:
+            holder = self._lock.setdefault(0, claim)
+            if holder is claim:
                 return True
             if self._sleeping:
                 self._wake()
             left = until - monotonic()
+            if holder[1] is _NO_CALL:  # unlike other holders, it will not send this thread's calls
+                left = LOOK_SECONDS
             if left <= 0:
                 break
             bell.wait(min(left, LOOK_SECONDS))
@@ -265,6 +293,9 @@ class Engine:
             for fd in readable or ():
                 transport.readable(fd)
             transport.pump(now)
+            if self._idle_pump is None and channel.refresh_at != NEVER:
+                self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
+                idle_engines.add(self._idle_pump)
         finished, submitted, done = channel.finished, self._submitted, 0
         while finished:
             call = finished.popleft()

@@ -347,3 +347,26 @@ class World(ExitStack):
             self.watches.learn(pb.HelloResponse.FromString(hello.reply), self.calls.address)
         elif isinstance(hello.error, errors.Refused):
             self.watches.hello_refused(hello.error, self.now)
+
+
+# ---- faults
+
+
+def reset(world, member):
+    for socket in world.open_sockets(member):
+        socket.end("connection lost")
+
+
+def stall(world, member):
+    for socket in world.open_sockets(member):
+        socket.stall()
+
+
+def kill(world, member):
+    member.state = "dead"
+    reset(world, member)
+
+
+def freeze(world, member):
+    member.state = "frozen"
+    stall(world, member)

@@ -14,7 +14,7 @@ import pytest
 
 from kvorum.core.watch import State
 from kvorum.wire import Method
-from tests.client.simulated_client import GRPC_SILENCE_SECONDS, PROTOCOLS, World
+from tests.client.simulated_client import GRPC_SILENCE_SECONDS, PROTOCOLS, World, freeze, kill, reset, stall
 from tests.seeds import fixed_or_new
 
 NEAR = 0.001
@@ -23,26 +23,6 @@ RECOVERY_SECONDS = GRPC_SILENCE_SECONDS + 12
 """Calls may fail for this long after a fault, however many they are."""
 LATE_FAILURES_MAX = 12
 """After that time, this many more may fail. A rare call with a short timeout may advance a dial by one step only."""
-
-
-def reset(world, member):
-    for socket in world.open_sockets(member):
-        socket.end("connection lost")
-
-
-def stall(world, member):
-    for socket in world.open_sockets(member):
-        socket.stall()
-
-
-def kill(world, member):
-    member.state = "dead"
-    reset(world, member)
-
-
-def freeze(world, member):
-    member.state = "frozen"
-    stall(world, member)
 
 
 def freeze_two(world, member):

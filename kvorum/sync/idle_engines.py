@@ -1,0 +1,84 @@
+"""Lets the channels of idle synchronous clients follow their clusters' members.
+
+A channel repeats Hello now and then (kvorum.core.channel), but a synchronous client does its I/O only within calls. So
+one thread of the process pumps each engine that has no call in flight. It runs none of the application's code, and ends
+when no engine is left. Nothing here waits or takes a mutex, so it is safe in signal handlers.
+
+Private (docs/reference/python.md).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import weakref
+from collections.abc import Callable
+
+from kvorum._callbacks import report
+from kvorum._connections.transport import has_green_threads
+from kvorum.sync.wakeup import Bell
+
+__all__: list[str] = []
+
+ROUND_SECONDS = 1.0
+
+Pump = weakref.WeakMethod[Callable[[], None]]
+
+
+class _IdleEngines:
+    """The engines of one process."""
+
+    def __init__(self) -> None:
+        self._pumps: dict[Pump, None] = {}
+        self._bell = Bell()
+        self._running = threading.Lock()
+
+    def add(self, pump: Pump) -> None:
+        self._pumps[pump] = None
+        if not self._running.locked():
+            with contextlib.suppress(RuntimeError):  # the interpreter is exiting, or has no thread to spare
+                threading.Thread(target=self._run, name="kvorum-members", daemon=True).start()
+
+    def discard(self, pump: Pump) -> None:
+        self._pumps.pop(pump, None)
+        if not self._pumps:
+            self._bell.ring()
+
+    def _run(self) -> None:
+        # Several threads may be started at once. An engine that is added while this one ends starts none.
+        while self._pumps and self._running.acquire(blocking=False):
+            try:
+                while self._pumps:
+                    self._bell.wait(ROUND_SECONDS)
+                    for pump in list(self._pumps):
+                        self._pump(pump)
+            finally:
+                self._running.release()
+
+    def _pump(self, pump: Pump) -> None:
+        method = pump()
+        if method is None:
+            self._pumps.pop(pump, None)
+            return
+        try:
+            method()
+        except Exception as error:  # the engine's next call starts afresh
+            report(error)
+
+
+_by_process: dict[int, _IdleEngines] = {}
+
+
+def add(pump: Pump) -> None:
+    """Call a method every ROUND_SECONDS, until it is discarded or its object is collected.
+
+    Does nothing with green threads, where one that never ends would keep `gevent.wait()` from returning.
+    """
+    if not has_green_threads():
+        _by_process.setdefault(os.getpid(), _IdleEngines()).add(pump)
+
+
+def discard(pump: Pump) -> None:
+    if engines := _by_process.get(os.getpid()):
+        engines.discard(pump)

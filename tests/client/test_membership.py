@@ -1,0 +1,145 @@
+"""A client follows its cluster's members (docs/internals/protocol.md, C24)."""
+
+from __future__ import annotations
+
+import gc
+import threading
+from random import Random
+
+import pytest
+
+import kvorum
+from kvorum import etcd_pb2 as pb
+from kvorum.core import channel
+from kvorum.core.channel import REFRESH_SECONDS
+from kvorum.core.endpoints import Endpoints
+from kvorum.core.watch import State
+from kvorum.sync import idle_engines
+from kvorum.wire import Method
+from tests.client.fake import FakeNode
+from tests.client.harness import A, B, C, Harness
+from tests.client.simulated_client import Member, World, kill, reset
+from tests.timing import eventually
+
+NEAR = 0.001
+
+
+def replace_all(world, first):
+    """Add two members, wait for the client's next Hello, and remove the first."""
+    world.members += [Member(2, NEAR), Member(3, NEAR)]
+    world.run(REFRESH_SECONDS + 1)
+    first.is_removed = True
+    kill(world, first)
+
+
+@pytest.mark.parametrize("has_user", [False, True])
+@pytest.mark.parametrize("is_disconnected", [False, True])
+@pytest.mark.parametrize("protocol", ["native", "lookup"])
+def test_an_idle_client_and_its_watch_outlive_the_only_listed_member(protocol, is_disconnected, has_user):
+    with World(protocol, [NEAR], has_user=has_user) as world:
+        watch = world.watch()
+        world.run(1)
+        if is_disconnected:
+            reset(world, world.members[0])
+        replace_all(world, world.members[0])
+        world.run(1)
+        assert watch.state is State.LIVE
+        assert world.member_at(world.watches.current.endpoint).id != 1
+        assert world.call(1).error is None
+
+
+def test_a_removed_member_is_not_dialed_again_unless_it_is_listed():
+    with World("native", [NEAR] * 4, listed=2) as world:
+        world.watch()
+        world.run(1)
+        first, listed, third, discovered = world.members
+        listed.is_removed = discovered.is_removed = True
+        world.run(REFRESH_SECONDS)
+        world.sockets = world.open_sockets(first)
+        for member in world.members:
+            kill(world, member)
+        world.call(10)
+        assert {socket.member.id for socket in world.sockets} == {first.id, listed.id, third.id}
+
+
+def test_a_list_of_one_member_makes_the_client_forget_none():
+    """A node lists only itself to a client whose token has expired."""
+    harness = Harness(A)
+    harness.read()
+    harness.connect(members=(A, B, C))
+    harness.answer(*harness.sent())
+    harness.advance(REFRESH_SECONDS)
+    (hello,) = harness.sent()
+    assert hello.method == Method.HELLO
+    harness.answer(hello, pb.HelloResponse(members=[pb.Endpoint(native=A)]).SerializeToString())
+    assert list(harness.core.endpoints) == [A, B, C]
+
+
+def test_without_discovery_hello_is_not_repeated():
+    harness = Harness(A, discover=False)
+    harness.read()
+    harness.connect(members=(A, B, C))
+    harness.answer(*harness.sent())
+    harness.advance(10 * REFRESH_SECONDS)
+    assert (harness.sent(), list(harness.core.endpoints)) == ([], [A])
+
+
+@pytest.mark.parametrize(("kept", "expected"), [([B, C], B), ([C], C), ([], A)])
+def test_the_turn_of_a_forgotten_endpoint_passes_to_the_next(kept, expected):
+    endpoints = Endpoints([A], Random(0), spread=False)
+    endpoints.learn([B, C])
+    endpoints.prefer(B)
+    endpoints.retain(kept)
+    assert (list(endpoints), endpoints.next()) == ([A, *kept], expected)
+
+
+# ---- the synchronous client
+
+
+@pytest.fixture
+def hurried(monkeypatch):
+    """Short periods, and a thread that serves no client of another test."""
+    monkeypatch.setattr(channel, "REFRESH_SECONDS", 0.002)
+    monkeypatch.setattr(idle_engines, "ROUND_SECONDS", 0.0005)
+    monkeypatch.setattr(idle_engines, "_by_process", {})
+
+
+def test_a_synchronous_client_follows_without_a_call(hurried):
+    with FakeNode() as second, FakeNode() as first, kvorum.client(first.address) as client:
+        client.get("k")
+        first.members = [second.endpoint]
+        eventually(lambda: second.address in client._channel.endpoints, what="the new member")
+        first.close()
+        client.put("k", "v")
+        assert second.store.kvs[b"k"].value == b"v"
+
+
+def test_the_thread_runs_no_callback_and_does_not_keep_drive_from_sending(hurried):
+    threads = []
+    with FakeNode() as node, kvorum.client(node.address) as client:
+        client.get("k")
+        for _ in range(300):
+            call = client.submit(Method.RANGE, b"", lambda _: threads.append(threading.current_thread()))
+            client.drive()
+            assert call.id
+            client.wait(call)
+    assert threads == [threading.current_thread()] * 300
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_the_thread_ends_with_the_last_client(hurried, is_closed):
+    with FakeNode() as node:
+        before = set(threading.enumerate())
+        clients = [kvorum.client(node.address), kvorum.client(node.address)]
+        assert [client.get("k")[0] for client in clients] == [None, None]
+        started = [thread for thread in set(threading.enumerate()) - before if thread.name == "kvorum-members"]
+        assert started
+        while is_closed and clients:
+            clients.pop().close()
+        clients.clear()
+
+        def has_ended():
+            gc.collect()
+            return not any(thread.is_alive() for thread in started)
+
+        eventually(has_ended, what="the end of the thread")
