@@ -206,6 +206,7 @@ class FallbackTransport(CallTransport):
             self._close_socket(socket)
         self._forget(connection)
         connection.phase, connection.found, connection.expected = Phase.DIALING, attempt.endpoint.url, None
+        connection.is_key_refused = False
         self._dial(connection, connection.found, None, now)
 
     def _attempt_of(self, connection: Connection) -> _Attempt | None:

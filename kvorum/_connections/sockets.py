@@ -37,6 +37,7 @@ is noticed on the watch port."""
 RECEIVE_BYTES_MAX = 1 << 30
 """A larger batch of responses ends the connection, before more than this is allocated for it."""
 
+_ZAP_DENIED = 400  # 300 and 500 are failures of the check itself
 _EVENTS = int(zmq.EVENTS)
 _POLLIN = int(zmq.POLLIN)
 _MORE = int(zmq.RCVMORE)
@@ -91,6 +92,8 @@ class Socket:
         """Why the connection has ended. Empty while it is up or may come up."""
         self.foreign = False
         """The other end has closed the connection in the handshake: it may speak another protocol."""
+        self.is_key_refused = False
+        """The node has ended the handshake, because it does not allow the client's CURVE key."""
         self.timed_out = False
         """Whether silence is known to have ended the connection. ZeroMQ does not report that."""
         self.socket = context.socket(self._kind)
@@ -164,7 +167,7 @@ class Socket:
         self.monitor_unread = False
         while self.monitor.getsockopt(_EVENTS) & _POLLIN:  # type: ignore[operator]
             frames = self.monitor.recv_multipart(_NOBLOCK)
-            event, _ = struct.unpack("=HI", frames[0])
+            event, value = struct.unpack("=HI", frames[0])
             if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
                 self.up = True
             elif event == zmq.EVENT_DISCONNECTED:
@@ -176,6 +179,7 @@ class Socket:
                 self.foreign = True
                 self.reason = "does not speak ZeroMQ" + (", or has another CURVE key" if self._encrypted else "")
             elif event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
+                self.is_key_refused = value == _ZAP_DENIED
                 self.reason = "does not allow this client's CURVE key"
             else:
                 self.reason = "does not use CURVE" if self._encrypted else "needs CURVE keys"

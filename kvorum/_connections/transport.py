@@ -37,6 +37,7 @@ class AnySocket(Protocol):
     monitor_unread: bool
     reason: str
     foreign: bool
+    is_key_refused: bool
 
     @property
     def timed_out(self) -> bool: ...
@@ -72,6 +73,7 @@ class AnyConnection(Protocol):
 
     endpoint: str
     timed_out: bool
+    is_key_refused: bool
 
 
 C = TypeVar("C", bound=AnyConnection)
@@ -230,11 +232,12 @@ class Transport(Generic[C]):
                     self._received(connection, socket, batch, now)
         if socket.reason:
             dial = self._resolved.get(connection)
-            if dial is not None and dial.untried and not (socket.up or socket.foreign):
+            if dial is not None and dial.untried and not (socket.up or socket.foreign or socket.is_key_refused):
                 self._close_socket(self._sockets.pop(connection))
                 self._dial_next(connection, dial, now)
             else:
                 connection.timed_out = socket.timed_out
+                connection.is_key_refused = socket.is_key_refused
                 self._ended(connection, now, socket.reason, foreign=socket.foreign)
             received = True
         return received

@@ -49,6 +49,15 @@ class Backlog:
         self.outbox.clear()
         self._set_retries([])
 
+    def fail_unsent(self, error: KvorumError, submitted_by: float) -> None:
+        """End the calls in the outbox that were submitted by this time."""
+        for _ in range(len(self.outbox)):
+            call = self.outbox.popleft()
+            if call.submitted_at <= submitted_by:
+                self.finish(call, error)
+            else:
+                self.outbox.append(call)
+
     def retry(self, call: Call, error: KvorumError, now: float, needs: float = 0.0) -> None:
         """Send a call again after a backoff. If less than `needs` seconds would be left then, end it with `error`."""
         when = now + min(RETRY_MIN * 2**call.attempts, RETRY_MAX) * self._rng.uniform(0.5, 1.0)

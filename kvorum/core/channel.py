@@ -51,7 +51,7 @@ from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import Members, is_direct, read_hello, require_cluster
+from kvorum.core.hello import KeyRefused, Members, is_direct, key_refused, read_hello, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
@@ -75,6 +75,8 @@ SUSPECT_CALLS = 3
 """A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
 many in a row, over SUSPECT_SECONDS."""
 REFRESH_SECONDS = 30.0
+NEW_KEY_SECONDS = 2.0
+"""How long a call outlasts the refusal of its CURVE key. A node takes a second to notice a key that has been added."""
 
 _REPLY = int(Kind.REPLY)
 _RECORDED_ERROR = int(Kind.RECORDED_ERROR)
@@ -342,14 +344,14 @@ class Channel:
             self.current = Connection(address, now, self.endpoints.step_seconds(address, self.dial_seconds))
             self.opening.append(self.current)
         else:
-            self._fail_if_refused_everywhere()
+            self._fail_if_refused_everywhere(now)
 
-    def _fail_if_refused_everywhere(self) -> None:
+    def _fail_if_refused_everywhere(self, now: float) -> None:
         """If every endpoint has refused this client, end the waiting calls: retrying would not help."""
         refusal = self.endpoints.refusal()
         if refusal is not None:
-            while self.outbox:
-                self._finish(self.outbox.popleft(), refusal)
+            patience = NEW_KEY_SECONDS if isinstance(refusal, KeyRefused) else 0.0
+            self._backlog.fail_unsent(refusal, now - patience)
 
     def _sweep(self, now: float) -> None:
         """End the calls whose deadline has passed. Looks at every call, but runs only when a deadline has passed."""
@@ -374,6 +376,10 @@ class Channel:
         self._sweep_at = earliest
 
     def _unreachable(self) -> KvorumError:
+        """The error of a call whose deadline has passed before it was sent."""
+        refusal = self.endpoints.refusal()
+        if isinstance(refusal, KeyRefused):
+            return refusal
         reasons = self.endpoints.reasons()
         return errors.Unreachable(f"{errors.Unreachable.text}: {reasons}" if reasons else None)
 
@@ -393,7 +399,10 @@ class Channel:
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         """Handle a closed connection. The caller has passed all of its data to received()."""
         if connection.phase is not Phase.CLOSED:
-            self._drop(connection, now, reason)
+            refusal = key_refused(connection.endpoint, reason) if connection.is_key_refused else None
+            self._drop(connection, now, reason, refusal)
+            if refusal is not None:
+                self._fail_if_refused_everywhere(now)
             self._set_wake()
 
     def cancelling(self, now: float) -> list[Connection]:
@@ -559,7 +568,7 @@ class Channel:
         except KvorumError as error:
             refusal = error if isinstance(error, errors.Refused) else None
             self._drop(connection, now, error.text, refusal)
-            self._fail_if_refused_everywhere()
+            self._fail_if_refused_everywhere(now)
             self._set_wake()
             return
         connection.phase = Phase.READY
@@ -617,7 +626,7 @@ class Channel:
             require_cluster(self.cluster, header)
         except errors.Refused as refusal:
             self._drop(connection, now, refusal.text, refusal)
-            self._fail_if_refused_everywhere()
+            self._fail_if_refused_everywhere(now)
             return False
         self.cluster = self.cluster or header.cluster_id
         connection.member_id = connection.member_id or header.member_id

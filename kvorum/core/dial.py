@@ -15,11 +15,12 @@ from kvorum.core.client_urls import ClientUrl
 class Dial:
     """The base class of both channels' connections."""
 
-    __slots__ = ("_is_grpc", "dialed_at", "endpoint", "give_up_at", "limit_seconds", "timed_out")
+    __slots__ = ("_is_grpc", "dialed_at", "endpoint", "give_up_at", "is_key_refused", "limit_seconds", "timed_out")
 
     def __init__(self, endpoint: str, now: float, limit_seconds: float) -> None:
         self.endpoint = endpoint
         self.timed_out = False  # it has ended because the other end was silent
+        self.is_key_refused = False  # it has ended because the node does not allow the client's CURVE key
         self.begin_step(endpoint, now, limit_seconds)
 
     def begin_step(self, address: str, now: float, limit_seconds: float) -> None:

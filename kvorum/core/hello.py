@@ -18,7 +18,18 @@ class Members(NamedTuple):
 
 
 class HandshakeFailed(Exception):
-    """The cause of a Refused that no member has sent. During a rotation of certificates, it passes."""
+    """The cause of a Refused that no member has sent. During a rotation of certificates or keys, it passes."""
+
+
+class KeyRefused(errors.Refused, errors.Unreachable):
+    """A node does not allow the client's CURVE key. Handlers of Unreachable, which 0.7.0 raised, catch it too."""
+
+
+def key_refused(endpoint: str, reason: str) -> KeyRefused:
+    """The error for a connection that has ended with this reason."""
+    refusal = KeyRefused(f"{errors.Unreachable.text}: {endpoint}: {reason}")
+    refusal.__cause__ = HandshakeFailed("the node's directory of allowed keys lacks the client's key")
+    return refusal
 
 
 def is_from_handshake(error: errors.KvorumError) -> bool:

@@ -52,7 +52,7 @@ from kvorum.core import publications
 from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import Members, hello_error, is_from_handshake, is_other_cluster
+from kvorum.core.hello import Members, hello_error, is_from_handshake, is_other_cluster, key_refused
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -170,7 +170,7 @@ class WatchChannel:
                 self._fail(watch, error)
 
     def hello_refused(self, error: KvorumError, now: float) -> None:
-        """Like refuse(), but running watches outlast a rotation of certificates."""
+        """Like refuse(), but running watches outlast a rotation of certificates or keys."""
         self._refusals.add(now)
         if self._refusals.are_permanent or not is_from_handshake(error):
             self.refuse(error)
@@ -321,7 +321,9 @@ class WatchChannel:
         """Raises struct.error or DecodeError if the response is malformed."""
         _, _, _, status, _ = HEADER.unpack_from(batch)
         if status:
-            self._hello_failed(connection, status, batch[HEADER.size :].decode("utf-8", "replace"), now)
+            text = batch[HEADER.size :].decode("utf-8", "replace")
+            self.lost(connection, now, text)
+            self._count_refusal(connection, hello_error(status, text), now)
             return
         hello = pb.HelloResponse.FromString(batch[HEADER.size :])
         if not hello.watches:
@@ -331,13 +333,12 @@ class WatchChannel:
             self._routes.member_ids[connection.endpoint] = hello.header.member_id
             self._ready(connection, now)
 
-    def _hello_failed(self, connection: Connection, status: int, text: str, now: float) -> None:
-        """The calls notice no refused handshake while their own connection lasts."""
-        self.lost(connection, now, text)
-        error = hello_error(status, text)
+    def _count_refusal(self, connection: Connection, error: KvorumError, now: float) -> None:
+        """End the watches if all endpoints have kept refusing the handshake. The calls do not notice that while their
+        own connection lasts."""
         if is_from_handshake(error):
             self._refusals.endpoints.add(connection.endpoint)
-        if len(self._refusals.endpoints) == len(self.endpoints):
+        if self._refusals.endpoints.issuperset(self.endpoints):
             self._refusals.add(now)
             if self._refusals.are_permanent:
                 self.refuse(error)
@@ -364,6 +365,8 @@ class WatchChannel:
     def lost(self, connection: Connection, now: float, reason: str) -> None:
         if connection.phase is not Phase.CLOSED:
             self._drop(connection, now, reason)
+            if connection.is_key_refused:
+                self._count_refusal(connection, key_refused(connection.endpoint, reason), now)
             self._set_wake()
 
     def next_batch(self) -> bytes:

@@ -1,7 +1,7 @@
 """How long running watches outlast refused handshakes.
 
-While certificates are rotated, the two ends can disagree for a while, or a file can be half written. That looks like a
-mistake in the settings, and only time tells the two apart. Pure.
+While certificates or CURVE keys are rotated, the two ends can disagree for a while, or a file can be half written. That
+looks like a mistake in the settings, and only time tells the two apart. Pure.
 """
 
 from __future__ import annotations

@@ -91,7 +91,7 @@ class Socket:
         self.member = world.member_at(address)
         self.fds = (next(world.numbers),)
         self.curve = None
-        self.up = self.foreign = self.timed_out = self.refused = False
+        self.up = self.foreign = self.timed_out = self.is_key_refused = False
         self.unread = self.monitor_unread = True
         self.reason = ""
         self.is_stalled = self.is_closed = False
@@ -111,7 +111,7 @@ class Socket:
             self.foreign = True
             after(2 * member.round_trip, lambda: self.end("does not speak ZeroMQ"))
         elif member.state == "refusing":
-            self.refused = True
+            self.is_key_refused = True
             after(self._handshake_at - self._world.now, lambda: self.end("does not allow this client's CURVE key"))
         else:
             after(self._handshake_at - self._world.now, self._finish_handshake)

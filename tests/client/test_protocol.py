@@ -14,6 +14,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._connections import sockets
 from kvorum._connections.grpc import statuses
 from kvorum.core import backlog
+from kvorum.core.hello import KeyRefused
 from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
 from kvorum.wire import Kind, Method
@@ -66,7 +67,7 @@ def families() -> list[tuple[type[KvorumError], str]]:
     found = []
     for family in (errors.Refused, errors.Unavailable, errors.Ambiguous):
         found += [(cls, family.__name__.lower()) for cls in family.__subclasses__()]
-    own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost, UndoError)  # never on the wire
+    own = (errors.Unreachable, errors.DeadlineExceeded, errors.ConnectionLost, KeyRefused, UndoError)  # not on the wire
     return [(cls, family) for cls, family in found if cls not in own]
 
 

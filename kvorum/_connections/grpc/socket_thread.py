@@ -52,7 +52,7 @@ class GrpcSocket:
 
     def __init__(self, url: ClientUrl, rotation: Rotation | None = None) -> None:
         self.curve: Curve | None = None
-        self.up = self.foreign = False
+        self.up = self.foreign = self.is_key_refused = False
         self.unread = self.monitor_unread = True
         self.reason = ""
         self._worker = _Worker(url, rotation)

@@ -112,7 +112,7 @@ def test_clients_without_an_allowed_key_learn_why(cluster: CurveCluster) -> None
         ({"curve_server_key": None, "curve_client_key": None}, "needs CURVE keys", "127.0.0.1: it does not use CURVE"),
         ({"curve_server_key": stranger}, "has another CURVE key", "or for another server's key"),
     ):
-        error = errors.Refused if reason == "needs CURVE keys" else errors.Unreachable
+        error = errors.Unreachable if reason == "has another CURVE key" else errors.Refused
         with cluster.client(stranger, 3.0, **options) as client, pytest.raises(error, match=reason):
             client.get("a")
         eventually(lambda logged=logged: logged in cluster.log(0), what=logged)
