@@ -89,6 +89,22 @@ def test_the_writes_of_a_wakeup_are_one_proposal_and_are_answered_after_their_co
     assert set(harness.answers(b"d")) == {1}
 
 
+@pytest.mark.parametrize(
+    ("kind", "cause"),
+    [
+        (Kind.CALL, "unknown method 7"),
+        (Kind.STREAM_OPEN, "kvorum: a record of kind 2 is not a call"),
+        (Kind.STREAM_MESSAGE, "kvorum: a record of kind 3 is not a call"),
+    ],
+)
+def test_the_error_for_a_watch_among_calls_names_the_remedy(harness: ApplydHarness, kind: Kind, cause: str) -> None:
+    harness.turn(ClientFrame(b"c", wire.encode(Method.WATCH, kind, 0, 1, b"")))
+    status, text = harness.answers()[1]
+    assert status == Code.UNIMPLEMENTED
+    assert text.decode().startswith(f"{cause}; a watch needs a connection of its own")
+    assert b"`watches` set in Hello" in text
+
+
 def test_each_answer_goes_to_its_own_request_beside_an_invalid_one(harness: ApplydHarness) -> None:
     """T5: answers must not be shifted by one."""
     records = [

@@ -359,9 +359,9 @@ class Reception:
             self.transactions.cancel(caller)
             return
         if kind != Kind.CALL:
-            raise errors.Unimplemented(f"kvorum: a record of kind {kind} is not a call")
+            raise _unimplemented(caller.method, f"kvorum: a record of kind {kind} is not a call")
         if route is None:
-            raise errors.Unimplemented(f"unknown method {caller.method}")
+            raise _unimplemented(caller.method, f"unknown method {caller.method}")
         call = route.call
         if call is None:
             if caller.method == _TXN and self.transactions.must_wait(caller, self.now) and self._raft.features.known():
@@ -422,3 +422,13 @@ class Reception:
             return True
         growth = cost(caller.method, payload, self._quota.stored_size)  # exact, because little space is left
         return not growth or self._quota.accepts(caller, growth)
+
+
+def _unimplemented(method: int, text: str) -> errors.Unimplemented:
+    """The error for a record that has no handler here. For a watch, the text also says where to send it."""
+    if method == Method.WATCH:
+        text += (
+            "; a watch needs a connection of its own: connect to the watch port,"
+            " or again to this port with `watches` set in Hello"
+        )
+    return errors.Unimplemented(text)
