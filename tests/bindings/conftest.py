@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from tests.bindings.driver import Client, Connect, Driver
-from tests.bindings.programs import LANGUAGES
+from tests.bindings.programs import DRIVERS, EXTERNAL
 from tests.bindings.routes import GRPC, NATIVE, ROUTES, Route
 from tests.system.harness.cluster import Cluster
 from tests.system.harness.network import Network, NoNamespaces
@@ -32,6 +32,9 @@ def _exists(case: pytest.Item) -> bool:
     route = parameters.get("route", NATIVE)
     if any(route.name not in mark.args for mark in case.iter_markers("routes")):
         return False
+    if EXTERNAL:
+        opens_clients = "connect" in getattr(case, "fixturenames", ())
+        return opens_clients and route.is_native and parameters.get("language", "external") == "external"
     return "language" not in parameters or parameters["language"] in route.languages
 
 
@@ -91,7 +94,7 @@ def connect(route: Route, driver_of: Callable[[str], Driver]) -> Iterator[Connec
         yield opened
 
 
-@pytest.fixture(params=LANGUAGES)
+@pytest.fixture(params=tuple(DRIVERS))
 def language(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

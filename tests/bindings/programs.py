@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -26,6 +27,12 @@ DRIVERS = {
 }
 """`python` is the asyncio client."""
 LANGUAGES = tuple(DRIVERS)
+EXTERNAL = shlex.split(os.environ.get("TEST_KVORUM_DRIVER", ""))
+"""The command of a driver from elsewhere (docs/develop/write-a-client.md). The suite then tests that driver, with the
+asyncio client as its counterpart in the tests that mix languages."""
+if EXTERNAL:
+    DRIVERS["external"] = EXTERNAL
+    LANGUAGES = ("python", "external")
 _NEEDS = {
     "node": ("Node 18.18 and npm", ("node", "npm"), NODE / "build" / "driver" / "driver.js"),
     "java": ("JDK 17 and Maven", ("java", "javac", "javap"), JAVA / "target" / "kvorum.jar"),
