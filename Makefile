@@ -1,7 +1,7 @@
 # The commands of this repository. Each installs what it needs first; ops/develop.sh says what that is.
 
 PYTHON := .venv/bin/python
-SOURCES := kvorum cluster storage native tests ops setup.py
+SOURCES := kvorum cluster storage native tests ops bindings/minimal setup.py
 PORTS := $(if $(BASE_PORT),--base-port $(BASE_PORT))
 
 # As many tests at a time as tests/conftest.py says. Those that share a cluster stay together.
@@ -185,7 +185,7 @@ site:
 
 clean: down
 	rm -rf .venv .kvorum build *.egg-info native/_*.c native/*.o native/*.so native/compiled native/build_san ops/bench/bin
-	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target
+	rm -rf bindings/node/node_modules bindings/node/build bindings/node/src/generated bindings/java/target bindings/minimal/kvorumpb
 	rm -rf ops/bench/node/node_modules ops/bench/java/target ops/grafana/preview/node_modules ops/site/node_modules
 	rm -rf .pytest_cache .mypy_cache .ruff_cache .hypothesis
 	find kvorum cluster storage native tests ops -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -115,6 +115,7 @@ CTL = "kvorumctl = kvorum.ctl.main:main"
 SERVER = "kvorum = kvorum_server:main"
 MANUAL = (
     *("*.md", "LICENSE", "docs/**/*.md", "docs/*/*.png", "docs/*/*.svg", "kvorum/*.proto", "kvorum/examples/[!_]*.py"),
+    *("bindings/minimal/client.*", "bindings/minimal/go.*"),
     *("ops/compose.yaml", "ops/kvorum.toml"),
     *("ops/grafana/*.*", "ops/grafana/provisioning/*/*.*"),
     *("ops/prometheus/prometheus.yml", "ops/prometheus/rules.yml"),

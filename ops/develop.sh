@@ -10,8 +10,8 @@
 #   ops/develop.sh site                    also Sphinx and Matplotlib
 #   ops/develop.sh mermaid                 only Node, npm and Mermaid, for the diagrams of the site
 #   ops/develop.sh test                    also the Python packages of `make test`
-#   ops/develop.sh integration             also ansible-lint, Go, Prometheus, Chromium, curl, ip, etcdctl 3.4 and
-#                                          systemd-analyze
+#   ops/develop.sh integration             also ansible-lint, Go, Prometheus, Chromium, curl, ip, etcdctl 3.4,
+#                                          systemd-analyze, protoc with its Go plugin, and libzmq
 #   ops/develop.sh bindings                only Node, npm, a JDK and Maven, for ops/bindings.sh
 #   ops/develop.sh preview                 only Node, npm, a browser and the npm packages of ops/panels/preview.py
 #   ops/develop.sh soak                    only the preview, age, ssh, clang, debootstrap, podman and containerd with
@@ -120,6 +120,13 @@ get_go() {
     rm -rf .venv/go-download
 }
 
+# What the Go client of docs/develop/write-a-client.md needs besides Go.
+get_minimal_client_tools() {
+    has protoc || optional protobuf-compiler
+    has protoc-gen-go || optional protoc-gen-go
+    pkg-config --exists libzmq 2> /dev/null || optional libzmq3-dev pkg-config
+}
+
 get_browser() {
     [ -n "${KVORUM_BROWSER:-}" ] || has chromium-headless-shell || has chromium || optional chromium-headless-shell
 }
@@ -163,6 +170,7 @@ install_packages() {
         has systemd-analyze || optional systemd
         get_browser
         get_go
+        get_minimal_client_tools
     fi
     [ "$what" != deploy ] || groups="$groups age s3"
     [ "$what" != deploy ] || has ssh || apt openssh-client || fail "install ssh, and try again"

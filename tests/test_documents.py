@@ -23,7 +23,7 @@ PATH_SUFFIXES = (*SUFFIXES, "json", "png", "svg", "mod")
 
 BUILT = re.compile(
     r"native/(compiled|build_san|_[\w*]+\.c)(/|$)|ops/bench/bin(/|$)"
-    r"|.*/(__pycache__|node_modules|target)(/|$)|bindings/node/(build|src/generated)(/|$)"
+    r"|.*/(__pycache__|node_modules|target)(/|$)|bindings/(node/build|node/src/generated|minimal/kvorumpb)(/|$)"
 )
 """Build products. They are not searched, and text may name them before they exist."""
 PLACEHOLDER = re.compile(r"/[A-Z]+/")

@@ -16,7 +16,10 @@ from ops.release.places import COMPILER, ENVIRONMENT, GLIBC, HERE, MACHINE, PYTH
 
 STRIP = COMPILER.with_name(COMPILER.name.replace("gcc", "strip"))
 _COPY = WORK / "sources"
-_SOURCES = ("kvorum", "cluster", "storage", "native", "docs", "ops", "setup.py", "pyproject.toml", "LICENSE", "*.md")
+_SOURCES = (
+    *("kvorum", "cluster", "storage", "native", "docs", "ops", "bindings/minimal"),
+    *("setup.py", "pyproject.toml", "LICENSE", "*.md"),
+)
 _OTHER_FOLDERS = {"__pycache__", "ansible", "bench", "build_san", "compiled", "preview"}
 _HARDENING = "-fstack-protector-strong -D_FORTIFY_SOURCE=2"
 _LINKING = "-s -Wl,--as-needed,-z,relro,-z,now"

@@ -1,10 +1,8 @@
-"""docs/internals/protocol.md agrees with the code: its tables, its example bytes, and the client at its end."""
+"""docs/internals/protocol.md agrees with the code: its tables and its example bytes."""
 
 from __future__ import annotations
 
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -18,30 +16,8 @@ from kvorum.core.hello import KeyRefused
 from kvorum.errors import Code, KvorumError
 from kvorum.undo import UndoError
 from kvorum.wire import Kind, Method
-from tests.client.fake import FakeNode
-from tests.timing import HANG_SECONDS
 
 PAGE = (Path(__file__).parents[2] / "docs/internals/protocol.md").read_text()
-
-
-def block(name: str) -> str:
-    """The code after the comment that names it."""
-    match = re.search(rf"<!-- {name} -->\n\n```\w+\n(.*?)\n```", PAGE, re.DOTALL)
-    assert match is not None
-    return match[1]
-
-
-def test_the_client_on_the_page_works(node: FakeNode) -> None:
-    """The client is complete: it needs only pyzmq."""
-    done = subprocess.run(
-        [sys.executable, "-c", block("client"), node.address],
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=HANG_SECONDS,
-    )
-    assert done.stderr == ""
-    assert done.stdout == "put at revision 2\nget greeting = hello\nwatch saw greeting = hello\n"
 
 
 def test_the_example_bytes_are_right() -> None:

@@ -23,7 +23,7 @@ def write_examples(folder: Path) -> list[Path]:
 
 def test_correct_programs_pass_mypy(tmp_path: Path) -> None:
     pages = write_examples(tmp_path)
-    shipped = list(ROOT.glob("kvorum/examples/*.py"))
+    shipped = [*ROOT.glob("kvorum/examples/*.py"), ROOT / "bindings/minimal/client.py"]
     ordinary = list(Path(__file__).parent.glob("typed/*.py"))
     assert all((pages, shipped, ordinary))
     # In the project's folder, mypy shares the cache of `make lint`.

@@ -8,13 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import pytest
 
@@ -194,18 +190,6 @@ def test_a_watch_below_the_compaction_ends_with_the_compact_revision(client: kvo
     events, cancel = client.watch("k", start_revision=revisions[3])
     assert [next(events).mod_revision, next(events).mod_revision] == revisions[3:]
     cancel()
-
-
-def test_the_client_on_the_protocols_page_works_here_too(cluster: Cluster, client: kvorum.Client) -> None:
-    page = (Path(__file__).parents[3] / "docs/internals/protocol.md").read_text()
-    program = re.search(r"<!-- client -->\n\n```python\n(.*?)\n```", page, re.DOTALL)
-    assert program is not None
-    address = f"tcp://{cluster.endpoint(1)}"
-    done = subprocess.run(
-        [sys.executable, "-c", program[1], address], capture_output=True, text=True, check=False, timeout=30
-    )
-    assert done.stderr == ""
-    assert re.fullmatch(r"put at revision \d+\nget greeting = hello\nwatch saw greeting = hello\n", done.stdout)
 
 
 def test_a_client_of_another_version_is_told_so(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
