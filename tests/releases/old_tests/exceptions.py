@@ -11,6 +11,27 @@ from tests.releases.old_tests.verdict import ENDLESS, Excepted, Reason
 FAILING = (
     Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"),
+        "client/test_protocol.py::test_every_error_is_on_the_page_with_its_class[KeyRefused-refused]",
+        Reason.INTERNALS,
+        "It finds the private class of a refused CURVE key by reflection, and takes it for an error of a node.",
+        "assert None",
+    ),
+    Excepted(
+        ("0.4.0", "0.5.0", "0.7.0"),
+        "client/test_endpoints.py::test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_ones",
+        Reason.INTERNALS,
+        "It calls Endpoints.handshake_seconds(), whose limit depended on the clock.",
+        "no attribute 'handshake_seconds'",
+    ),
+    Excepted(
+        ("0.7.0",),
+        "client/test_failover.py::test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection",
+        Reason.INTERNALS,
+        "It drives a Channel whose native endpoints stand for client URLs. Today's version uses client URLs.",
+        "harness.now - began",
+    ),
+    Excepted(
+        ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"),
         "client/test_top.py::test_the_numbers_follow_from_two_surveys",
         Reason.CORRECTED,
         "The revision had separators, with which --revision takes it for a list.",
