@@ -7,16 +7,19 @@ own.
 
 An entry is a key on its owner's lease, so it is deleted when the owner dies. It is named after the lease (etcd's
 scheme, client/v3/concurrency). Further contenders with the same lease add a random suffix, as do those whose process
-has not granted it, so a repeated join that finds its key has created it. When an entry becomes the first, its owner
-checks that it still exists: the lease may have ended while it waited (Jepsen found this bug in etcd 3.4.3).
+has not granted it. When an entry becomes the first, its owner checks that it still exists: the lease may have ended
+while it waited (Jepsen found this bug in etcd 3.4.3).
+
+After a lost response, a join is recognized by its *marker*, a key that no other contender writes. A key with a suffix,
+or on the entry's own lease, is its own marker. Otherwise another process may have created the key with the same lease,
+so the join also creates the key with a random suffix, and the entry's next request deletes that.
 
 No entry stays without an owner. abandon() can be called at any moment, and has the renewer remove whatever may exist:
 
     the entry's own lease      is revoked, which also refuses a join that is still on its way
     a known key                is deleted if it still has its create revision
-    a join without a response  its key is deleted until each such attempt has been seen, or for DOUBT_SECONDS, also if
-                               a later attempt has succeeded. The entry has claimed the key in this process, and keeps
-                               the claim. It has also seen that no other client with the same lease had the key.
+    a join without a response  its key is deleted whenever its marker appears, until each such attempt has been seen or
+                               for DOUBT_SECONDS, also if a later attempt has succeeded
 
 Private (docs/reference/python.md).
 """
@@ -47,9 +50,6 @@ WITHDRAW_SECONDS = 2.0
 DOUBT_SECONDS = 120.0
 """How long a join without a response may still be applied."""
 
-_claims: dict[bytes, QueueEntry] = {}
-"""The keys that entries of this process use."""
-
 
 class EntryLost(Exception):
     """The entry is gone: its lease has ended, or its key was deleted."""
@@ -70,6 +70,7 @@ class QueueEntry:
         self._modified = 0  # the key's last known mod revision
         self._joins_seen = 0  # attempts whose outcome is recorded in `revision`
         self._removed = False
+        self._marker = b""
         self.key, self.revision = b"", 0
         self.left_at = 0
         """The revision of leave(). If its response is lost, an estimate that the owner has stored here stays."""
@@ -124,30 +125,39 @@ class QueueEntry:
 
     def guard(self, seen: int) -> None:
         """Lose the entry if its key is deleted after the revision `seen`."""
-        self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
+        self._keeper.guard(self._keeper.prefix + self.key, self.revision, seen, self.ending)
 
     def join(self, value: Key) -> Steps[None]:
+        """Create the key, with a suffix if its plain name is taken."""
         if self._lease is None:
             self._lease = yield from Write(Grant(self._ttl)).resolve()
         if isinstance(self._lease, LeaseHandle):
             self._lease_ending = self._lease._ending
         self._lease_ending.listen(self.ending.lose)
         self.ending.listen(self._detach)
-        is_granted_here = isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
-        suffix = b"" if is_granted_here else _random_suffix()
+        plain = key_of(self._prefix, self.lease)
+        if self._prefers_plain_name():
+            yield from self._create(plain, plain if self._owns_lease else plain + _random_suffix(), value)
         while not self.revision:
-            self.key = key_of(self._prefix, self.lease) + suffix
-            suffix = _random_suffix()
-            if _claims.setdefault(self._whole_key, self) is self:
-                yield from self._create(value)
+            unique = plain + _random_suffix()
+            yield from self._create(unique, unique, value)
+        if self._marker != self.key:
+            yield from Write(api.transaction([], [self._unmark(b"")])).resolve()
+            self._marker = self.key
 
-    def _create(self, value: Key) -> Steps[None]:
-        if not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
-            self._unclaim()
-            return
+    def _prefers_plain_name(self) -> bool:
+        """Whether this process has granted the lease. The others leave the name without a suffix to that one."""
+        return isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
+
+    def _create(self, key: bytes, marker: bytes, value: Key) -> Steps[None]:
+        """Create the key and its marker, and set `revision`, unless another contender has the key."""
         self._join = None
         self._joins_seen = 0
-        self._join = join = self._put_if(txn.create(self.key) == 0, value)
+        self.key, self._marker = key, marker
+        names = sorted({key, marker})
+        are_missing = [txn.create(name) == 0 for name in names]
+        puts = [txn.put(name, value, self.lease) for name in names]
+        self._join = join = Write(api.transaction(are_missing, puts, [txn.get(marker)]))
         try:
             created, responses = yield from join.resolve()
         except NoSpace:
@@ -156,20 +166,18 @@ class QueueEntry:
             raise
         if created:
             self.revision = responses.revision
-        elif join.doubt and (found := responses[0][0][1]).lease_id == self.lease.id:
+        elif join.doubt and responses[0] and (found := responses[0][0][1]).lease_id == self.lease.id:
             self.revision = found.create_revision
             self._joins_seen += 1
         self._joins_seen += 1  # only now, because an interrupt can come before any line
         self._modified = self.revision
         if self._joins_in_doubt and not self._owns_lease:
             self._keeper.finish(self._delete_when_created())
-        elif not self.revision:
-            self._unclaim()
 
     def _look_up_join(self) -> Steps[None]:
         """Record the outcome of a join that etcd may have applied before its error, but cannot apply later."""
         with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
-            _, found = yield api.get(self.key)
+            _, found = yield api.get(self._marker)
             if found is not None and found.lease_id == self.lease.id:
                 self.revision = found.create_revision
             self._joins_seen += 1
@@ -177,7 +185,9 @@ class QueueEntry:
     def update(self, value: Key) -> Steps[bool]:
         """Change the entry's value. False if the entry is gone."""
         while True:
-            write = self._put_if(txn.mod(self.key) == self._modified, value)
+            is_unchanged = txn.mod(self.key) == self._modified
+            put = txn.put(self.key, value, self.lease)
+            write = Write(api.transaction([is_unchanged], [put], [txn.get(self.key)]))
             written, responses = yield from write.resolve()
             if written:
                 self._modified = responses.revision
@@ -188,9 +198,6 @@ class QueueEntry:
             self._modified = found.mod_revision
             if write.doubt and current == to_bytes(value):
                 return True
-
-    def _put_if(self, condition: pb.Compare, value: Key) -> Write:
-        return Write(api.transaction([condition], [txn.put(self.key, value, self.lease)], [txn.get(self.key)]))
 
     def _wait(self, until: float) -> Steps[int]:
         """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
@@ -238,7 +245,7 @@ class QueueEntry:
         if self._removed:
             return False
         had_lease = not self.lease.lost
-        write = Write(self._delete(self.key))
+        write = Write(self._delete(b""))
         try:
             deleted, responses = yield from write.resolve()
         except ClientClosed:
@@ -259,7 +266,7 @@ class QueueEntry:
                     yield from Write(api.revoke_lease(self._lease.id, timeout=WITHDRAW_SECONDS)).resolve()
                 self._removed = True
             elif self.revision:
-                yield from Write(self._delete(self.key, WITHDRAW_SECONDS)).resolve()
+                yield from Write(self._delete(b"", WITHDRAW_SECONDS)).resolve()
                 self._removed = True
         except (KvorumError, ClientClosed):
             pass  # see below
@@ -274,7 +281,7 @@ class QueueEntry:
         if self._owns_lease:
             cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
         elif self.revision:
-            cleanup = Cleanup(self._delete(self._whole_key), _is_response, lambda: not renewals.happened)
+            cleanup = Cleanup(self._delete(self._keeper.prefix), _is_response, lambda: not renewals.happened)
         elif self._joins_in_doubt:
             cleanup = self._delete_when_created()
         else:
@@ -282,10 +289,10 @@ class QueueEntry:
         self._keeper.finish(cleanup)
 
     def _delete_when_created(self) -> Cleanup:
-        key = self._whole_key
-        request = api.transaction(
-            [txn.lease(key) == self.lease.id, txn.create(key) != self.revision], [txn.delete(key)]
-        )
+        """The cleanup for the joins in doubt. It spares a key that was created without this entry's marker."""
+        key, marker = self._keeper.prefix + self.key, self._keeper.prefix + self._marker
+        is_late_join = [txn.lease(marker) == self.lease.id, txn.create(marker) != self.revision]
+        request = api.transaction(is_late_join, [txn.delete(name) for name in sorted({key, marker})])
         unseen = self._joins_in_doubt
         first_response: list[float] = []
 
@@ -301,8 +308,16 @@ class QueueEntry:
 
         return Cleanup(request, done, lambda: not self._lease_ending.happened)
 
-    def _delete(self, key: bytes, timeout: float | None = None) -> api.Request[Any]:
-        return api.transaction([txn.create(key) == self.revision], [txn.delete(key)], timeout=timeout)
+    def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
+        """The request that removes the entry, and succeeds if its key existed. `namespace` precedes the keys."""
+        key = namespace + self.key
+        unmark = [] if self._marker == self.key else [self._unmark(namespace)]
+        return api.transaction([txn.create(key) == self.revision], [txn.delete(key), *unmark], unmark, timeout=timeout)
+
+    def _unmark(self, namespace: bytes) -> pb.RequestOp:
+        """The operation that deletes the marker. It spares that of a late join, which the cleanup looks for."""
+        marker = namespace + self._marker
+        return txn.txn([txn.create(marker) == self.revision], [txn.delete(marker)])
 
     def _give_up(self) -> None:
         self.ending.give_up()
@@ -317,18 +332,6 @@ class QueueEntry:
 
     def _detach(self) -> None:
         self._lease_ending.forget(self.ending.lose)
-        if self._joins_in_doubt:
-            self._lease_ending.listen(self._unclaim)
-        else:
-            self._unclaim()
-
-    def _unclaim(self) -> None:
-        if _claims.get(self._whole_key) is self:
-            _claims.pop(self._whole_key, None)
-
-    @property
-    def _whole_key(self) -> bytes:
-        return self._keeper.prefix + self.key
 
 
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:

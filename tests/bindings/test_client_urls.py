@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import re
-import socket
-import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -19,46 +16,14 @@ from kvorum import errors, recipes, txn, undo
 from kvorum.recipes import aio as aio_recipes
 from tests.bindings.driver import Handle
 from tests.bindings.faults import await_other_leader, member
-from tests.bindings.locks import await_queue, is_held
+from tests.bindings.locks import DELETE, PUT, LosingRelay, await_queue, is_held
 from tests.bindings.python_driver import grpc_only
-from tests.support.relay import PIECE_BYTES, Relay
 from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS, slowness
 
 pytestmark = pytest.mark.routes("grpc", "etcd")
 
 LONG_TTL = 600
-PATTERN_BYTES_MAX = 32
-PUT, DELETE = rb"\x12.\x12.\x0a.", rb"\x12.\x1a.\x0a."
-"""The bytes before the key in a transaction that puts or deletes it."""
-
-
-class LosingRelay(Relay):
-    """Loses the first message with a pattern, or the response to it, and all that follows it on its connection."""
-
-    def __init__(self, target):
-        self.has_struck = threading.Event()
-        self._pattern, self._lost = None, ""
-        self._muted = set()
-        super().__init__(target)
-
-    def lose(self, what, pattern):
-        self._lost = what
-        self._pattern = re.compile(pattern, re.DOTALL)
-
-    def _copy(self, source, sink):
-        recent = b""
-        with contextlib.suppress(OSError):
-            while data := source.recv(PIECE_BYTES):
-                recent = recent[-PATTERN_BYTES_MAX:] + data
-                if not self.has_struck.is_set() and self._pattern and self._pattern.search(recent):
-                    self._muted.add(sink if self._lost == "response" else source)
-                    self.has_struck.set()
-                if source not in self._muted:
-                    sink.sendall(data)
-        for each in (source, sink):
-            with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
 
 
 @pytest.fixture
@@ -96,9 +61,10 @@ def test_a_lost_join_is_resolved_and_takes_one_place_in_the_queue(
     relay.lose(lost, PUT + re.escape(prefix))
     first = Handle(client, op, **fields)
     eventually(relay.has_struck.is_set, what="the join")
-    await_queue(witness, prefix, int(lost == "response"))
+    created = 0 if lost == "message" else 2 if shares_lease else 1  # on the caller's lease, also a marker
+    await_queue(witness, prefix, created)
     rival = Handle(witness, op, name=prefix, value=b"v", ttl=LONG_TTL)
-    await_queue(witness, prefix, 1 + (lost == "response"))
+    await_queue(witness, prefix, created + 1)
     relay.reset()
     holder, waiter = (first, rival) if lost == "response" else (rival, first)
     holder.created.answer()

@@ -167,6 +167,24 @@ def test_a_join_does_not_adopt_the_key_of_another_process_with_its_lease(network
     assert network.values() == [b"other"]
 
 
+@pytest.mark.parametrize("fates", [[LATE], [LATE, errors.DeadlineExceeded()]], ids=["repeated", "given up"])
+def test_a_join_in_doubt_leaves_the_plain_key_to_another_process_with_its_lease(network, make, fates):
+    lease = network.lease(60)
+    network.fates = list(fates)
+    network.meanwhile = lambda: network.apply(api.put(b"r/%x" % lease.id, "other", lease))
+    with contextlib.nullcontext() if fates == [LATE] else pytest.raises(errors.ConnectionLost):
+        assert not done(make("Lock", lease=lease).acquire(0))
+    network.deliver()
+    assert network.values() == [b"other"]
+
+
+@pytest.mark.parametrize("fate", [OK, UNANSWERED, LATE])
+def test_the_key_is_named_after_the_callers_lease(network, make, fate):
+    lease = network.lease(60)
+    network.fates = [fate]
+    assert done(make("Lock", lease=lease).take(0)).key == b"r/%x" % lease.id
+
+
 def test_a_late_proclamation_does_not_replace_a_newer_one(network, make):
     for lease in schedules(network):
         election = make("Election", lease=lease)
