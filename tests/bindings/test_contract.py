@@ -8,19 +8,22 @@ and test_stalls.py has C23.
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
 import kvorum
+from kvorum.recipes import Lock
 from tests.bindings.driver import Failed, Handle
 from tests.bindings.faults import isolated, member
-from tests.bindings.locks import await_queue, is_held
+from tests.bindings.locks import PUT, LosingRelay, await_queue, is_held
 from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster, eventually
-from tests.timing import slowness
+from tests.timing import HANG_SECONDS, slowness
 
 TTL, LONG_TTL = 3, 600
 OPS = ("lock", "campaign")
@@ -30,12 +33,12 @@ OPS = ("lock", "campaign")
 def each_language(route, connect, cluster, prefix):
     """Runs `case(client, relay, name)` for all languages. The client's only way to the cluster is the relay."""
 
-    def run_case(case, target=None, variants=((),), **options):
+    def run_case(case, target=None, variants=((),), relay_class=Relay, **options):
         with contextlib.ExitStack() as stack, ThreadPoolExecutor(len(route.languages) * len(variants)) as threads:
             runs = {}
             for language in route.languages:
                 for number, variant in enumerate(variants):
-                    relay = stack.enter_context(Relay(target or cluster.endpoint(0)))
+                    relay = stack.enter_context(relay_class(target or cluster.endpoint(0)))
                     client = stack.enter_context(connect(language, [relay.address], discover=False, **options))
                     name = b"%s%s%d" % (prefix, language.encode(), number)
                     runs[language, variant] = threads.submit(case, client, relay, name, *variant)
@@ -87,6 +90,61 @@ def test_c2_contenders_that_share_a_lease_do_not_both_hold(each_language):
         client.create(op, name=name, value=b"v", lease_handle=lease.name)
 
     each_language(case, variants=[(op,) for op in OPS])
+
+
+def test_c2_a_process_that_borrows_a_lease_takes_turns_with_its_owner(each_language, cluster):
+    def case(client, relay, name, op):
+        lease = client.create("lease", ttl=LONG_TTL)
+        borrowed = SimpleNamespace(id=lease["lease"], ttl=LONG_TTL, lost=False)
+        lock = Lock(borrower, name, lease=borrowed)
+        with lock.take() as hold:
+            contend(client, op, name, lease_handle=lease.name, timeout_ms=300).created.failure()
+            hold.check()
+        owner = client.create(op, name=name, value=b"v", lease_handle=lease.name)
+        assert owner["key"] == b"%s/%x" % (name, lease["lease"])
+        assert not lock.acquire(0)
+        assert is_held(owner)
+
+    with kvorum.client(cluster.endpoint(0), timeout=HANG_SECONDS) as borrower:
+        each_language(case, variants=[(op,) for op in OPS])
+
+
+def test_c2_a_lost_join_neither_adopts_nor_deletes_the_key_of_another_process(each_language, witness):
+    def case(client, relay, name, op, is_cancelled):
+        lease = client.create("lease", ttl=LONG_TTL)
+        key = b"%s/%x" % (name, lease["lease"])
+        relay.lose("message", PUT + re.escape(key))
+        contender = contend(client, op, name, lease_handle=lease.name, timeout_ms=round(1000 * slowness()))
+        eventually(relay.has_struck.is_set, what="the join")
+        created = witness("put", key=key, value=b"other", lease=lease["lease"])["revision"]
+        if is_cancelled:
+            client.cancel(contender.created)
+        relay.reset()
+        contender.created.failure()
+        assert client("try_lock", handle=client.driver.new_name(), name=name, lease_handle=lease.name) == {}
+        await_queue(witness, name, 1)
+        assert [pair["mod"] for pair in witness("get", key=key)["pairs"]] == [created]
+
+    each_language(case, variants=[("lock", False), ("campaign", True)], relay_class=LosingRelay, exactly_once=False)
+
+
+def test_c2_a_join_whose_response_is_lost_finds_its_own_key(each_language, witness):
+    def case(client, relay, name, op, is_cancelled):
+        lease = client.create("lease", ttl=LONG_TTL)
+        key = b"%s/%x" % (name, lease["lease"])
+        relay.lose("response", PUT + re.escape(key))
+        contender = contend(client, op, name, lease_handle=lease.name)
+        (pair,) = eventually(lambda: witness("get", key=key)["pairs"], what="the join")
+        if is_cancelled:
+            client.cancel(contender.created)
+        relay.reset()
+        if is_cancelled:
+            contender.created.failure()
+        else:
+            assert (contender["key"], contender["token"]) == (key, pair["create"])
+        await_queue(witness, name, 0 if is_cancelled else 1)
+
+    each_language(case, variants=[("lock", True), ("campaign", False)], relay_class=LosingRelay, exactly_once=False)
 
 
 def test_c3_a_holder_is_told_when_its_key_is_deleted(each_language, witness):

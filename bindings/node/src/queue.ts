@@ -1,7 +1,11 @@
 /**
  * The wait queue behind locks and elections, with etcd's layout: each contender creates the key `NAME/LEASE`, and the
  * key with the lowest create revision is first. A contender watches only its own key and the one before it.
+ *
+ * Another process may use the application's lease, and so the same key. On such a lease, a join also creates a marker:
+ * the key with a random suffix. If the response is lost, the marker shows whose key it is. The next request deletes it.
  */
+import { randomBytes } from "node:crypto";
 import { type Bytes, bytes, invalid, milliseconds } from "./arguments";
 import {
   abortable,
@@ -88,6 +92,8 @@ export class QueueEntry {
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
   readonly #completeKey: Buffer;
+  /** The marker, unless the entry has a lease of its own or has deleted it. */
+  #marker?: Buffer;
   readonly #ended: AbortController;
   /** Whether an attempt to join may have created the key without telling so. */
   #inDoubt = false;
@@ -105,6 +111,7 @@ export class QueueEntry {
     this.client = scope.client;
     this.key = Buffer.concat([queue, Buffer.from(BigInt.asUintN(64, lease.id).toString(16))]);
     this.#completeKey = Buffer.concat([scope.namespace, this.key]);
+    if (!ownsLease) this.#marker = Buffer.concat([this.key, Buffer.from(`-${randomBytes(8).toString("hex")}`)]);
     this.#ended = linkedController(lease.signal);
     refreshOnRead(this.signal, () => lease.checkExpiry());
   }
@@ -222,9 +229,15 @@ export class QueueEntry {
     const { signal } = this.lease;
     // A join that is still in flight would create the key after its deletion.
     if (!this.ownsLease) await this.#joined?.catch(ignore);
-    if (signal.aborted || !(this.revision || (this.#inDoubt && !this.ownsLease))) return false;
-    const remove = this.client.txn().do(op.delete(this.key));
-    if (this.revision) remove.if(this.exists);
+    if (signal.aborted) return false;
+    const marker = this.#marker;
+    if (marker && !this.revision && this.#inDoubt) {
+      const { kvs } = await this.client.range(marker, { signal });
+      this.revision = kvs.at(0)?.createRevision ?? 0;
+    }
+    if (!this.revision) return false;
+    const remove = this.client.txn().if(this.exists).do(op.delete(this.key));
+    if (marker) remove.do(op.delete(marker)).else(op.delete(marker));
     return (await remove.commit({ signal })).succeeded;
   }
 
@@ -250,23 +263,24 @@ export class QueueEntry {
    */
   async #join(value: Buffer): Promise<void> {
     const { signal } = this.lease;
-    const join = this.client
-      .txn()
-      .if(compare.createRevision(this.key, "=", 0))
-      .do(op.put(this.key, value, { lease: this.lease }), op.range(this.key))
-      .else(op.range(this.key));
+    const join = this.client.txn();
+    for (const key of this.#marker ? [this.key, this.#marker] : [this.key])
+      join.if(compare.createRevision(key, "=", 0)).do(op.put(key, value, { lease: this.lease }));
+    const proof = op.range(this.#marker ?? this.key);
+    join.do(proof).else(proof);
     const { succeeded, results } = await persist(signal, () =>
       join.commit({ signal, timeout: Infinity }).catch((error) => {
         this.#inDoubt ||= error instanceof AmbiguousError;
         throw hasText(error, Text.leaseNotFound) ? this.lose() : error;
       }),
     );
-    if (!succeeded && !this.#inDoubt) throw new SharedLeaseError();
     const found = results.at(-1);
-    if (found?.type === "range") this.revision = found.kvs[0].createRevision;
+    const created = found?.type === "range" ? found.kvs.at(0) : undefined;
+    if (!created || !(succeeded || this.#inDoubt)) throw new SharedLeaseError();
+    this.revision = created.createRevision;
   }
 
-  /** The entry before this one. The same transaction checks that this one still exists. */
+  /** The entry before this one. The same transaction checks that this one still exists, and deletes its marker. */
   async #predecessor(signal: AbortSignal): Promise<{ kv: KeyValue; revision: number } | undefined> {
     const before = op.range(prefix(this.queue), {
       sortBy: "create",
@@ -275,11 +289,12 @@ export class QueueEntry {
       maxCreateRevision: this.revision - 1,
       keysOnly: true,
     });
-    const { results, revision } = await persist(signal, () =>
-      this.client.txn().if(this.exists).do(before).commit({ signal }),
-    );
+    const look = this.client.txn().if(this.exists).do(before);
+    if (this.#marker) look.do(op.delete(this.#marker));
+    const { results, revision } = await persist(signal, () => look.commit({ signal }));
     const [found] = results;
     if (found?.type !== "range") throw this.lose();
+    this.#marker = undefined;
     return found.kvs[0] && { kv: found.kvs[0], revision };
   }
 

@@ -129,6 +129,17 @@ test("a contender takes the key that its own ambiguous attempt has made", async 
   assert.equal((await lock).token, 5);
 });
 
+test("a contender in doubt leaves a key without its marker to the other process with its lease", async (t) => {
+  const { a, client } = await setUp(t);
+  grantLeases(a, 600);
+  const lock = client.lock("name", { lease: await client.lease(600) });
+  (await a.next(methods.txn)).fail(10, "kvorum: the result of the write is no longer kept");
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false, responses: [{ responseRange: {} }] });
+  (await a.next(methods.range)).send({});
+  await assert.rejects(lock, /already holds/);
+  assert.deepEqual(a.inbox, []);
+});
+
 test("a refused release is repeated, and the next contender of its lease waits for that", async (t) => {
   const { a, client } = await setUp(t);
   grantLeases(a, 600);
