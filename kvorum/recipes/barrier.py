@@ -2,6 +2,15 @@
 
 Barrier         one process calls hold(), others wait() until it calls release()
 DoubleBarrier   enter() waits until `count` processes have entered, leave() until all have left
+
+A double barrier has these keys:
+
+    NAME/joining/ID-SUFFIX   a participant's ticket, which does not count
+    NAME/waiting/ID-SUFFIX   a participant that has entered
+    NAME/ready               written by the participant that finds `count` of those
+
+The creation of a key can be applied again after the key's deletion (kvorum.recipes.writes). So a participant creates a
+ticket first, and exchanges it for the key that counts. That can happen only once, and not after it has withdrawn.
 """
 
 from __future__ import annotations
@@ -9,6 +18,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from kvorum import txn
 from kvorum.core import api
@@ -18,7 +28,7 @@ from kvorum.errors import Compacted, LeaseNotFound, PermissionDenied
 from kvorum.recipes.queue import QueueEntry, abandoning, queue_prefix, wait_deleted, wait_event
 from kvorum.recipes.steps import Steps, run, within
 from kvorum.recipes.writes import Write
-from kvorum.txn import AnyLease, Key, to_bytes
+from kvorum.txn import AnyLease, Key, prefix_range, to_bytes
 
 __all__ = ["Barrier", "DoubleBarrier"]
 
@@ -73,17 +83,47 @@ class Barrier(BaseBarrier):
         return run(self._client, within(timeout, self._wait))
 
 
+class _Participant(QueueEntry):
+    """One attempt to enter a double barrier. join() creates the ticket, and redeem() exchanges it."""
+
+    def __init__(self, keeper: Keeper, joining: bytes, waiting: bytes, lease: KeptLease) -> None:
+        super().__init__(keeper, joining, lease.ttl, lease)
+        self._waiting = waiting
+
+    def _prefers_plain_name(self) -> bool:
+        """Never: no other attempt has the same keys, so they can be deleted without a comparison."""
+        return False
+
+    @property
+    def _waiting_key(self) -> bytes:
+        return self._waiting + self._marker.removeprefix(self._prefix)
+
+    def redeem(self) -> Steps[bool]:
+        """Replace the ticket with the key that counts. False if either was deleted."""
+        key = self._waiting_key
+        exchange = [txn.delete(self.key), txn.put(key, b"", self.lease)]
+        exchanged, responses = yield from Write(api.transaction([self.is_mine], exchange, [txn.get(key)])).resolve()
+        if not exchanged and not responses[0]:
+            return False
+        self.revision = responses.revision if exchanged else responses[0][0][1].create_revision
+        self.key = key
+        return True
+
+    def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
+        """The request that deletes both keys, because the exchange may be in doubt."""
+        deletions = [txn.delete(namespace + key) for key in (self._marker, self._waiting_key)]
+        existed = txn.create(namespace + self.key) == self.revision
+        return api.transaction([existed], deletions, deletions, timeout=timeout)
+
+
 class BaseDoubleBarrier:
     """The participant's steps, for both clients."""
 
     def __init__(self, keeper: Keeper, name: Key, count: int, lease: KeptLease) -> None:
         prefix = queue_prefix(name)
-        self._waiting, self._ready = prefix + b"waiting/", prefix + b"ready"
+        self._joining, self._waiting, self._ready = prefix + b"joining/", prefix + b"waiting/", prefix + b"ready"
         self._keeper, self._count, self._lease = keeper, count, lease
         self._entry: QueueEntry | None = None
-
-    def _new_entry(self) -> QueueEntry:
-        return QueueEntry(self._keeper, self._waiting, self._lease.ttl, self._lease)
 
     def _entering(self, timeout: float | None) -> tuple[Steps[bool], Callable[[], None]]:
         """The steps of enter(), and their `undo`."""
@@ -98,10 +138,10 @@ class BaseDoubleBarrier:
     def _enter(self, entries: list[QueueEntry], until: float) -> Steps[bool]:
         """Enter the barrier, and again if the key is deleted. On a timeout or an error before all have entered, remove
         this participant's key. `entries` gets the entry of each attempt."""
-        if self._entry is not None:
-            yield from self._entry.withdraw()
         while True:
-            entries.append(entry := self._new_entry())
+            yield from self._remove_entry()  # or the participant would count twice
+            entry = _Participant(self._keeper, self._joining, self._waiting, self._lease)
+            entries.append(entry)
             self._entry = entry
             try:
                 if (yield from self._attend(entry, entries[0], until)):
@@ -118,20 +158,41 @@ class BaseDoubleBarrier:
             if not is_deleted:
                 return False
 
-    def _attend(self, entry: QueueEntry, first: QueueEntry, until: float) -> Steps[bool]:
+    def _remove_entry(self) -> Steps[None]:
+        """Delete what is left of the latest attempt. After an error, the renewer does it."""
+        if (entry := self._entry) is not None and entry.revision:
+            try:
+                yield from entry.leave()
+            finally:
+                entry.abandon()
+
+    def _attend(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
         """Join, and wait for the others. False also if the entry ends."""
         yield from entry.join(b"")
         if entry.ending.lost:
             raise LeaseNotFound("the lease is no longer renewed")
-        there = yield api.get_prefix_response(self._waiting, count_only=True)
-        if there.count >= self._count:
-            opened, _ = yield from Write(api.transaction([entry.is_mine], [txn.put(self._ready, b"")])).resolve()
+        exists = yield from entry.redeem()
+        while exists:
+            there = yield api.get_prefix_response(self._waiting, count_only=True)
+            if there.count < self._count:
+                entry.guard(entry.revision)
+                return (yield from self._wait_ready(first.revision, until, entry.ending))
+            opened, responses = yield from Write(self._open(entry, there.header.revision)).resolve()
             yield None
-            if not opened:
-                entry.ending.lose()
-            return bool(opened)
-        entry.guard(entry.revision)
-        return (yield from self._wait_ready(first.revision, until, entry.ending))
+            if opened:
+                return True
+            exists, ready = responses
+            if exists and ready and ready[0][1].mod_revision > first.revision:
+                return True
+        entry.ending.lose()
+        return False
+
+    def _open(self, entry: QueueEntry, counted_at: int) -> api.Request[Any]:
+        """The request that writes the ready key, or else reads the entry's key and the ready key. It fails if anyone
+        has entered after the revision `counted_at`, so a late attempt lets none pass who were not counted."""
+        are_all_counted = txn.create(*prefix_range(self._waiting)) < counted_at + 1
+        reads = [txn.get(entry.key), txn.get(self._ready)]
+        return api.transaction([entry.is_mine, are_all_counted], [txn.put(self._ready, b"")], reads)
 
     def _wait_ready(self, entered: int, until: float, ending: Ending | None) -> Steps[bool]:
         """Wait until the last participant has written the ready key, after the revision `entered`."""

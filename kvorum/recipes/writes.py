@@ -7,6 +7,7 @@ may be applied after the recipe has gone on, as when a paused member resumes. So
     revoke a lease              its ID is not used again
     put on the recipe's lease   is refused once the lease is revoked
     join on the caller's lease  the renewer deletes a key that comes late (kvorum.recipes.queue)
+    enter a double barrier      uses up a ticket, and a ticket that comes late does not count (kvorum.recipes.barrier)
     change or delete a key      compares a revision of the key, which never returns
 
 Nothing stops the late creation of a barrier's or a counter's key after its deletion, so these writes are sent once.

@@ -211,6 +211,45 @@ def test_late_writes_do_not_open_the_next_round_of_a_double_barrier(network, mak
         assert done(barrier.leave(0))
 
 
+@pytest.mark.parametrize("fates", [[LATE], [OK, LATE]])
+def test_a_late_join_does_not_count_as_a_participant(network, make, fates):
+    barrier = make("DoubleBarrier", count=2, lease=network.lease(60))
+    network.fates = list(fates)
+    assert not done(barrier.enter(0))
+    network.apply(network.delayed.pop())
+    assert not done(barrier.enter(0))
+    assert not done(make("DoubleBarrier", count=2, lease=network.lease(60)).enter(0))
+
+
+def test_a_participant_whose_key_cannot_be_deleted_does_not_count_twice(network, make):
+    barrier = make("DoubleBarrier", count=2, lease=network.lease(60))
+    network.apply(api.put("r/waiting/other", ""))
+    assert done(barrier.enter(0))
+    network.apply(api.delete("r/waiting/other"))
+    network.fates = [errors.DeadlineExceeded()]
+    with pytest.raises(errors.DeadlineExceeded):
+        done(barrier.enter(0))
+    assert not done(barrier.enter(0))
+
+
+def test_a_late_opening_does_not_release_a_participant_that_was_not_counted(network, make):
+    network.apply(api.put("r/waiting/counted", ""))
+    barrier = make("DoubleBarrier", count=2, lease=network.lease(60))
+    network.fates = [OK, OK, LATE]
+    assert done(barrier.enter(0))
+    network.apply(api.delete("r/waiting/counted"))
+    entered = network.apply(api.put("r/waiting/next", "")).header.revision
+    network.deliver()
+    assert network.store.keyspace.revision == entered
+
+
+def test_a_participant_counts_again_if_another_enters_before_the_opening(network, make):
+    barrier = make("DoubleBarrier", count=1, lease=network.lease(60))
+    network.fates = [OK, OK, LATE]
+    network.meanwhile = lambda: network.apply(api.put("r/waiting/next", ""))
+    assert done(barrier.enter(0))
+
+
 def test_a_repeated_leave_does_not_wait_for_the_next_round(network, make):
     barrier = make("DoubleBarrier", count=1, lease=network.lease(60))
     assert done(barrier.enter(0))
