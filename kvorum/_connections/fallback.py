@@ -29,7 +29,7 @@ from kvorum.core.connection import NOT_KVORUM, Connection, Phase
 from kvorum.core.hello import read_hello
 from kvorum.core.login import NEVER
 from kvorum.errors import Code, KvorumError
-from kvorum.keys import Keyring
+from kvorum.keys import Curve, Keyring
 from kvorum.wire import HEADER, Kind, Method, encode
 
 SILENCE_SECONDS = 0.3
@@ -54,6 +54,8 @@ class _Attempt:
     """The URL is known to be something else than the native port that is being dialed."""
     has_native_port: bool = False
     """A lookup has named one."""
+    silence_seconds: float = 0.0
+    """The time that this port has for its handshake."""
     is_outage: bool = False
     """A lookup has failed because the server behind a proxy is down."""
     probe: Lookup[object] | None = None
@@ -118,9 +120,18 @@ class FallbackTransport(CallTransport):
         elif attempt := self._attempt_of(connection):  # a lookup has named the native port
             attempt.may_turn = attempt.has_native_port = True
             silence = LIBRARY_SILENCE_SECONDS if attempt.endpoint.url.options.is_library else SILENCE_SECONDS
-            silence += SILENCE_LOOKUPS * (now - attempt.began_at)
-            attempt.silent_at = now + min(silence, connection.limit_seconds / 2)
+            lookup_seconds = now - attempt.began_at
+            left_seconds = max(connection.limit_seconds - lookup_seconds, 0.75 * connection.limit_seconds)
+            attempt.silence_seconds = min(silence + SILENCE_LOOKUPS * lookup_seconds, left_seconds / 2)
+            attempt.silent_at = now + attempt.silence_seconds
         super()._open(connection, address, now)
+
+    def _connect(self, connection: Connection, address: str, curve: Curve | None, now: float) -> None:
+        """Also restarts the wait for a named native port, whose host name may have been resolved long ago."""
+        attempt = self._attempt_of(connection)
+        if attempt is not None and attempt.has_native_port:
+            attempt.silent_at = now + attempt.silence_seconds
+        super()._connect(connection, address, curve, now)
 
     def _lost_to_client_port(self, connection: Connection, now: float) -> None:
         if attempt := self._attempt_of(connection):

@@ -70,7 +70,9 @@ DIAL_SECONDS = 2.0
 """The default time limit for each step of connecting, such as the handshake or Hello (etcdctl's --dial-timeout). When
 it expires, the next endpoint is tried."""
 SUSPECT_SECONDS = 1.0
-"""A node is suspected when a call has waited this long for its response. The wait for a connection does not count."""
+"""A node is suspected when a call has waited this long for its response."""
+CONNECTING_SECONDS = 0.1
+"""Only this much of its wait for the connection counts, or a distant client would leave each connection at once."""
 SUSPECT_CALLS = 3
 """A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
 many in a row, over SUSPECT_SECONDS."""
@@ -365,7 +367,7 @@ class Channel:
                 if call.deadline <= now:
                     connection.give_up(id)
                     self._finish(call, errors.DeadlineExceeded())
-                    waited = now - max(call.submitted_at, connection.ready_at)
+                    waited = now - max(call.submitted_at, connection.ready_at - CONNECTING_SECONDS)
                     if waited >= SUSPECT_SECONDS or connection.timeouts >= SUSPECT_CALLS:
                         suspect = True
                 else:

@@ -241,7 +241,7 @@ class Engine:
                 self._wake()
             left = until - monotonic()
             if holder[1] is _NO_CALL:  # unlike other holders, it will not send this thread's calls
-                left = LOOK_SECONDS
+                left += OVERDUE_SECONDS
             if left <= 0:
                 break
             bell.wait(min(left, LOOK_SECONDS))

@@ -2,15 +2,17 @@
 
 A channel repeats Hello now and then (kvorum.core.channel), but a synchronous client does its I/O only within calls. So
 one thread of the process pumps each engine that has no call in flight. It runs none of the application's code, and ends
-when no engine is left. Nothing here waits or takes a mutex, so it is safe in signal handlers.
+when no engine is left. add() and discard() take no mutex, so they are safe in signal handlers.
 
 Private (docs/reference/python.md).
 """
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import os
+import signal
 import threading
 import weakref
 from collections.abc import Callable
@@ -38,12 +40,19 @@ class _IdleEngines:
         self._pumps[pump] = None
         if not self._running.locked():
             with contextlib.suppress(RuntimeError):  # the interpreter is exiting, or has no thread to spare
-                threading.Thread(target=self._run, name="kvorum-members", daemon=True).start()
+                _start_without_signals(threading.Thread(target=self._run, name="kvorum-members", daemon=True))
 
     def discard(self, pump: Pump) -> None:
         self._pumps.pop(pump, None)
         if not self._pumps:
             self._bell.ring()
+
+    def stop(self) -> None:
+        """Forget all engines, and wait for the end of the thread's round."""
+        self._pumps.clear()
+        self._bell.ring()
+        if self._running.acquire(timeout=ROUND_SECONDS):
+            self._running.release()
 
     def _run(self) -> None:
         # Several threads may be started at once. An engine that is added while this one ends starts none.
@@ -67,15 +76,33 @@ class _IdleEngines:
             report(error)
 
 
+def _start_without_signals(thread: threading.Thread) -> None:
+    """Start a thread that blocks all signals. It would otherwise receive those that the application blocks later."""
+    mask = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+    try:
+        signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        thread.start()
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
 _by_process: dict[int, _IdleEngines] = {}
+
+
+@atexit.register
+def _stop() -> None:
+    """End the thread before the interpreter freezes it, perhaps with the lock of an engine that a finalizer needs."""
+    if engines := _by_process.get(os.getpid()):
+        engines.stop()
 
 
 def add(pump: Pump) -> None:
     """Call a method every ROUND_SECONDS, until it is discarded or its object is collected.
 
-    Does nothing with green threads, where one that never ends would keep `gevent.wait()` from returning.
+    Does nothing with green threads, where one that never ends would keep `gevent.wait()` from returning, nor on a
+    system without signal masks.
     """
-    if not has_green_threads():
+    if hasattr(signal, "pthread_sigmask") and not has_green_threads():
         _by_process.setdefault(os.getpid(), _IdleEngines()).add(pump)
 
 

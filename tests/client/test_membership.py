@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import gc
+import subprocess
+import sys
 import threading
 from random import Random
 
@@ -19,7 +21,7 @@ from kvorum.wire import Method
 from tests.client.fake import FakeNode
 from tests.client.harness import A, B, C, Harness
 from tests.client.simulated_client import Member, World, kill, reset
-from tests.timing import eventually
+from tests.timing import HANG_SECONDS, eventually
 
 NEAR = 0.001
 
@@ -143,3 +145,46 @@ def test_the_thread_ends_with_the_last_client(hurried, is_closed):
             return not any(thread.is_alive() for thread in started)
 
         eventually(has_ended, what="the end of the thread")
+
+
+BLOCKS_A_SIGNAL = """
+client.get("k")
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+os.kill(os.getpid(), signal.SIGTERM)
+client.get("k")
+print(signal.sigwait([signal.SIGTERM]) == signal.SIGTERM)
+"""
+EXITS_DURING_A_PUMP = """
+idle_engines.ROUND_SECONDS = 60
+client.get("k")
+is_pumping = threading.Event()
+
+def wait(seconds):
+    client._engine._io[0].wait = poll
+    is_pumping.set()
+    time.sleep(0.2)
+    return []
+
+poll = client._engine._io[0].wait
+client._engine._io[0].wait = wait
+idle_engines._by_process[os.getpid()]._bell.ring()
+is_pumping.wait()
+"""
+
+
+@pytest.mark.parametrize(
+    ("before_import", "program"),
+    [("", BLOCKS_A_SIGNAL), ("atexit.register(lambda: print(not client._engine._lock))", EXITS_DURING_A_PUMP)],
+    ids=["signal", "exit"],
+)
+def test_the_thread_takes_no_blocked_signal_and_holds_no_lock_at_the_exit(before_import, program):
+    with FakeNode() as node:
+        lines = [
+            "import atexit, os, signal, threading, time",
+            before_import,
+            "import kvorum; from kvorum.sync import idle_engines",
+            f"client = kvorum.client({node.address!r})",
+            program,
+        ]
+        done = subprocess.run([sys.executable, "-c", "\n".join(lines)], capture_output=True, timeout=HANG_SECONDS)
+    assert (done.returncode, done.stdout) == (0, b"True\n"), done.stderr

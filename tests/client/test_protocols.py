@@ -11,8 +11,9 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
+from random import Random
 
 import grpc
 import pytest
@@ -21,19 +22,23 @@ import kvorum
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
+from kvorum._connections import lookup
 from kvorum._connections.etcd3 import endpoints_of, rule_of
-from kvorum.core.client_urls import ClientUrl, NativeFirst
+from kvorum._connections.fallback import FallbackTransport
+from kvorum.core.call import Call
+from kvorum.core.channel import Channel
+from kvorum.core.client_urls import ClientUrl, GrpcOptions, NativeFirst
 from kvorum.core.connection import Identity
-from kvorum.core.endpoints import parse
+from kvorum.core.endpoints import Endpoints, parse
 from kvorum.core.protocols import DEFAULT_ENDPOINT, ProtocolRule
-from kvorum.keys import Referral
-from kvorum.wire import PROTOCOL
+from kvorum.keys import Keyring, Referral
+from kvorum.wire import PROTOCOL, Method
 from tests.client.client_port import client_port
 from tests.client.fake import CLUSTER, FakeNode
 from tests.support.ctl import ctl
 from tests.support.relay import Relay
 from tests.support.tls_files import TlsFiles
-from tests.timing import HANG_SECONDS
+from tests.timing import HANG_SECONDS, eventually
 
 PATIENT = f"--dial-timeout={HANG_SECONDS}s", f"--command-timeout={HANG_SECONDS}s"
 ZEROMQ_GREETING = b"\xff" + bytes(8) + b"\x7f"
@@ -354,3 +359,21 @@ def test_a_dropped_client_ends_its_thread(server):
     gc.collect()
     thread.join(HANG_SECONDS)
     assert not thread.is_alive()
+
+
+def test_a_pause_between_pumps_does_not_make_a_named_native_port_look_silent(monkeypatch):
+    """An idle client is pumped once a second, and each pump takes one step of the dial."""
+    with FakeNode() as node:
+        named = node.address.replace("127.0.0.1", "localhost")
+        monkeypatch.setattr(lookup, "look_up_any", lambda *_: (named, None))
+        endpoint = ProtocolRule(GrpcOptions(is_library=True)).choose("http://127.0.0.1:1")
+        channel = Channel(Endpoints([endpoint], Random(0)), Random(0))
+        transport = FallbackTransport(channel, id, id, Keyring())
+        channel.submit(Call(Method.RANGE, b"", 1000.0), 0.0)
+        with closing(transport):
+            transport.pump(0.0)
+            eventually(lambda: all(one.result for one in transport._lookups.values()))
+            transport.pump(1.0)
+            eventually(lambda: all(one.lookup.result for one in transport._resolving.values()))
+            transport.pump(2.5)
+            assert channel.current.found == named

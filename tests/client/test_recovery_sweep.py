@@ -154,3 +154,14 @@ def test_after_a_reset_a_distant_client_url_has_the_whole_dial_timeout():
         world.call(1)
         kill(world, world.members[0])
         assert world.call(0.7).error is None
+
+
+def test_a_member_that_only_responds_to_hello_is_left_after_one_call():
+    with World("native", [NEAR] * 3) as world:
+        respond = world.response
+
+        def response(member, record, is_grpc):
+            return respond(member, record, is_grpc) if member.id > 1 or record.method == Method.HELLO else b""
+
+        world.response = response
+        assert [world.call(1.0).error is None for _ in range(2)] == [False, True]
