@@ -28,12 +28,12 @@ export class Login {
     return this.token;
   }
 
-  /** Whether a new login can cure this error of a request that carried `token`. If so, the token is dropped. */
+  /** Whether a request that carried `token` can succeed after this error. Drops the token if that is the cause. */
   rejected(error: unknown, token: string): boolean {
-    const stale = token
-      ? hasText(error, Text.invalidToken) || hasText(error, Text.authOldRevision)
-      : hasText(error, Text.noUser);
-    if (!stale || !this.authenticate) return false;
+    const usersChanged = hasText(error, Text.authOldRevision);
+    const needsLogin = token ? usersChanged || hasText(error, Text.invalidToken) : hasText(error, Text.noUser);
+    // Without a token, the node identifies the user by the CURVE key, and does so again for the next attempt.
+    if (!needsLogin || !this.authenticate) return usersChanged;
     if (this.token === token) this.token = undefined;
     return true;
   }

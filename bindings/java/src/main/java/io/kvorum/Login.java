@@ -32,14 +32,18 @@ final class Login {
         return token;
     }
 
-    /** Whether a new login can cure the error of a request that carried {@code used}. If so, that token is dropped. */
+    /** Whether a request that carried {@code used} can succeed after the error. Drops a token that is the cause. */
     boolean renews(KvorumException error, String used) {
-        boolean curable = credentials != null && used != null && (Errors.is(error, Errors.INVALID_TOKEN)
-                || Errors.is(error, Errors.OLD_AUTH_REVISION) || Errors.is(error, Errors.USER_EMPTY) && used.isEmpty());
-        if (curable && used.equals(token)) {
+        boolean usersChanged = Errors.is(error, Errors.OLD_AUTH_REVISION);
+        if (credentials == null || used == null) {
+            return usersChanged; // The node identifies the user by the CURVE key, and does so again for each attempt.
+        }
+        boolean needsLogin = usersChanged || Errors.is(error, Errors.INVALID_TOKEN)
+                || Errors.is(error, Errors.USER_EMPTY) && used.isEmpty();
+        if (needsLogin && used.equals(token)) {
             token = null;
         }
-        return curable;
+        return needsLogin;
     }
 
     private void finished(Calls calls, AuthenticateResponse response, Throwable error) {
