@@ -57,7 +57,7 @@ export class Channel {
     main?: Channel,
   ) {
     const { credentials } = options;
-    this.#links = new Failover(cluster, (target, handshake) => cluster.link(target, handshake));
+    this.#links = new Failover(cluster, (target, limit) => cluster.link(target, limit));
     let borrowed: string | undefined;
     this.login = new Login(
       credentials &&

@@ -4,11 +4,10 @@ import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import * as pb from "../generated/etcd";
 import { type Address, formatAddress, parseAddress, reachable, resolve, shuffled, type Target } from "./addresses";
 import { Connection } from "./connection";
+import { CONNECT_MILLISECONDS, type HandshakeLimit } from "./handshake-limit";
 import { methods } from "./methods";
 import type { Dialer } from "./socket";
 import { Kind } from "./wire";
-
-export const CONNECT_MILLISECONDS = 2000;
 
 /** A connection to a request port, and the node's response to Hello. */
 export interface Link {
@@ -84,9 +83,9 @@ export class Cluster {
   }
 
   /** Connects to a request port. With `watches`, it asks the node to pass the connection to its watch process. */
-  link(target: Target, handshake: number, watches = false): Promise<Link> {
+  async link(target: Target, limit: HandshakeLimit, watches = false): Promise<Link> {
+    const connection = await this.#connectWithin(limit, target);
     return this.within(CONNECT_MILLISECONDS, async (deadline) => {
-      const connection = await this.within(handshake, (first) => this.connect(target, first));
       try {
         return { connection, address: target, hello: await this.greet(connection, target, "", deadline, watches) };
       } catch (error) {
@@ -142,6 +141,22 @@ export class Cluster {
     const connection = new Connection(socket, formatAddress(target), () => unsubscribe());
     unsubscribe = onAbort(this.closed, () => connection.close("the client was closed"));
     return connection;
+  }
+
+  /** Connects within the limit, and tells it the outcome. With only one endpoint, there is no other to hurry to. */
+  #connectWithin(limit: HandshakeLimit, target: Target): Promise<Connection> {
+    const milliseconds = this.addresses.size === 1 ? CONNECT_MILLISECONDS : limit.millisecondsFor(target);
+    return this.within(milliseconds, async (deadline) => {
+      const began = performance.now();
+      try {
+        const connection = await this.connect(target, deadline);
+        limit.met(target, performance.now() - began);
+        return connection;
+      } catch (error) {
+        if (deadline.timedOut) limit.exceeded(target);
+        throw error;
+      }
+    });
   }
 
   #learn(source: Address, hello: pb.HelloResponse): void {

@@ -4,11 +4,11 @@
 import { backoff, type Deadline, shared, sleep } from "../deadline";
 import { Code, type KvorumError, RefusedError } from "../errors";
 import { type Address, formatAddress, shuffled, type Target } from "./addresses";
-import { type Cluster, CONNECT_MILLISECONDS } from "./cluster";
+import type { Cluster } from "./cluster";
 import type { Connection } from "./connection";
+import { CONNECT_MILLISECONDS, HandshakeLimit } from "./handshake-limit";
 
 const HEALTHY_MILLISECONDS = 5000;
-const REDIAL_MILLISECONDS = 300;
 const BACKOFF_MILLISECONDS_MAX = 1000;
 
 interface Failure {
@@ -28,16 +28,14 @@ export class Failover<T extends { connection: Connection }> {
   lastError: unknown;
   /** The endpoint to try next, unless it is backing off. */
   #preferred?: string;
-  /** When the first and the latest dial since a connection has worked began. */
-  #reconnectAt = 0;
-  #dialedAt = -Infinity;
+  readonly #handshakeLimit = new HandshakeLimit();
   readonly #failures = new Map<string, Failure>();
   /** For each endpoint, when its IP addresses were last tried. */
   readonly #tried = new Map<string, Map<string, number>>();
 
   constructor(
     private readonly cluster: Cluster,
-    private readonly open: (target: Target, handshake: number) => Promise<T>,
+    private readonly open: (target: Target, limit: HandshakeLimit) => Promise<T>,
   ) {}
 
   get current(): T | undefined {
@@ -68,7 +66,6 @@ export class Failover<T extends { connection: Connection }> {
     try {
       const opened = await this.#openAny(name, address);
       const since = performance.now();
-      this.#dialedAt = -Infinity;
       this.cluster.proven.add(name);
       opened.connection.onFailure = (error, wasLost) => {
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
@@ -104,15 +101,6 @@ export class Failover<T extends { connection: Connection }> {
     return (spread ? shuffled(names) : names).reduce((a, b) => (rank(b) < rank(a) ? b : a));
   }
 
-  /** The time that a dial which begins now has for the ZeroMQ handshake. */
-  #handshakeMilliseconds(): number {
-    if (!this.#current || this.cluster.addresses.size === 1) return CONNECT_MILLISECONDS;
-    const now = performance.now();
-    if (now > this.#dialedAt + CONNECT_MILLISECONDS + BACKOFF_MILLISECONDS_MAX) this.#reconnectAt = now;
-    this.#dialedAt = now;
-    return Math.min(CONNECT_MILLISECONDS, Math.max(REDIAL_MILLISECONDS, (now - this.#reconnectAt) / 2));
-  }
-
   /** Tries each IP address of an endpoint. The one that was used last, and so has failed, comes last. */
   async #openAny(name: string, address: Address): Promise<T> {
     const { cluster } = this;
@@ -125,7 +113,7 @@ export class Failover<T extends { connection: Connection }> {
     for (const target of targets.sort((a, b) => rank(a) - rank(b))) {
       tried.set(target.ip, performance.now());
       try {
-        const opened = await this.open(target, this.#handshakeMilliseconds());
+        const opened = await this.open(target, this.#handshakeLimit);
         cluster.preferred = target;
         return opened;
       } catch (error) {

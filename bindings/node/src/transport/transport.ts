@@ -30,7 +30,7 @@ export class Transport {
     const ports = new WatchPorts(cluster);
     this.calls = new Channel(cluster, options);
     this.renewals = new Channel(cluster, options, this.calls);
-    this.watches = new Failover(cluster, (target, handshake) => ports.connect(target, handshake));
+    this.watches = new Failover(cluster, (target, limit) => ports.connect(target, limit));
     this.watches.onFailure = (name, error) => {
       if (hasText(error, Text.noLeader)) for (const channel of [this.calls, this.renewals]) channel.avoid(name, error);
     };

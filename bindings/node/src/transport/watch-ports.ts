@@ -3,8 +3,9 @@ import { ignore } from "../deadline";
 import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
 import type * as pb from "../generated/etcd";
 import { formatAddress, reachable, type Target } from "./addresses";
-import { type Cluster, CONNECT_MILLISECONDS, ownEndpoints } from "./cluster";
+import { type Cluster, ownEndpoints } from "./cluster";
 import type { Connection } from "./connection";
+import { CONNECT_MILLISECONDS, type HandshakeLimit } from "./handshake-limit";
 import { Progress } from "./progress";
 
 const WATCH_PORT_MILLISECONDS = 1000;
@@ -29,20 +30,20 @@ export class WatchPorts {
   constructor(private readonly cluster: Cluster) {}
 
   /** Asks for the watch address every time, because a balancer can lead to another member every time. */
-  async connect(target: Target, handshake: number): Promise<WatchLink> {
+  async connect(target: Target, limit: HandshakeLimit): Promise<WatchLink> {
     const { cluster } = this;
     const name = formatAddress(target);
     const unreachableSince = this.#unreachableSince.get(name);
     this.#unreachableSince.delete(name);
     if (!cluster.forwarded.has(name) && !this.#serving.has(name)) {
-      const { connection, hello } = await cluster.link(target, handshake);
+      const { connection, hello } = await cluster.link(target, limit);
       connection.close("done");
       if (!cluster.forwarded.has(name)) {
         const direct = await this.#watchPort(target, hello, WATCH_PORT_MILLISECONDS).catch(ignore);
         if (direct) return direct;
       }
     }
-    const { connection, hello } = await cluster.link(target, handshake, true);
+    const { connection, hello } = await cluster.link(target, limit, true);
     if (hello.watches) {
       this.#serving.add(name);
       return this.#link(connection, ignore);

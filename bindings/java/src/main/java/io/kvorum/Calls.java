@@ -121,7 +121,7 @@ final class Calls implements Connection.Handler {
                 loop.after(wait, () -> backingOff = false);
             } else {
                 Connection connection = new Connection(loop, member.address, member.turn,
-                        members.greetingNanos(loop.now()), options.curve(), this);
+                        members.greetingNanos(member), options.curve(), this);
                 current = new Link(member, connection, ++lastId);
                 links.put(connection, current);
             }
@@ -225,6 +225,7 @@ final class Calls implements Connection.Handler {
         HelloResponse hello = record.parse(HelloResponse.parser());
         if (members.isOurs(hello.getHeader())) {
             link.hello = hello;
+            members.greeted(link.member, link.connection.greetingNanos());
             members.learn(link.member, link.turn, hello);
             refusing.clear();
         } else {
@@ -333,6 +334,9 @@ final class Calls implements Connection.Handler {
     public void ended(Connection connection, KvorumException reason) {
         Link link = links.remove(connection);
         obstacle = reason;
+        if (connection.greetingTimedOut) {
+            members.greetingTimedOut(link.member, connection.greetingNanos());
+        }
         leave(link, connection.wasLost);
         for (Call<?> call : List.copyOf(link.inFlight.values())) {
             if (call.link == link) {

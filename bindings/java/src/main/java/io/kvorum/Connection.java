@@ -48,6 +48,8 @@ final class Connection {
     long heardAt;
     /** Whether the connection has worked, and then broken or become silent. */
     boolean wasLost;
+    /** Whether the connection has ended because the ZeroMQ greeting did not arrive in time. */
+    boolean greetingTimedOut;
 
     private final Loop loop;
     private final CurveKeys curve;
@@ -60,7 +62,9 @@ final class Connection {
     private ZMQ.Socket socket;
     private SelectionKey key;
     private Loop.Timer patience;
-    private boolean greeted;
+    private long dialedAt;
+    /** When the ZeroMQ greeting arrived, or 0. */
+    private long greetedAt;
     private boolean closed;
     private String token = "";
     private Session batchSession;
@@ -112,7 +116,16 @@ final class Connection {
             end("cannot connect: " + e);
             return;
         }
-        patience = loop.after(greetingNanos, () -> end("no ZeroMQ greeting"));
+        dialedAt = loop.now();
+        patience = loop.after(greetingNanos, () -> {
+            greetingTimedOut = true;
+            end("no ZeroMQ greeting");
+        });
+    }
+
+    /** How long the dial has waited for the ZeroMQ greeting. */
+    long greetingNanos() {
+        return (greetedAt > 0 ? greetedAt : loop.now()) - dialedAt;
     }
 
     /** On JeroMQ's thread, for each frame. No other call shows the PONGs. */
@@ -140,7 +153,7 @@ final class Connection {
         if (event == zmq.ZMQ.ZMQ_EVENT_CONNECTED) {
             unstall(4 * Loop.MILLISECOND);
         } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_PROTOCOL) {
-            greeted = true;
+            greetedAt = loop.now();
             checkSilence();
             if (heardAt == 0) { // The first response can overtake this event.
                 patience.cancel();
@@ -157,7 +170,7 @@ final class Connection {
             }
             wasLost = heardAt > 0;
             end(wasLost ? "the connection was lost" : "the connection ended in the handshake"
-                    + (greeted ? ": check the CURVE keys" : ": check the port, and whether the node uses CURVE"));
+                    + (greetedAt > 0 ? ": check the CURVE keys" : ": check the port, and whether the node uses CURVE"));
         }
     }
 

@@ -16,6 +16,9 @@ import java.util.concurrent.ThreadLocalRandom;
 /**
  * The known members, and the choice of the next one: one that works, or else whose back-off ends earliest. The
  * exceptions are for a firewall that hides the discovered addresses (docs/internals/protocol.md, "Reconnecting").
+ *
+ * <p>A short time limit for a dial passes over a silent member quickly, but a distant one needs more. The limit follows
+ * the outcomes of earlier dials and no clock, so it also grows for a client that rarely calls.
  */
 final class Members {
     private static final long REDIAL_NANOS = 300 * Loop.MILLISECOND;
@@ -37,6 +40,11 @@ final class Members {
         int turn;
         /** Decides between members with the same back-off: the lowest is next. */
         double rank;
+        /**
+         * The limit of its next dial if the last one ran out of time, or 0. A near member that accepts connections but
+         * cannot serve would otherwise reset the limit before it suffices for a distant one.
+         */
+        long slowGreetingNanos;
 
         Member(Address address, int turn, double rank) {
             this.address = address;
@@ -53,9 +61,7 @@ final class Members {
     /** The one to try next, unless it is backing off. */
     private Member preferred;
     private long clusterId;
-    /** When the first and the latest dial since a member has worked began. */
-    private long reconnectAt;
-    private long dialedAt = Long.MIN_VALUE;
+    private long nextGreetingNanos = Connection.GREETING_NANOS;
 
     Members(List<Address> configured, boolean discover, boolean spread) {
         this.configured = configured;
@@ -86,16 +92,28 @@ final class Members {
         return preferred != null && preferred.notBefore <= now ? preferred : Collections.min(known.values(), ORDER);
     }
 
-    /** The time that a dial which begins now has for the ZeroMQ greeting. */
-    long greetingNanos(long now) {
-        if (clusterId == 0 || working != null || known.size() == 1) {
+    /** The time that a dial of the member has for the ZeroMQ greeting. */
+    long greetingNanos(Member member) {
+        if (working != null || known.size() == 1) {
             return Connection.GREETING_NANOS;
         }
-        if (now > dialedAt + Connection.GREETING_NANOS + Loop.SECOND) {
-            reconnectAt = now;
-        }
-        dialedAt = now;
-        return Math.min(Connection.GREETING_NANOS, Math.max(REDIAL_NANOS, (now - reconnectAt) / 2));
+        return Math.max(nextGreetingNanos, member.slowGreetingNanos);
+    }
+
+    /** Records a dial that has succeeded, and whose greeting took so long. */
+    void greeted(Member member, long nanos) {
+        nextGreetingNanos = twice(nanos);
+        member.slowGreetingNanos = 0;
+    }
+
+    /** Records a dial that has waited so long for a greeting, in vain. */
+    void greetingTimedOut(Member member, long nanos) {
+        nextGreetingNanos = twice(nanos);
+        member.slowGreetingNanos = nextGreetingNanos;
+    }
+
+    private static long twice(long nanos) {
+        return Math.min(Connection.GREETING_NANOS, Math.max(REDIAL_NANOS, 2 * nanos));
     }
 
     /**
@@ -139,7 +157,6 @@ final class Members {
     void learn(Member from, int turn, HelloResponse hello) {
         if (turn == from.turn) {
             working = from;
-            dialedAt = Long.MIN_VALUE;
         }
         from.proven = true;
         from.id = hello.getHeader().getMemberId();

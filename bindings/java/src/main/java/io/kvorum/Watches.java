@@ -294,11 +294,11 @@ final class Watches implements Connection.Handler {
         streams.values().forEach(watcher -> watcher.stream = 0);
         waiting.addAll(streams.values());
         streams.clear();
-        if (waiting.isEmpty()) {
+        if (route == Route.WATCH_PORT && !established) {
+            route = Route.REQUEST_PORT; // Also if the watch has timed out, or each later one would as well.
             return;
         }
-        if (route == Route.WATCH_PORT && !established) {
-            route = Route.REQUEST_PORT;
+        if (waiting.isEmpty()) {
             return;
         }
         if (ended.wasLost) {
