@@ -61,9 +61,9 @@ export class Channel {
     let borrowed: string | undefined;
     this.login = new Login(
       credentials &&
-        (async () => {
+        (async (timeout) => {
           if (main?.login.token && main.login.token !== borrowed) return (borrowed = main.login.token);
-          const { token } = await this.call(methods.authenticate, credentials);
+          const { token } = await this.call(methods.authenticate, credentials, { timeout });
           await this.#discover(token);
           return token;
         }),
@@ -112,7 +112,9 @@ export class Channel {
         }
       }
     } catch (error) {
-      if (deadline.timedOut) this.#leaveIfUseless();
+      // A slow login would never end if each call that waits for it restarted it at another member.
+      const awaitsLogin = this.login.token === undefined && method.number !== methods.authenticate.number;
+      if (deadline.timedOut && !awaitsLogin) this.#leaveIfUseless();
       throw this.#classify(call, error, options.signal);
     } finally {
       deadline.clear();

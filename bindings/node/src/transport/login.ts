@@ -1,17 +1,21 @@
 /** Obtains the auth token, and replaces it when a node rejects it. */
 import { type Deadline, shared } from "../deadline";
-import { hasText, Text } from "../errors";
+import { hasText, isOutage, Text } from "../errors";
 
 const MAX_DELAY_MILLISECONDS = 60_000;
+/** The first and the longest timeout of a login. It doubles until one succeeds, because all members may be slow. */
+const TIMEOUT_MILLISECONDS = 5000;
+const MAX_TIMEOUT_MILLISECONDS = 60_000;
 
 export class Login {
   /** "" if requests need no token, and undefined if the client has to log in. */
   token: string | undefined;
   #delay = 0;
   #retryAt = 0;
+  #timeout = TIMEOUT_MILLISECONDS;
 
   /** @param authenticate Requests a token. It is absent if the client has no password. */
-  constructor(private readonly authenticate?: () => Promise<string>) {
+  constructor(private readonly authenticate?: (timeout: number) => Promise<string>) {
     this.token = authenticate ? undefined : "";
   }
 
@@ -40,8 +44,9 @@ export class Login {
 
   readonly #logIn = shared(async () => {
     try {
-      this.token = await this.authenticate?.();
+      this.token = await this.authenticate?.(this.#timeout);
       this.#delay = 0;
+      this.#timeout = TIMEOUT_MILLISECONDS;
     } catch (error) {
       if (hasText(error, Text.authNotEnabled)) {
         this.token = "";
@@ -49,6 +54,7 @@ export class Login {
         this.#delay = Math.min(this.#delay * 2 || 1000, MAX_DELAY_MILLISECONDS);
         this.#retryAt = performance.now() + this.#delay;
       } else {
+        if (isOutage(error)) this.#timeout = Math.min(this.#timeout * 2, MAX_TIMEOUT_MILLISECONDS);
         throw error;
       }
     }

@@ -7,6 +7,7 @@ import java.util.function.Consumer;
 /** The user's token. One login at a time serves all calls and watches. */
 final class Login {
     private static final long DELAY_NANOS_MAX = 32 * Loop.SECOND;
+    private static final long TIMEOUT_NANOS_MAX = 60 * Loop.SECOND;
 
     private final Loop loop;
     private final AuthenticateRequest credentials;
@@ -14,6 +15,8 @@ final class Login {
     private String token;
     private boolean pending;
     private long delay = Loop.SECOND;
+    /** The timeout of the next login. It doubles until one succeeds, because all members may be slow. */
+    private long timeoutNanos = Calls.INTERNAL_TIMEOUT_NANOS;
 
     Login(Loop loop, AuthenticateRequest credentials, Consumer<KvorumException> refused) {
         this.loop = loop;
@@ -26,7 +29,7 @@ final class Login {
     String token(Calls calls) {
         if (token == null && !pending) {
             pending = true;
-            calls.call(Method.AUTHENTICATE, credentials, AuthenticateResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
+            calls.call(Method.AUTHENTICATE, credentials, AuthenticateResponse.parser(), timeoutNanos)
                     .whenComplete((response, error) -> finished(calls, response, error));
         }
         return token;
@@ -51,6 +54,7 @@ final class Login {
         if (error == null || Errors.is(error, Errors.AUTH_NOT_ENABLED)) {
             token = error == null ? response.getToken() : "";
             delay = Loop.SECOND;
+            timeoutNanos = Calls.INTERNAL_TIMEOUT_NANOS;
             calls.discover();
         } else if (error instanceof RefusedException refusal) {
             refused.accept(refusal);
@@ -59,6 +63,8 @@ final class Login {
             pending = true;
             loop.after(delay, () -> pending = false);
             delay = Math.min(2 * delay, DELAY_NANOS_MAX);
+        } else {
+            timeoutNanos = Math.min(2 * timeoutNanos, TIMEOUT_NANOS_MAX);
         }
     }
 }
