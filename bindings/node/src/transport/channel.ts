@@ -13,6 +13,7 @@ import {
   Text,
   UnavailableError,
 } from "../errors";
+import type * as pb from "../generated/etcd";
 import type { Cluster, Link } from "./cluster";
 import type { Exchange } from "./connection";
 import { Failover } from "./failover";
@@ -22,6 +23,7 @@ import { type Session, Sessions } from "./session";
 import { Kind } from "./wire";
 
 const DISCOVERY_MILLISECONDS = 30_000;
+const DISCOVERY_TIMEOUT_MILLISECONDS = 10_000;
 const SESSION_CLOSE_MILLISECONDS = 500;
 
 export interface ChannelOptions {
@@ -64,12 +66,13 @@ export class Channel {
         (async (timeout) => {
           if (main?.login.token && main.login.token !== borrowed) return (borrowed = main.login.token);
           const { token } = await this.call(methods.authenticate, credentials, { timeout });
-          await this.#discover(token);
+          if (this.#links.current) await this.#greet(token).catch(ignore);
           return token;
         }),
     );
-    if (main) return;
-    const timer = setInterval(() => void this.#discover(this.login.token ?? ""), DISCOVERY_MILLISECONDS).unref();
+    if (main || !cluster.discover) return;
+    // After a failure the old list stays, until the next refresh.
+    const timer = setInterval(() => void this.#refreshMembers().catch(ignore), DISCOVERY_MILLISECONDS).unref();
     onAbort(cluster.closed, () => clearInterval(timer));
   }
 
@@ -232,12 +235,25 @@ export class Channel {
     if (!leader) connection?.abandon(new UnavailableError(Code.Unavailable, Text.noLeader));
   });
 
-  /** Refreshes the list of members. After a failure the old list stays, until the next refresh. */
-  async #discover(token: string): Promise<void> {
-    const link = this.#links.current;
-    if (!link || this.#closing) return;
-    const deadline = this.deadline({});
-    await this.cluster.greet(link.connection, link.address, token, deadline).catch(ignore);
-    deadline.clear();
+  /** Asks for the members again. It reconnects if necessary, because the client may only watch or renew. */
+  async #refreshMembers(): Promise<void> {
+    if (!this.cluster.wasReached) return;
+    const hello = await this.#greet(this.login.token ?? "", DISCOVERY_TIMEOUT_MILLISECONDS);
+    if (hello.members.length > 1) return;
+    // Either the cluster has one member, or the token has expired. MemberList needs a login, so it settles both.
+    const options = { timeout: DISCOVERY_TIMEOUT_MILLISECONDS };
+    const { members } = await this.call(methods.memberList, { linearizable: false }, options);
+    this.cluster.keepMembers(members.map((member) => member.ID));
+  }
+
+  /** Repeats Hello, from whose response the cluster learns the members. */
+  async #greet(token: string, timeout?: number): Promise<pb.HelloResponse> {
+    const deadline = this.deadline({ timeout });
+    try {
+      const { connection, address } = await this.link(deadline, 0);
+      return await this.cluster.greet(connection, address, token, deadline);
+    } finally {
+      deadline.clear();
+    }
   }
 }

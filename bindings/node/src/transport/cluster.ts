@@ -32,7 +32,7 @@ export class Cluster {
 
   constructor(
     readonly seeds: Address[],
-    private readonly discover: boolean,
+    readonly discover: boolean,
     readonly spread: boolean,
     private readonly dialer: Dialer,
     readonly closed: AbortSignal,
@@ -44,6 +44,16 @@ export class Cluster {
   /** The request ports by name, the configured ones first. */
   get addresses(): Map<string, Address> {
     return new Map([...this.seeds, ...this.#discovered].map((address) => [formatAddress(address), address]));
+  }
+
+  /** Whether any member has ever responded. */
+  get wasReached(): boolean {
+    return this.#id !== undefined;
+  }
+
+  /** Forgets the discovered endpoints of all members but these. */
+  keepMembers(ids: bigint[]): void {
+    this.#discovered = this.#discovered.filter((each) => ids.includes(this.#memberIds.get(formatAddress(each))!));
   }
 
   /** All names of the member with this name. A configured address can differ from the advertised one. */

@@ -4,6 +4,8 @@ import com.google.protobuf.ByteString;
 import com.google.protobuf.MessageLite;
 import com.google.protobuf.Parser;
 import io.kvorum.proto.HelloResponse;
+import io.kvorum.proto.MemberListRequest;
+import io.kvorum.proto.MemberListResponse;
 import io.kvorum.proto.SessionCloseRequest;
 import io.kvorum.proto.SessionCloseResponse;
 import java.util.HashMap;
@@ -99,16 +101,42 @@ final class Calls implements Connection.Handler {
         return call.method.isUrgent() ? urgent : newWrite ? newWrites : waiting;
     }
 
-    /** Asks for the members again, which changes after a login and with the membership. */
+    /** Asks for the members that a node shows only after a login. */
     void discover() {
-        Link asked = current;
-        if (options.discover() && asked != null && asked.hello != null) {
-            call(Method.HELLO, Link.HELLO, HelloResponse.parser(), INTERNAL_TIMEOUT_NANOS).thenAccept(hello -> {
-                if (current == asked) {
-                    members.learn(asked.member, asked.turn, hello);
-                }
-            });
+        if (options.discover()) {
+            repeatHello();
         }
+    }
+
+    private CompletableFuture<HelloResponse> repeatHello() {
+        Call<HelloResponse> hello = new Call<>(Method.HELLO, Link.HELLO, HelloResponse.parser()) {
+            @Override
+            void receive(WireRecord record) {
+                if (link == current) {
+                    members.learn(link.member, link.turn, record.parse(parser));
+                }
+                super.receive(record);
+            }
+        };
+        return submit(hello, INTERNAL_TIMEOUT_NANOS);
+    }
+
+    /**
+     * Asks for the members again. It reconnects if necessary, because the client may only watch or renew. After a
+     * failure the old list stays.
+     */
+    void refreshMembers() {
+        if (!options.discover() || !members.wasReached()) {
+            return;
+        }
+        repeatHello().thenAccept(hello -> {
+            if (hello.getMembersCount() > 1) {
+                return;
+            }
+            // Either the cluster has one member, or the token has expired. MemberList needs a login and settles both.
+            call(Method.MEMBER_LIST, MemberListRequest.getDefaultInstance(), MemberListResponse.parser(),
+                    INTERNAL_TIMEOUT_NANOS).thenAccept(members::keepOnly);
+        });
     }
 
     /** The link for new requests. Returns null and connects if there is none yet. */

@@ -33,7 +33,7 @@ final class Core {
         renewals = new Calls(loop, options, members, login, reason -> { });
         watches = new Watches(loop, calls, options.curve());
         every(PROGRESS_NANOS, watches::requestProgress);
-        every(DISCOVERY_NANOS, calls::discover);
+        every(DISCOVERY_NANOS, calls::refreshMembers);
         loop.launch(this::send, this::abort);
     }
 

@@ -2,6 +2,7 @@ package io.kvorum;
 
 import io.kvorum.proto.Endpoint;
 import io.kvorum.proto.HelloResponse;
+import io.kvorum.proto.MemberListResponse;
 import io.kvorum.proto.ResponseHeader;
 import java.util.Collection;
 import java.util.Collections;
@@ -152,6 +153,17 @@ final class Members {
             clusterId = header.getClusterId();
         }
         return header.getClusterId() == clusterId;
+    }
+
+    /** Whether any member has ever responded. */
+    boolean wasReached() {
+        return clusterId != 0;
+    }
+
+    /** Forgets the discovered endpoints of the members that are not in the list. */
+    void keepOnly(MemberListResponse list) {
+        List<Long> ids = list.getMembersList().stream().map(member -> member.getID()).toList();
+        known.values().removeIf(member -> !ids.contains(member.id) && !configured.contains(member.address));
     }
 
     void learn(Member from, int turn, HelloResponse hello) {
