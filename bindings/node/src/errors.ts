@@ -68,6 +68,7 @@ export const Text = {
   authOldRevision: "etcdserver: revision of auth store is old",
   compacted: "etcdserver: mvcc: required revision has been compacted",
   invalidToken: "etcdserver: invalid auth token",
+  keyRefused: "the node does not allow this client's CURVE key",
   leaseNotFound: "etcdserver: requested lease not found",
   noLeader: "etcdserver: no leader",
   noSession: "kvorum: session not found",
@@ -106,6 +107,11 @@ export function isTransient(error: unknown): error is KvorumError {
 /** Whether the error is a timeout or another outage, as opposed to a refusal or a cancellation. */
 export function isOutage(error: unknown): error is KvorumError {
   return isTransient(error) || (error instanceof KvorumError && error.code === Code.DeadlineExceeded);
+}
+
+/** Whether a node has refused the handshake because of the client's CURVE key. */
+export function isRefusedKey(error: unknown): error is RefusedError {
+  return error instanceof RefusedError && error.message.endsWith(Text.keyRefused);
 }
 
 export function hasText(error: unknown, text: string): boolean {

@@ -6,6 +6,7 @@ import {
   CompactedError,
   fromWire,
   isOutage,
+  isRefusedKey,
   type KvorumError,
   messageOf,
   RefusedError,
@@ -20,6 +21,7 @@ import type { Channel } from "./transport/channel";
 import type { Exchange } from "./transport/connection";
 import type { Failover } from "./transport/failover";
 import { methods, WATCH } from "./transport/methods";
+import { Refusals } from "./transport/refusals";
 import type { WatchLink } from "./transport/watch-ports";
 import { Kind } from "./transport/wire";
 
@@ -71,6 +73,8 @@ export class Watch implements AsyncIterable<WatchEvent> {
   #consumed = false;
   /** Ends the iteration after the buffered events. */
   #failure?: { error: unknown };
+  /** The refusals of the client's key since a node last created the watch. It is absent until one has. */
+  #refusals?: Refusals;
   #onCreated?: () => void;
   #onDrained?: () => void;
   #wakeConsumer?: () => void;
@@ -185,7 +189,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
           while (this.#buffered > BUFFER_BYTES / 2)
             await deadline.promise<void>((resolve) => (this.#onDrained = resolve));
         } catch (error) {
-          if (deadline.ended || !(login.rejected(error, token) || isOutage(error))) throw error;
+          if (deadline.ended || !this.#survives(error, token)) throw error;
           ownToken = undefined;
           failures = this.#next > start ? 0 : failures + 1;
           await deadline.sleep(backoff(Math.min(failures, 4)));
@@ -194,6 +198,13 @@ export class Watch implements AsyncIterable<WatchEvent> {
     } finally {
       deadline.clear();
     }
+  }
+
+  /** Whether to open another stream after this error of one that carried `token`. */
+  #survives(error: unknown, token: string): boolean {
+    if (!isRefusedKey(error) || !this.#refusals) return this.#channel.login.rejected(error, token) || isOutage(error);
+    this.#refusals.add(performance.now());
+    return !this.#refusals.arePermanent;
   }
 
   /** Buffers the events of one stream. Resolves when the buffer is full. */
@@ -258,6 +269,7 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.#reached = Math.max(this.#reached, revisionOf(response));
     if (response.created) {
       this.#next ||= revisionOf(response) + 1;
+      this.#refusals = new Refusals();
       this.#onCreated?.();
       return;
     }

@@ -2,7 +2,7 @@
  * Keeps one connection to some member, and chooses the next when it fails: docs/internals/protocol.md, "Reconnecting".
  */
 import { backoff, type Deadline, shared, sleep } from "../deadline";
-import { Code, type KvorumError, RefusedError } from "../errors";
+import { Code, isRefusedKey, type KvorumError, RefusedError } from "../errors";
 import { type Address, formatAddress, shuffled, type Target } from "./addresses";
 import type { Cluster } from "./cluster";
 import type { Connection } from "./connection";
@@ -13,7 +13,7 @@ const BACKOFF_MILLISECONDS_MAX = 1000;
 
 interface Failure {
   error: unknown;
-  /** Whether no connection was made, as opposed to one that has failed later. */
+  /** Whether a dial of the present round has failed, as opposed to a connection or an earlier dial. */
   unreached: boolean;
   count: number;
   at: number;
@@ -66,6 +66,7 @@ export class Failover<T extends { connection: Connection }> {
     try {
       const opened = await this.#openAny(name, address);
       const since = performance.now();
+      this.#beginRound();
       this.cluster.proven.add(name);
       opened.connection.onFailure = (error, wasLost) => {
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
@@ -82,9 +83,16 @@ export class Failover<T extends { connection: Connection }> {
     } catch (error) {
       this.#fail(name, error, true);
       const refusal = this.#refusal();
-      if (refusal) throw refusal;
+      if (!refusal) return;
+      this.#beginRound();
+      throw refusal;
     }
   });
+
+  /** Makes the next refusal wait for a new dial of each endpoint, since any of them may accept the client by then. */
+  #beginRound(): void {
+    for (const failure of this.#failures.values()) failure.unreached = false;
+  }
 
   #choose(): [string, Address] {
     const { addresses } = this.cluster;
@@ -125,16 +133,19 @@ export class Failover<T extends { connection: Connection }> {
   }
 
   /**
-   * The error to give up with, once no endpoint can be used: all refuse, or a given one is unsuitable, like that of
-   * another cluster. The discovered members of a replaced or forwarded cluster never answer, so they are not awaited.
+   * The error to give up with, once no endpoint can be used: all refuse, all given ones refuse the key, or a given one
+   * is unsuitable, like that of another cluster. The discovered members of a replaced or forwarded cluster never answer,
+   * so they are not awaited.
    */
   #refusal(): RefusedError | undefined {
     const failures = [...this.cluster.addresses.keys()].map((name) => this.#failures.get(name));
     if (!failures.every((each) => each?.unreached)) return undefined;
     if (failures.every((each) => each?.error instanceof RefusedError)) return this.lastError as RefusedError;
-    return this.cluster.seeds
-      .map((seed) => this.#failures.get(formatAddress(seed))?.error)
-      .find((error): error is RefusedError => error instanceof RefusedError && error.code === Code.FailedPrecondition);
+    const ofSeeds = this.cluster.seeds.map((seed) => this.#failures.get(formatAddress(seed))?.error);
+    if (ofSeeds.every(isRefusedKey)) return ofSeeds[0];
+    return ofSeeds.find(
+      (error): error is RefusedError => error instanceof RefusedError && error.code === Code.FailedPrecondition,
+    );
   }
 
   #fail(name: string, error: unknown, unreached = false): Failure {

@@ -3,7 +3,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { isMainThread } from "node:worker_threads";
 import { Dealer } from "zeromq";
 import { Deadline } from "../deadline";
-import { Code, messageOf, RefusedError, UnavailableError } from "../errors";
+import { Code, messageOf, RefusedError, Text, UnavailableError } from "../errors";
 import { formatAddress, type Target } from "./addresses";
 import type { CurveKeySource } from "./curve";
 import { PlainDealer } from "./plain-dealer";
@@ -86,7 +86,7 @@ async function monitor(dealer: Dealer, onHandshake: () => void, end: (reason: Er
     if (event.type === "handshake") {
       onHandshake();
     } else if (event.type === "handshake:error:auth" && event.error.status === 400) {
-      end(new RefusedError(Code.PermissionDenied, "the node does not allow this client's CURVE key"));
+      end(new RefusedError(Code.PermissionDenied, Text.keyRefused));
     } else if (event.type.startsWith("handshake:error")) {
       end(new Error("the handshake failed; check the port and the CURVE keys"));
     } else if (event.type === "disconnect") {

@@ -10,6 +10,7 @@ import io.kvorum.proto.SessionCloseRequest;
 import io.kvorum.proto.SessionCloseResponse;
 import java.util.HashMap;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
@@ -53,7 +54,10 @@ final class Calls implements Connection.Handler {
     private final Set<Call<?>> urgent = new LinkedHashSet<>();
     private final Set<Call<?>> waiting = new LinkedHashSet<>();
     private final Set<Call<?>> newWrites = new LinkedHashSet<>();
-    private final Set<Members.Member> refusing = new HashSet<>();
+    /** The endpoints whose dial has failed since the client was last accepted or its calls were refused. */
+    private final Set<Members.Member> tried = new HashSet<>();
+    /** The endpoints that have refused their latest dial, with the reason. */
+    private final Map<Members.Member, KvorumException> refusing = new LinkedHashMap<>();
     private long refusingSince;
     private Link current;
     private boolean backingOff;
@@ -255,6 +259,7 @@ final class Calls implements Connection.Handler {
             link.hello = hello;
             members.greeted(link.member, link.connection.greetingNanos());
             members.learn(link.member, link.turn, hello);
+            tried.clear();
             refusing.clear();
         } else {
             link.connection.end(Errors.otherCluster(link.member.address));
@@ -371,12 +376,26 @@ final class Calls implements Connection.Handler {
                 interrupted(call, reason);
             }
         }
+        if (link.hello == null) {
+            dialFailed(link.member, reason);
+        }
+    }
+
+    /** Gives up if an endpoint refuses the client, and a whole round of dials has found none that accepts it. */
+    private void dialFailed(Members.Member member, KvorumException reason) {
+        tried.add(member);
         if (reason instanceof RefusedException) {
             refusingSince = refusing.isEmpty() ? loop.now() : refusingSince;
-            refusing.add(link.member);
-            if (refusing.containsAll(members.all()) || loop.now() - refusingSince >= REFUSAL_NANOS) {
-                refuse(reason);
-            }
+            refusing.put(member, reason);
+        } else {
+            refusing.remove(member);
+        }
+        if (refusing.isEmpty() || !tried.containsAll(members.all())) {
+            return;
+        }
+        if (refusing.keySet().containsAll(members.all()) || loop.now() - refusingSince >= REFUSAL_NANOS) {
+            tried.clear();
+            refuse(refusing.values().iterator().next());
         }
     }
 

@@ -160,7 +160,7 @@ final class Connection {
                 patience = loop.after(FIRST_RESPONSE_NANOS, () -> end("no response"));
             }
         } else if (event == zmq.ZMQ.ZMQ_EVENT_HANDSHAKE_FAILED_AUTH) {
-            end(new RefusedException(Errors.PERMISSION_DENIED, address + ": the client's CURVE key is not allowed"));
+            end(Errors.refusedKey(address));
         } else if (event == zmq.ZMQ.ZMQ_EVENT_CONNECT_RETRIED) {
             end("cannot connect");
         } else if (event == zmq.ZMQ.ZMQ_EVENT_DISCONNECTED) {

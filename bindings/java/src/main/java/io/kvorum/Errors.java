@@ -27,6 +27,7 @@ final class Errors {
     static final String TOO_MANY_REQUESTS = "etcdserver: too many requests";
     static final String LEASE_NOT_FOUND = "etcdserver: requested lease not found";
     static final String OTHER_CLUSTER = "the node belongs to another cluster";
+    static final String KEY_REFUSED = "the client's CURVE key is not allowed";
     static final String SESSION_NOT_FOUND = "kvorum: session not found";
     static final String AUTH_NOT_ENABLED = "etcdserver: authentication is not enabled";
     static final String USER_EMPTY = "etcdserver: user name is empty";
@@ -69,6 +70,14 @@ final class Errors {
 
     static RefusedException otherCluster(Address address) {
         return new RefusedException(FAILED_PRECONDITION, address + ": " + OTHER_CLUSTER + " (its cluster ID differs)");
+    }
+
+    static RefusedException refusedKey(Address address) {
+        return new RefusedException(PERMISSION_DENIED, address + ": " + KEY_REFUSED);
+    }
+
+    static boolean isRefusedKey(Throwable error) {
+        return error instanceof RefusedException && error.getMessage().endsWith(KEY_REFUSED);
     }
 
     static UnavailableException closed() {

@@ -42,6 +42,7 @@ final class Watches implements Connection.Handler {
     private final Set<Watcher> all = new LinkedHashSet<>();
     private final Set<Watcher> waiting = new LinkedHashSet<>();
     private final Map<Long, Watcher> streams = new LinkedHashMap<>();
+    private final Refusals refusals = new Refusals();
     private Connection connection;
     /** The link whose member the connection goes to. */
     private Link link;
@@ -241,6 +242,7 @@ final class Watches implements Connection.Handler {
         }
         established = true;
         unreachable = null;
+        refusals.clear();
         if (response.getCreated() && !response.getCanceled() && response.getHeader().getRevision() < watcher.seen) {
             checkHistory(watcher, watcher.stream, watcher.seen);
         }
@@ -261,7 +263,7 @@ final class Watches implements Connection.Handler {
         }
         calls.call(Method.RANGE, watcher.probe(), RangeResponse.parser(), Calls.INTERNAL_TIMEOUT_NANOS)
                 .whenComplete((found, error) -> {
-                    if (error instanceof RefusedException refusal) {
+                    if (error instanceof RefusedException refusal && !Errors.isRefusedKey(refusal)) {
                         fail(watcher, refusal);
                     } else if (error != null) {
                         loop.after(Loop.SECOND, () -> checkHistory(watcher, stream, seen));
@@ -333,9 +335,18 @@ final class Watches implements Connection.Handler {
         }
     }
 
-    /** Fails the watches that need a stream, because none can be had. */
+    /** Fails the watches that need a stream, because none can be had. Running ones outlast a rotation of keys. */
     void refuse(KvorumException reason) {
-        List.copyOf(waiting).forEach(watcher -> fail(watcher, reason));
+        boolean mayPass = false;
+        if (Errors.isRefusedKey(reason)) {
+            refusals.add(loop.now());
+            mayPass = !refusals.arePermanent();
+        }
+        for (Watcher watcher : List.copyOf(waiting)) {
+            if (!mayPass || !watcher.created.isDone()) {
+                fail(watcher, reason);
+            }
+        }
     }
 
     void abort() {
