@@ -4,6 +4,7 @@ import "./cancel.test";
 import "./curve.test";
 import "./endpoints.test";
 import "./lease.test";
+import "./limits.test";
 import "./namespace.test";
 import "./protocol.test";
 import "./resend.test";
