@@ -1,24 +1,27 @@
-"""Users, tokens that expire, and CURVE."""
+"""Users, tokens that expire, and CURVE. test_refused_keys.py has keys that are refused while their client runs."""
 
 from __future__ import annotations
 
+import contextlib
 import json
 import shutil
 import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
 import kvorum
 from kvorum import errors, txn
-from tests.bindings.driver import Connect, Handle
+from tests.bindings.driver import Client, Connect, Failed, Handle
 from tests.bindings.routes import Route
 from tests.support.curve_cluster import CurveCluster
 from tests.support.rotating_cluster import Rotating
 from tests.system.harness.cluster import Cluster, eventually
+from tests.timing import slowness
 
 TOKEN_SECONDS = 2
 ADA = {"user": "ada", "password": "pässword"}
@@ -112,8 +115,98 @@ def test_clients_log_in_again_when_their_token_ends(
         assert admin.get_response(key).kvs[0].version == 3 * len(route.languages)
 
 
+@pytest.mark.routes("native")
+def test_a_running_watch_outlasts_a_change_of_its_password(
+    route: Route, connect: Connect, guarded: Cluster, prefix: bytes
+) -> None:
+    """A call that fails in between drops the client's token, and no login can replace it."""
+    key, user = b"ada/" + prefix, prefix.decode().rstrip("/")
+    with kvorum.client(guarded.endpoints, user="root", password="root", timeout=60) as admin:
+        admin.add_user(user, "old")
+        admin.grant_role(user, "ada")
+        clients = [connect(language, guarded.endpoints, user=user, password="old") for language in route.languages]
+        watches = [client.create("watch", key=key) for client in clients]
+        admin.change_password(user, "new")
+        for client in clients:
+            assert client.start("get", key=key).failure().text == errors.AuthFailed.text
+        revision = admin.put(key, "").header.revision
+    for watch in watches:
+        assert watch.events(1)[0]["pair"]["mod"] == revision
+
+
+@pytest.mark.soak
+@pytest.mark.routes("native")
+def test_a_login_may_take_longer_than_the_timeout(connect: Connect, language: str, tmp_path: Path) -> None:
+    """The calls that time out meanwhile do not restart it."""
+    with Cluster(tmp_path, nodes=1, settings={"bcrypt-cost": "15"}) as cluster:
+        with kvorum.client(cluster.endpoints, timeout=60) as admin:
+            admin.add_user("root", "root")
+            admin.add_role("root")
+            admin.grant_role("root", "root")
+            admin.enable_auth()
+        client = connect(language, cluster.endpoints, user="root", password="root", timeout_ms=600)
+        eventually(lambda: client("get", key=b"k"), tolerated=(Failed,), what="a login")
+
+
 def curve_options(cluster: CurveCluster, client_key: Path) -> dict[str, str]:
     return {"curve_server_key": str(cluster.server), "curve_client_key": f"{client_key}_secret"}
+
+
+def use_everything(client: Client, key: bytes, rounds: int) -> None:
+    """Write, read, stream, watch and lock, while a short lease is renewed."""
+    watch, lease = client.create("watch", key=key), client.create("lease", ttl=round(3 * slowness()))
+    for count in range(1, rounds + 1):
+        client("put", key=key, value=b"", lease=lease["lease"])
+        assert client("stream", key=key)["pairs"][0]["version"] == count
+        client.create("watch", key=key).end()
+        client.create("lock", name=key, ttl=60).end()
+    assert [event["pair"]["version"] for event in watch.events(rounds)] == list(range(1, rounds + 1))
+    assert not lease.notices
+
+
+@pytest.mark.routes("native")
+@pytest.mark.parametrize("rounds", [5, pytest.param(100, marks=pytest.mark.soak)])
+def test_c25_changes_of_other_users_and_roles_fail_nothing(
+    route: Route, connect: Connect, tmp_path: Path, rounds: int
+) -> None:
+    cluster = CurveCluster(tmp_path)
+    root_key = cluster.key("root", "root")
+    logins = {
+        "key": curve_options(cluster, cluster.key("ada", "ada")),
+        "password": curve_options(cluster, cluster.key("nameless")) | ADA,
+    }
+    with cluster, cluster.client(root_key, timeout=60) as admin, contextlib.ExitStack() as stack:
+        for user, password in ("root", "root"), ADA.values():
+            admin.add_user(user, password)
+            admin.add_role(user)
+            admin.grant_role(user, user)
+        admin.grant_permission("ada", "readwrite", *txn.prefix_range("ada/"))
+        admin.enable_auth()
+        clients = {
+            f"ada/{language}-{name}".encode(): stack.enter_context(connect(language, cluster.endpoints, **options))
+            for language in route.languages
+            for name, options in logins.items()
+        }
+        with ThreadPoolExecutor(len(clients)) as threads:
+            uses = [threads.submit(use_everything, client, key, rounds) for key, client in clients.items()]
+            while not all(use.done() for use in uses):
+                admin.add_role("other")
+                admin.add_user("other", "secret")
+                admin.remove_user("other")
+                admin.remove_role("other")
+        for use in uses:
+            use.result()
+
+
+@pytest.mark.routes("native")
+def test_c26_calls_and_watches_with_a_refused_key_fail_with_the_cause(
+    connect: Connect, encrypted: CurveCluster, language: str
+) -> None:
+    unlisted = curve_options(encrypted, encrypted.key(f"{language}-refused", allowed=False))
+    client = connect(language, encrypted.endpoints, **unlisted)
+    for pending in client.start("put", key=b"k", value=b""), Handle(client, "watch", key=b"k").created:
+        failed = pending.failure()
+        assert (failed.kind, "CURVE key" in failed.text) == ("refused", True), failed
 
 
 @pytest.mark.routes("native")
