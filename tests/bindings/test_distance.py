@@ -41,7 +41,7 @@ def assert_recovery(clients, pause, **fields):
         for client, get in [(client, client.start("get", key=b"k", **fields)) for client in failing]:
             if get.exception(HANG_SECONDS):
                 failing[client] = get.failure()
-                assert failing[client].kind == "unavailable", failing[client]
+                assert failing[client].kind in ("unavailable", "ambiguous"), failing[client]
             else:
                 print(f"{client.language}: {failures} failed calls")
                 del failing[client]

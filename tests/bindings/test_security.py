@@ -200,11 +200,13 @@ def test_c25_changes_of_other_users_and_roles_fail_nothing(
 
 @pytest.mark.routes("native")
 def test_c26_calls_and_watches_with_a_refused_key_fail_with_the_cause(
-    connect: Connect, encrypted: CurveCluster, language: str
+    route: Route, connect: Connect, encrypted: CurveCluster
 ) -> None:
-    unlisted = curve_options(encrypted, encrypted.key(f"{language}-refused", allowed=False))
-    client = connect(language, encrypted.endpoints, **unlisted)
-    for pending in client.start("put", key=b"k", value=b""), Handle(client, "watch", key=b"k").created:
+    unlisted = curve_options(encrypted, encrypted.key("refused", allowed=False))
+    clients = [connect(language, encrypted.endpoints, **unlisted) for language in route.languages]
+    puts = [client.start("put", key=b"k", value=b"") for client in clients]
+    watches = [Handle(client, "watch", key=b"k").created for client in clients]
+    for pending in puts + watches:
         failed = pending.failure()
         assert (failed.kind, "CURVE key" in failed.text) == ("refused", True), failed
 
