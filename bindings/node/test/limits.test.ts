@@ -4,32 +4,29 @@ import { test } from "node:test";
 import { HandshakeLimit } from "../src/transport/handshake-limit";
 import { Refusals } from "../src/transport/refusals";
 
-const [NEAR, FAR] = [1, 2].map((port) => ({ host: "localhost", ip: "127.0.0.1", port }));
-
-test("a dial gets twice the time of the last handshake, within bounds", () => {
+test("a dial gets somewhat more than the quickest handshake has taken, within bounds", () => {
   const limit = new HandshakeLimit();
-  assert.equal(limit.millisecondsFor(FAR), 2000);
+  assert.equal(limit.milliseconds, 2000);
   for (const [elapsed, expected] of [
-    [1, 300],
-    [400, 800],
     [1500, 2000],
+    [400, 600],
+    [900, 600],
+    [1, 300],
   ]) {
-    limit.met(NEAR, elapsed);
-    assert.equal(limit.millisecondsFor(FAR), expected);
+    limit.met(elapsed);
+    assert.equal(limit.milliseconds, expected);
   }
 });
 
-test("the limit of a slow address keeps growing while another succeeds", () => {
+test("the limit grows with the lost time until the client has recovered", () => {
   const limit = new HandshakeLimit();
-  for (const expected of [300, 600, 1200, 2000, 2000]) {
-    limit.met(NEAR, 1);
-    assert.equal(limit.millisecondsFor(NEAR), 300);
-    assert.equal(limit.millisecondsFor(FAR), expected);
-    limit.exceeded(FAR);
-    assert.equal(limit.millisecondsFor(NEAR), limit.millisecondsFor(FAR));
+  for (const expected of [300, 300, 300, 450, 675, 1012, 1518, 2000]) {
+    limit.met(1);
+    assert.equal(Math.floor(limit.milliseconds), expected);
+    limit.exceeded();
   }
-  limit.met(FAR, 1);
-  assert.equal(limit.millisecondsFor(FAR), 300);
+  limit.recovered();
+  assert.equal(limit.milliseconds, 300);
 });
 
 test("refusals are permanent after 60 s without a gap", () => {

@@ -24,6 +24,8 @@ import { Kind } from "./wire";
 
 const DISCOVERY_MILLISECONDS = 30_000;
 const DISCOVERY_TIMEOUT_MILLISECONDS = 10_000;
+/** A member serves these without a leader. */
+const LOCAL_METHODS = [methods.hello.number, methods.status.number, methods.memberList.number];
 const SESSION_CLOSE_MILLISECONDS = 500;
 
 export interface ChannelOptions {
@@ -106,7 +108,9 @@ export class Channel {
     try {
       for (let failures = 0; ; failures++) {
         try {
-          return await this.#attempt(method, payload, call, deadline);
+          const response = await this.#attempt(method, payload, call, deadline);
+          if (!LOCAL_METHODS.includes(method.number)) this.#links.handshakeLimit.recovered();
+          return response;
         } catch (error) {
           deadline.check();
           if (!this.#prepareResend(method, call, error)) throw error;

@@ -155,15 +155,15 @@ export class Cluster {
 
   /** Connects within the limit, and tells it the outcome. With only one endpoint, there is no other to hurry to. */
   #connectWithin(limit: HandshakeLimit, target: Target): Promise<Connection> {
-    const milliseconds = this.addresses.size === 1 ? CONNECT_MILLISECONDS : limit.millisecondsFor(target);
+    const milliseconds = this.addresses.size === 1 ? CONNECT_MILLISECONDS : limit.milliseconds;
     return this.within(milliseconds, async (deadline) => {
       const began = performance.now();
       try {
         const connection = await this.connect(target, deadline);
-        limit.met(target, performance.now() - began);
+        limit.met(performance.now() - began);
         return connection;
       } catch (error) {
-        if (deadline.timedOut) limit.exceeded(target);
+        if (deadline.timedOut) limit.exceeded();
         throw error;
       }
     });

@@ -28,7 +28,7 @@ export class Failover<T extends { connection: Connection }> {
   lastError: unknown;
   /** The endpoint to try next, unless it is backing off. */
   #preferred?: string;
-  readonly #handshakeLimit = new HandshakeLimit();
+  readonly handshakeLimit = new HandshakeLimit();
   readonly #failures = new Map<string, Failure>();
   /** For each endpoint, when its IP addresses were last tried. */
   readonly #tried = new Map<string, Map<string, number>>();
@@ -69,6 +69,7 @@ export class Failover<T extends { connection: Connection }> {
       this.#beginRound();
       this.cluster.proven.add(name);
       opened.connection.onFailure = (error, wasLost) => {
+        if (wasLost) this.handshakeLimit.recovered();
         if (performance.now() - since > HEALTHY_MILLISECONDS) this.#failures.delete(name);
         const isFirst = performance.now() - (this.#failures.get(name)?.at ?? -Infinity) >= BACKOFF_MILLISECONDS_MAX;
         const again = wasLost && isFirst && !this.cluster.isAdvertised(name);
@@ -121,7 +122,7 @@ export class Failover<T extends { connection: Connection }> {
     for (const target of targets.sort((a, b) => rank(a) - rank(b))) {
       tried.set(target.ip, performance.now());
       try {
-        const opened = await this.open(target, this.#handshakeLimit);
+        const opened = await this.open(target, this.handshakeLimit);
         cluster.preferred = target;
         return opened;
       } catch (error) {

@@ -153,7 +153,7 @@ final class Calls implements Connection.Handler {
                 loop.after(wait, () -> backingOff = false);
             } else {
                 Connection connection = new Connection(loop, member.address, member.turn,
-                        members.greetingNanos(member), options.curve(), this);
+                        members.greetingNanos(), options.curve(), this);
                 current = new Link(member, connection, ++lastId);
                 links.put(connection, current);
             }
@@ -238,6 +238,9 @@ final class Calls implements Connection.Handler {
                 link.member.failures = 0;
                 obstacle = null;
             }
+            if (!call.method.isLocal()) {
+                members.recovered();
+            }
             call.receive(record);
         } else if (record.kind() == WireRecord.RECORDED_ERROR) {
             call.completeExceptionally(record.error());
@@ -257,7 +260,7 @@ final class Calls implements Connection.Handler {
         HelloResponse hello = record.parse(HelloResponse.parser());
         if (members.isOurs(hello.getHeader())) {
             link.hello = hello;
-            members.greeted(link.member, link.connection.greetingNanos());
+            members.greeted(link.connection.greetingNanos());
             members.learn(link.member, link.turn, hello);
             tried.clear();
             refusing.clear();
@@ -368,7 +371,9 @@ final class Calls implements Connection.Handler {
         Link link = links.remove(connection);
         obstacle = reason;
         if (connection.greetingTimedOut) {
-            members.greetingTimedOut(link.member, connection.greetingNanos());
+            members.greetingTimedOut(connection.greetingNanos());
+        } else if (connection.wasLost && link == current) {
+            members.recovered();
         }
         leave(link, connection.wasLost);
         for (Call<?> call : List.copyOf(link.inFlight.values())) {

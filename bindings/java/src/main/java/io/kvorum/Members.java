@@ -41,11 +41,6 @@ final class Members {
         int turn;
         /** Decides between members with the same back-off: the lowest is next. */
         double rank;
-        /**
-         * The limit of its next dial if the last one ran out of time, or 0. A near member that accepts connections but
-         * cannot serve would otherwise reset the limit before it suffices for a distant one.
-         */
-        long slowGreetingNanos;
 
         Member(Address address, int turn, double rank) {
             this.address = address;
@@ -62,7 +57,9 @@ final class Members {
     /** The one to try next, unless it is backing off. */
     private Member preferred;
     private long clusterId;
-    private long nextGreetingNanos = Connection.GREETING_NANOS;
+    private long quickestNanos = Connection.GREETING_NANOS;
+    /** The time that dials have lost since the last recovery. */
+    private long lostNanos;
 
     Members(List<Address> configured, boolean discover, boolean spread) {
         this.configured = configured;
@@ -93,28 +90,31 @@ final class Members {
         return preferred != null && preferred.notBefore <= now ? preferred : Collections.min(known.values(), ORDER);
     }
 
-    /** The time that a dial of the member has for the ZeroMQ greeting. */
-    long greetingNanos(Member member) {
+    /** The time that a dial has for the ZeroMQ greeting. */
+    long greetingNanos() {
         if (working != null || known.size() == 1) {
             return Connection.GREETING_NANOS;
         }
-        return Math.max(nextGreetingNanos, member.slowGreetingNanos);
+        long expected = Math.max(quickestNanos * 3 / 2, lostNanos / 2);
+        return Math.min(Connection.GREETING_NANOS, Math.max(REDIAL_NANOS, expected));
     }
 
     /** Records a dial that has succeeded, and whose greeting took so long. */
-    void greeted(Member member, long nanos) {
-        nextGreetingNanos = twice(nanos);
-        member.slowGreetingNanos = 0;
+    void greeted(long nanos) {
+        quickestNanos = Math.min(quickestNanos, nanos);
     }
 
     /** Records a dial that has waited so long for a greeting, in vain. */
-    void greetingTimedOut(Member member, long nanos) {
-        nextGreetingNanos = twice(nanos);
-        member.slowGreetingNanos = nextGreetingNanos;
+    void greetingTimedOut(long nanos) {
+        lostNanos += nanos;
     }
 
-    private static long twice(long nanos) {
-        return Math.min(Connection.GREETING_NANOS, Math.max(REDIAL_NANOS, 2 * nanos));
+    /**
+     * Records that the reconnect is over. A greeting does not show that: a near member without a leader would keep the
+     * dials of the distant ones short for ever.
+     */
+    void recovered() {
+        lostNanos = 0;
     }
 
     /**

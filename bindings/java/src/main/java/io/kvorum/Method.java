@@ -48,6 +48,11 @@ enum Method {
         this.resend = resend;
     }
 
+    /** Whether a member serves the call without a leader. */
+    boolean isLocal() {
+        return this == HELLO || this == STATUS || this == MEMBER_LIST;
+    }
+
     /** Whether the call overtakes the application's, so that a backlog cannot cost a lease or a login. */
     boolean isUrgent() {
         return this == LEASE_KEEP_ALIVE || this == AUTHENTICATE || this == SESSION_OPEN;

@@ -11,31 +11,28 @@ import org.junit.jupiter.api.Test;
 class LimitsTest {
     private final Members members =
             new Members(List.of(new Address("localhost", 1), new Address("localhost", 2)), false, false);
-    private final Members.Member near = List.copyOf(members.all()).get(0);
-    private final Members.Member far = List.copyOf(members.all()).get(1);
 
-    private long millisFor(Members.Member member) {
-        return members.greetingNanos(member) / Loop.MILLISECOND;
+    private long millis() {
+        return members.greetingNanos() / Loop.MILLISECOND;
     }
 
     @Test
-    void aDialGetsTwiceTheTimeOfTheLastGreeting() {
-        assertEquals(2000, millisFor(far));
-        members.greeted(near, 400 * Loop.MILLISECOND);
-        assertEquals(800, millisFor(far));
+    void aDialGetsSomewhatMoreThanTheQuickestGreetingHasTaken() {
+        assertEquals(2000, millis());
+        members.greeted(400 * Loop.MILLISECOND);
+        members.greeted(900 * Loop.MILLISECOND);
+        assertEquals(600, millis());
     }
 
     @Test
-    void theLimitOfASlowMemberKeepsGrowingWhileAnotherSucceeds() {
-        for (int expected : List.of(300, 600, 1200, 2000, 2000)) {
-            members.greeted(near, 1);
-            assertEquals(300, millisFor(near));
-            assertEquals(expected, millisFor(far));
-            members.greetingTimedOut(far, members.greetingNanos(far));
-            assertEquals(millisFor(far), millisFor(near));
+    void theLimitGrowsWithTheLostTimeUntilTheClientHasRecovered() {
+        for (int expected : List.of(300, 300, 300, 450, 675, 1012, 1518, 2000)) {
+            members.greeted(1);
+            assertEquals(expected, millis());
+            members.greetingTimedOut(members.greetingNanos());
         }
-        members.greeted(far, 1);
-        assertEquals(300, millisFor(far));
+        members.recovered();
+        assertEquals(300, millis());
     }
 
     @Test
