@@ -28,8 +28,8 @@ A pending read that times out, is cancelled or moves on is cancelled at its node
 
 If the client has a user, calls wait in the outbox until it is logged in (kvorum.core.login).
 
-With discovery, the channel repeats Hello every REFRESH_SECONDS, also without calls, and follows the members that it
-lists. If it has no connection then, it dials once.
+With discovery, the channel follows the members, also without calls (kvorum.core.discovery). If it has no connection
+when they are due, it dials once.
 
 The caller passes in the time (seconds from any origin), a `random.Random`, and the network events. It reads
 `opening`, `closing`, cancelling(), next_batch() and `finished`. Nothing that arrives from the network raises here:
@@ -50,8 +50,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core.backlog import Backlog
 from kvorum.core.call import Call
 from kvorum.core.connection import GOING_AWAY, UNPROCESSED, Connection, Phase
+from kvorum.core.discovery import Discovery
 from kvorum.core.endpoints import Endpoints, parse, usable
-from kvorum.core.hello import KeyRefused, Members, is_direct, key_refused, read_hello, require_cluster
+from kvorum.core.hello import KeyRefused, is_direct, key_refused, read_hello, require_cluster
 from kvorum.core.login import NEVER, Login, State
 from kvorum.core.probe import PROBE_SECONDS, movable
 from kvorum.core.range_stream import Stream, Streams
@@ -76,7 +77,6 @@ CONNECTING_SECONDS = 0.1
 SUSPECT_CALLS = 3
 """A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
 many in a row, over SUSPECT_SECONDS."""
-REFRESH_SECONDS = 30.0
 NEW_KEY_SECONDS = 2.0
 """How long a call outlasts the refusal of its CURVE key. A node takes a second to notice a key that has been added."""
 
@@ -108,10 +108,7 @@ class Channel:
         self.login = login
         self.cluster = 0
         """The ID of the cluster, from the first response to Hello."""
-        self.members: Members | None = None
-        """The latest complete list of members, with discovery. Any thread may read it."""
-        self.refresh_at = NEVER
-        """When Hello is to be repeated."""
+        self.discovery = Discovery(endpoints, login)
         self._rng = rng
         self._discover = discover
         self.dial_seconds = dial_seconds
@@ -300,24 +297,26 @@ class Channel:
         elif current.phase < Phase.READY and now >= current.give_up_at:
             self.endpoints.ran_out(current.limit_seconds)
             self._drop(current, now, f"no answer within {current.limit_seconds:.3g} s")
-        elif self.login is not None and self.outbox and self.login.tick(now):
+        elif self.login is not None and self._awaits_login and self.login.tick(now):
             self._suspect(current, now, "does not answer the login")
         elif current.unfit:
             current.unfit = False
             self._suspect(current, now, "does not support sessions")
         elif now >= current.probe_at:
             self._probe(current, now)
-        is_stale = now >= self.refresh_at
+        is_stale = now >= self.discovery.refresh_at
         if is_stale:
-            self.refresh_at = now + REFRESH_SECONDS
+            self.discovery.refresh(self.current, now)
         if self.current is None and (self.outbox or is_stale):
             self._dial(now)
-        elif self.current is not None and is_stale:
-            self.current.hello_due = self.current.phase is Phase.READY
         self._set_wake()
 
+    @property
+    def _awaits_login(self) -> bool:
+        return bool(self.outbox) or self.discovery.wants_login
+
     def _set_wake(self) -> None:
-        wake = min(self._sweep_at, self._backlog.retry_at, self.refresh_at)
+        wake = min(self._sweep_at, self._backlog.retry_at, self.discovery.refresh_at)
         if self.current is None:
             if self.outbox:
                 wake = min(wake, self.endpoints.usable_at())
@@ -325,7 +324,7 @@ class Channel:
             wake = min(wake, self.current.give_up_at)
         else:
             wake = min(wake, self.current.probe_at)
-            if self.login is not None and self.outbox:
+            if self.login is not None and self._awaits_login:
                 wake = min(wake, self.login.due_at)
         self.wake_at = wake
 
@@ -454,6 +453,7 @@ class Channel:
         size = len(batch)
         offset = 0
         finished = self.finished
+        is_recovering = self.endpoints.lost_seconds > 0
         self._now = now
         try:
             while offset < size:
@@ -475,6 +475,8 @@ class Channel:
                     if call.finished:
                         pass
                     elif status == 0:
+                        if is_recovering and (not call.idempotent or movable(call)):  # it needs a leader
+                            self.endpoints.recovered()
                         call.reply = batch[offset:end]
                         call.error = None  # clear the error of an earlier attempt
                         call.finished = True
@@ -528,6 +530,9 @@ class Channel:
             self._login_answered(connection, status, payload, now)
         elif id == connection.open_id and connection is self.current:
             self._open_answered(connection, status, payload, now)
+        elif id == connection.member_list_id and connection is self.current:
+            self.discovery.confirm(connection, status, payload)
+            self._set_wake()
         elif id == connection.probe_id:
             connection.probe_id = 0
             if not status and not pb.StatusResponse.FromString(payload).leader:
@@ -591,13 +596,8 @@ class Channel:
     def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
         """Follow the members in a response to Hello."""
         connection.member_id = connection.member_id or hello.header.member_id  # etcd tells it only to a user
-        if self._discover and any(member.native for member in hello.members):
-            addresses = usable((member.native for member in hello.members), connection.endpoint)
-            self.endpoints.learn(addresses)
-            if connection is self.current and len(hello.members) > 1:  # without a login, a node lists only itself
-                self.endpoints.retain([*addresses, connection.endpoint])
-                self.members = Members(hello, connection.found or connection.endpoint)
-            self.refresh_at = now + REFRESH_SECONDS
+        if self._discover and connection is self.current:
+            self.discovery.learn(connection, hello, now)
         self._set_wake()
 
     # ---- the login
@@ -605,6 +605,7 @@ class Channel:
     def _login_answered(self, connection: Connection, status: int, payload: bytes, now: float) -> None:
         assert self.login is not None
         connection.ready_at = now
+        self.discovery.wants_login = False
         if status and self._leave_learner(connection, _error(status, payload), now):
             return
         try:
@@ -742,6 +743,8 @@ class Channel:
                 remainder.parts.interrupt(connection, reason)
         else:
             assert connection is self.current
+            if connection.phase is Phase.READY:
+                self.endpoints.recovered()
             self._parts.interrupt(connection, reason)
             self._leave_current()
             self._failed(connection, now, reason, refusal, again=not connection.direct)

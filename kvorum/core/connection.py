@@ -55,6 +55,8 @@ class Connection(Dial):
         "hello_id",
         "may_be_etcd",
         "member_id",
+        "member_list_due",
+        "member_list_id",
         "open_id",
         "open_sent_at",
         "pending",
@@ -81,6 +83,8 @@ class Connection(Dial):
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
         self.hello_due = False  # Hello is to be repeated, for the list of members
+        self.member_list_due = False  # see kvorum.core.discovery
+        self.member_list_id = 0
         self.member_id = 0
         self.may_be_etcd = False  # the server does not know Hello
         self.sessions = False  # the node supports sessions

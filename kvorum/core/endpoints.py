@@ -142,7 +142,7 @@ class Endpoints:
         self._turn = 0
         self._given = len(self._list)
         self._quickest_seconds = math.inf  # of any dial, from the start of its handshake to the first response
-        self._lost_seconds = 0.0  # in dials that have run out of time since an endpoint worked
+        self.lost_seconds = 0.0  # in dials that have run out of time since recovered()
         self._has_timed_out = False  # the last connection that has worked
         self.spread = spread
         self.draw()
@@ -195,7 +195,7 @@ class Endpoints:
         """The time for a step of a dial at `address` (kvorum.core.dial). `longest` is the dial timeout."""
         if len(self._list) == 1 or (isinstance(address, ClientUrl) and not self._has_timed_out):
             return longest
-        return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self._lost_seconds / 2))
+        return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self.lost_seconds / 2))
 
     def next(self) -> str:
         """The endpoint at the position, even if it is backing off."""
@@ -226,12 +226,16 @@ class Endpoints:
         e.note = e.symptom = ""
         e.proven = True
         self._quickest_seconds = min(self._quickest_seconds, dial_seconds)
-        self._lost_seconds = 0.0
         self._has_timed_out = False
+
+    def recovered(self) -> None:
+        """Record that the reconnect is over. A response to Hello does not show that: a near member without a leader
+        would keep the dials of the distant ones short for ever."""
+        self.lost_seconds = 0.0
 
     def ran_out(self, limit_seconds: float) -> None:
         """Record that a step of a dial has reached this limit."""
-        self._lost_seconds += limit_seconds
+        self.lost_seconds += limit_seconds
 
     def failed(
         self,

@@ -2,19 +2,10 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.connection import HANDSHAKE_REFUSED, NOT_KVORUM, Connection, Identity
 from kvorum.wire import PROTOCOL
-
-
-class Members(NamedTuple):
-    """A response to Hello that lists all members, and the address that it came from."""
-
-    hello: pb.HelloResponse
-    via: str
 
 
 class HandshakeFailed(Exception):

@@ -64,6 +64,10 @@ class Sender:
         if connection.hello_due:
             connection.hello_due = False
             parts.append(self._hello(connection, slot))
+        if connection.member_list_due:
+            connection.member_list_due = False
+            connection.member_list_id = self._new_id()
+            parts.append(encode(Method.MEMBER_LIST, CALL, slot, connection.member_list_id, b""))
         if connection.probe_due:
             connection.probe_due, connection.probe_id = False, self._new_id()
             parts.append(encode(Method.STATUS, CALL, slot, connection.probe_id, b""))
@@ -160,7 +164,7 @@ class Sender:
             length, _, kind, _, id = HEADER.unpack_from(batch, at)
             if kind == Kind.TOKEN:
                 connection.token = None
-            elif kind == _SESSION or id == connection.hello_id:
+            elif kind == _SESSION or id in (connection.hello_id, connection.member_list_id):
                 pass
             elif id == connection.open_id:
                 connection.open_id = 0

@@ -51,8 +51,9 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import publications
 from kvorum.core.channel import Channel
 from kvorum.core.connection import Phase
+from kvorum.core.discovery import Members
 from kvorum.core.endpoints import Endpoints, of_same_host
-from kvorum.core.hello import Members, hello_error, is_from_handshake, is_other_cluster, key_refused
+from kvorum.core.hello import hello_error, is_from_handshake, is_other_cluster, key_refused
 from kvorum.core.login import NEVER, TOKEN_SLOT, needs_login, token_record
 from kvorum.core.watch import RESPONSE_BYTES, Delivery, State, Watch, cancel_error
 from kvorum.core.watch_connection import Connection, Topic
@@ -145,7 +146,7 @@ class WatchChannel:
         members' endpoints. `token` is the client's auth token, empty without a user. `replaces` is
         `refused_token` from before the Hello: a token that was refused meanwhile needs another login."""
         self._cluster = hello.header.cluster_id or self._calls.cluster or self._cluster
-        self._members = self._calls.members  # it is no newer than this response
+        self._members = self._calls.discovery.members  # it is no newer than this response
         self._routes.learn(hello, via, others)
         self.needs_endpoints = not len(self.endpoints)
         if token != self.refused_token or token == replaces:
@@ -277,7 +278,7 @@ class WatchChannel:
             self.wake_at = min(current.give_up_at, current.probe_at, current.progress_at, idle_at, silent_at)
 
     def _dial(self, now: float) -> None:
-        members = self._calls.members
+        members = self._calls.discovery.members
         if members is not None and members is not self._members:
             self._members = members
             self._routes.follow(members)

@@ -16,8 +16,8 @@ from kvorum import errors
 from kvorum import etcd_pb2 as pb
 from kvorum.core.client_urls import ClientUrl, url_of
 from kvorum.core.dial import Dial
+from kvorum.core.discovery import Members
 from kvorum.core.endpoints import Endpoints, of_same_host, usable
-from kvorum.core.hello import Members
 from kvorum.wire import PROTOCOL, Kind, Method, encode
 
 LEADERLESS_SECONDS = 10.0
@@ -117,6 +117,7 @@ class Routes:
         if self.is_leaderless(endpoint, now):
             return False
         self.endpoints.succeeded(endpoint, now - connection.dialed_at)
+        self.endpoints.recovered()
         return True
 
     def failed(self, endpoint: str, now: float, reason: str, *, has_worked: bool, timed_out: bool) -> None:

@@ -293,7 +293,7 @@ class Engine:
             for fd in readable or ():
                 transport.readable(fd)
             transport.pump(now)
-            if self._idle_pump is None and channel.refresh_at != NEVER:
+            if self._idle_pump is None and channel.discovery.refresh_at != NEVER:
                 self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
                 idle_engines.add(self._idle_pump)
         finished, submitted, done = channel.finished, self._submitted, 0

@@ -1,8 +1,8 @@
 """Lets the channels of idle synchronous clients follow their clusters' members.
 
-A channel repeats Hello now and then (kvorum.core.channel), but a synchronous client does its I/O only within calls. So
-one thread of the process pumps each engine that has no call in flight. It runs none of the application's code, and ends
-when no engine is left. add() and discard() take no mutex, so they are safe in signal handlers.
+A channel repeats Hello now and then (kvorum.core.discovery), but a synchronous client does its I/O only within calls.
+So one thread of the process pumps each engine that has no call in flight. It runs none of the application's code, and
+ends when no engine is left. add() and discard() take no mutex, so they are safe in signal handlers.
 
 Private (docs/reference/python.md).
 """

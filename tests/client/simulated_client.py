@@ -65,7 +65,8 @@ PROTOCOLS = {
 
 @dataclass
 class Member:
-    """`state` is "serving", "dead" (it refuses connections), "frozen" or "refusing" (the client's key)."""
+    """`state` is "serving", "dead" (it refuses connections), "frozen", "leaderless" or "refusing" (the client's
+    key)."""
 
     id: int
     round_trip: float
@@ -246,6 +247,10 @@ class World(ExitStack):
     def response(self, member, record, is_grpc):
         """The encoded response to a record, or b"" if it gets none."""
         header = pb.ResponseHeader(cluster_id=CLUSTER, member_id=member.id, revision=1)
+        needs_leader = record.method not in (0, Method.HELLO, Method.STATUS) and record.kind != Kind.STREAM_CLOSE
+        if member.state == "leaderless" and needs_leader:
+            kind = Kind.REPLY if record.kind == Kind.CALL else Kind.STREAM_CLOSE
+            return wire.encode(record.method, kind, errors.NoLeader.code, record.id, errors.NoLeader.text.encode())
         if record.kind == Kind.STREAM_MESSAGE:
             created = pb.WatchRequest.FromString(record.payload).HasField("create_request")
             message = pb.WatchResponse(header=header, created=created)
@@ -258,7 +263,7 @@ class World(ExitStack):
             message = {
                 Method.AUTHENTICATE: pb.AuthenticateResponse(token="token"),
                 Method.SESSION_OPEN: pb.SessionOpenResponse(session=b"session"),
-                Method.STATUS: pb.StatusResponse(leader=1),
+                Method.STATUS: pb.StatusResponse(leader=int(member.state != "leaderless")),
             }.get(record.method, pb.PutResponse())
         message.header.CopyFrom(header)
         return wire.encode(record.method, Kind.REPLY, 0, record.id, message.SerializeToString())

@@ -139,7 +139,7 @@ def test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_on
     assert [address for address, _ in dials[:6:2]] == ["tcp://balancer:1"] * 3
     assert sorted(address for address, _ in dials[1:6:2]) == ABC
     assert (dials[0][1], dials[5][1], dials[-1][1]) == pytest.approx((0.3, 0.3, 2.0))
-    endpoints.succeeded("tcp://balancer:1")
+    endpoints.recovered()
     assert endpoints.step_seconds(ABC[0], 2.0) == 0.3
 
 

@@ -11,19 +11,22 @@ from random import Random
 import pytest
 
 import kvorum
+from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum.core import channel
-from kvorum.core.channel import REFRESH_SECONDS
+from kvorum.core import discovery
+from kvorum.core.discovery import REFRESH_SECONDS
 from kvorum.core.endpoints import Endpoints
+from kvorum.core.login import Login
 from kvorum.core.watch import State
 from kvorum.sync import idle_engines
-from kvorum.wire import Method
+from kvorum.wire import Kind, Method
 from tests.client.fake import FakeNode
 from tests.client.harness import A, B, C, Harness
 from tests.client.simulated_client import Member, World, kill, reset
 from tests.timing import HANG_SECONDS, eventually
 
 NEAR = 0.001
+TOKEN = pb.AuthenticateResponse(token="token").SerializeToString()
 
 
 def replace_all(world, first):
@@ -64,16 +67,42 @@ def test_a_removed_member_is_not_dialed_again_unless_it_is_listed():
         assert {socket.member.id for socket in world.sockets} == {first.id, listed.id, third.id}
 
 
-def test_a_list_of_one_member_makes_the_client_forget_none():
-    """A node lists only itself to a client whose token has expired."""
-    harness = Harness(A)
+def told_of_one_member(harness):
+    """Connect to a cluster of three, and get a list of one at the first refresh. Returns the MemberList record."""
     harness.read()
     harness.connect(members=(A, B, C))
-    harness.answer(*harness.sent())
+    harness.advance(0)
+    while records := [record for record in harness.sent() if record.kind == Kind.CALL]:
+        harness.answer(records[-1], TOKEN if records[-1].method == Method.AUTHENTICATE else b"")
     harness.advance(REFRESH_SECONDS)
     (hello,) = harness.sent()
     assert hello.method == Method.HELLO
     harness.answer(hello, pb.HelloResponse(members=[pb.Endpoint(native=A)]).SerializeToString())
+    assert list(harness.core.endpoints) == [A, B, C]
+    (member_list,) = harness.sent()
+    assert member_list.method == Method.MEMBER_LIST
+    return member_list
+
+
+@pytest.mark.parametrize(("count", "expected"), [(1, [A]), (3, [A, B, C])])
+def test_a_list_of_one_member_counts_if_member_list_confirms_it(count, expected):
+    harness = Harness(A)
+    member_list = told_of_one_member(harness)
+    harness.answer(member_list, pb.MemberListResponse(members=[pb.Member()] * count).SerializeToString())
+    assert list(harness.core.endpoints) == expected
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+def test_an_idle_client_whose_token_has_expired_logs_in_once(is_accepted):
+    harness = Harness(A, login=Login("ada", "password"))
+    harness.answer(told_of_one_member(harness), errors.InvalidAuthToken())
+    harness.advance(0)
+    (login,) = harness.sent()
+    assert login.method == Method.AUTHENTICATE
+    new_token = pb.AuthenticateResponse(token="new").SerializeToString()
+    harness.answer(login, new_token if is_accepted else errors.AuthFailed())
+    harness.advance(10 * REFRESH_SECONDS)
+    assert [record.method for record in harness.sent() if record.kind == Kind.CALL] == [Method.HELLO] * is_accepted
     assert list(harness.core.endpoints) == [A, B, C]
 
 
@@ -101,7 +130,7 @@ def test_the_turn_of_a_forgotten_endpoint_passes_to_the_next(kept, expected):
 @pytest.fixture
 def hurried(monkeypatch):
     """Short periods, and a thread that serves no client of another test."""
-    monkeypatch.setattr(channel, "REFRESH_SECONDS", 0.002)
+    monkeypatch.setattr(discovery, "REFRESH_SECONDS", 0.002)
     monkeypatch.setattr(idle_engines, "ROUND_SECONDS", 0.0005)
     monkeypatch.setattr(idle_engines, "_by_process", {})
 

@@ -30,6 +30,10 @@ def freeze_two(world, member):
     freeze(world, world.members[member.id % 3])
 
 
+def isolate(world, member):
+    member.state = "leaderless"
+
+
 def outage(world, _):
     def end():
         for member in world.members:
@@ -40,7 +44,7 @@ def outage(world, _):
     world.after(OUTAGE_SECONDS, end)
 
 
-FAULTS = (reset, stall, kill, freeze, freeze_two, outage)
+FAULTS = (reset, stall, kill, freeze, freeze_two, isolate, outage)
 
 
 class Case(NamedTuple):
@@ -117,7 +121,9 @@ def check_watch(case):
 
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_clients_recover(protocol):
-    grid = itertools.product((0.15, 0.3), (0.35, 1.0), (12.0,), (stall, freeze_two), (False, True), (False, True))
+    grid = itertools.product(
+        (0.15, 0.3), (0.35, 1.0), (12.0,), (stall, freeze_two, isolate), (False, True), (False, True)
+    )
     for parameters in grid:
         check_calls(Case(protocol, *parameters))
 

@@ -1,0 +1,88 @@
+"""Keeps a channel's endpoints in step with its cluster's members (docs/internals/protocol.md, C24).
+
+    every REFRESH_SECONDS ──▶ Hello ──▶ several members: follow them
+                                └─────▶ one member ──▶ MemberList ──▶ one member: follow it
+                                                           └────────▶ the token is refused: log in, and repeat Hello
+
+A node lists only itself to a client whose token has expired, and reports no error. MemberList needs a login, so it
+tells that case from a cluster of one member. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from kvorum import errors
+from kvorum import etcd_pb2 as pb
+from kvorum.core.connection import Connection, Phase
+from kvorum.core.endpoints import Endpoints, usable
+from kvorum.core.login import NEVER, Login, needs_login, renews
+
+REFRESH_SECONDS = 30.0
+
+
+class Members(NamedTuple):
+    """A response to Hello that lists all members, and the address that it came from."""
+
+    hello: pb.HelloResponse
+    via: str
+
+
+class Discovery:
+    """The methods take the channel's current connection."""
+
+    def __init__(self, endpoints: Endpoints, login: Login | None) -> None:
+        self._endpoints = endpoints
+        self._login = login
+        self.members: Members | None = None
+        """The latest complete list. Any thread may read it."""
+        self.refresh_at = NEVER
+        self.wants_login = False
+        """The channel has to log in, even if no call waits."""
+        self._is_refreshing = False  # the next response to Hello is that of a refresh
+        self._unconfirmed: pb.HelloResponse | None = None  # a list of one member, while MemberList is in flight
+
+    def refresh(self, connection: Connection | None, now: float) -> None:
+        """Have Hello repeated. Without a connection, the channel dials, which sends Hello too."""
+        self.refresh_at = now + REFRESH_SECONDS
+        self._is_refreshing = True
+        if connection is not None and connection.phase is Phase.READY:
+            connection.hello_due = True
+
+    def learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
+        """Handle a response to Hello. One over gRPC names no native port, and is ignored."""
+        if not any(member.native for member in hello.members):
+            return
+        self.refresh_at = now + REFRESH_SECONDS
+        self._endpoints.learn(_addresses(connection, hello))
+        if len(hello.members) > 1:
+            self._follow(connection, hello)
+        elif self._is_refreshing and (self._login is not None or self._has_discovered(connection)):
+            self._unconfirmed = hello
+            connection.member_list_due = True
+        self._is_refreshing = False
+
+    def _has_discovered(self, connection: Connection) -> bool:
+        """Whether there is an endpoint that could be forgotten."""
+        return bool(set(self._endpoints) - {*self._endpoints.given(), connection.endpoint, *connection.advertised})
+
+    def confirm(self, connection: Connection, status: int, payload: bytes) -> None:
+        """Handle the response to MemberList. After any other error, the list stays. Raises DecodeError."""
+        hello, self._unconfirmed = self._unconfirmed, None
+        if not status:
+            if hello is not None and len(pb.MemberListResponse.FromString(payload).members) == 1:
+                self._follow(connection, hello)
+            return
+        error = errors.from_wire(status, payload.decode("utf-8", "replace"))
+        token = connection.token or b""
+        if self._login is not None and not self._login.is_given and renews(error, token) and needs_login(error, token):
+            self._login.refused(token)
+            self.wants_login = True
+
+    def _follow(self, connection: Connection, hello: pb.HelloResponse) -> None:
+        self._endpoints.retain([*_addresses(connection, hello), connection.endpoint])
+        self.members = Members(hello, connection.found or connection.endpoint)
+
+
+def _addresses(connection: Connection, hello: pb.HelloResponse) -> list[str]:
+    return usable((member.native for member in hello.members), connection.endpoint)
