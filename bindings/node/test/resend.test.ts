@@ -177,3 +177,13 @@ test("an aborted call rejects with the reason, and is not sent if it was still q
   next.fail(7, DENIED);
   await assert.rejects(get, RefusedError);
 });
+
+test("a login leaves a member that cannot serve after one timeout", async (t) => {
+  const { a, b, client } = await setUp(t, { timeout: 200, user: "ada", password: "secret" });
+  for (const node of [a, b]) node.automatic.delete(methods.authenticate.number);
+  const get = client.get("k", { timeout: 60_000 });
+  await a.next(methods.authenticate);
+  await a.next(methods.authStatus);
+  (await b.next(methods.authenticate)).fail(3, "etcdserver: authentication failed, invalid user ID or password");
+  await assert.rejects(get, RefusedError);
+});

@@ -26,6 +26,8 @@ const DISCOVERY_MILLISECONDS = 30_000;
 const DISCOVERY_TIMEOUT_MILLISECONDS = 10_000;
 /** A member serves these without a leader. */
 const LOCAL_METHODS = [methods.hello.number, methods.status.number, methods.memberList.number];
+/** Needs a leader, but no login. */
+const LOGIN_PROBE = { ...methods.authStatus };
 const SESSION_CLOSE_MILLISECONDS = 500;
 
 export interface ChannelOptions {
@@ -62,12 +64,15 @@ export class Channel {
   ) {
     const { credentials } = options;
     this.#links = new Failover(cluster, (target, limit) => cluster.link(target, limit));
+    const probeInterval = Math.min(Math.max(options.timeout / 10, 100), 5000);
     let borrowed: string | undefined;
     this.login = new Login(
       credentials &&
         (async (timeout) => {
           if (main?.login.token && main.login.token !== borrowed) return (borrowed = main.login.token);
-          const { token } = await this.call(methods.authenticate, credentials, { timeout });
+          const probes = setInterval(() => void this.#leaveIfLoginHangs(), probeInterval).unref();
+          const login = this.call(methods.authenticate, credentials, { timeout });
+          const { token } = await login.finally(() => clearInterval(probes));
           if (this.#links.current) await this.#greet(token).catch(ignore);
           return token;
         }),
@@ -151,8 +156,8 @@ export class Channel {
     call: Call,
     deadline: Deadline,
   ): Promise<Response> {
-    call.token =
-      method.number === methods.authenticate.number ? "" : (this.login.token ?? (await this.login.obtain(deadline)));
+    const isAnonymous = method.number === methods.authenticate.number || Object.is(method, LOGIN_PROBE);
+    call.token = isAnonymous ? "" : (this.login.token ?? (await this.login.obtain(deadline)));
     let link = await this.link(deadline, payload.length);
     const inSession = method.resend === "in-session" && this.options.exactlyOnce;
     if (inSession && !call.inDoubt && link.hello.sessions && this.#sessions.due) {
@@ -237,6 +242,15 @@ export class Channel {
     const connection = this.#links.current?.connection;
     const { leader } = await this.call(methods.status, methods.status.request.create());
     if (!leader) connection?.abandon(new UnavailableError(Code.Unavailable, Text.noLeader));
+  });
+
+  /** Tells a slow login from one at a member that cannot serve, which no other call would notice. */
+  readonly #leaveIfLoginHangs = shared(async () => {
+    const connection = this.#links.current?.connection;
+    if (!connection) return;
+    await this.call(LOGIN_PROBE, {}).catch((error) => {
+      if (error instanceof UnavailableError && this.login.token === undefined) connection.abandon(error);
+    });
   });
 
   /** Asks for the members again. It reconnects if necessary, because the client may only watch or renew. */
