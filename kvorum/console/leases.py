@@ -1,8 +1,8 @@
 """The page of leases and locks.
 
 The cluster does not know locks. They are recognized by their keys, which are named after their leases and have no value
-(kvorum.recipes.queue). With values, the same keys can be an election or a service's registrations, so the page then
-gives their order, and does not say that anybody waits.
+but a tag (kvorum.recipes.queue). With values, the same keys can be an election or a service's registrations, so the
+page then gives their order, and does not say that anybody waits.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum._shared.values import view
 from kvorum.console.context import console, folder_of, throttled
 from kvorum.core import api
+from kvorum.recipes.queue import is_lock_value
 from kvorum.sync.client import Client
 from kvorum.undo.leases import is_named_after
 
@@ -109,7 +110,8 @@ class Reader:
         responses = self._responses([api.get_response(key) for key in keys])
         for response in filter(None, responses):
             for kv in response.kvs:
-                folders[folder_of(kv.key)].append(Entry(kv.create_revision, kv.key, kv.lease, view.preview(kv.value)))
+                value = "" if is_lock_value(kv.value) else view.preview(kv.value)
+                folders[folder_of(kv.key)].append(Entry(kv.create_revision, kv.key, kv.lease, value))
         for prefix, entries in folders.items():
             is_barrier = prefix.endswith(b"/waiting/")  # see kvorum.recipes.barrier
             is_lock = not is_barrier and not any(entry.value for entry in entries)

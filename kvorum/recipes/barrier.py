@@ -89,6 +89,7 @@ class _Participant(QueueEntry):
     def __init__(self, keeper: Keeper, joining: bytes, waiting: bytes, lease: KeptLease) -> None:
         super().__init__(keeper, joining, lease.ttl, lease)
         self._waiting = waiting
+        self._ticket = b""  # its key, once redeem() has begun
 
     def _prefers_plain_name(self) -> bool:
         """Never: no other attempt has the same keys, so they can be deleted without a comparison."""
@@ -96,22 +97,24 @@ class _Participant(QueueEntry):
 
     @property
     def _waiting_key(self) -> bytes:
-        return self._waiting + self._marker.removeprefix(self._prefix)
+        return self._waiting + (self._ticket or self.key).removeprefix(self._prefix)
 
     def redeem(self) -> Steps[bool]:
         """Replace the ticket with the key that counts. False if either was deleted."""
+        self._ticket = self.key
         key = self._waiting_key
         exchange = [txn.delete(self.key), txn.put(key, b"", self.lease)]
         exchanged, responses = yield from Write(api.transaction([self.is_mine], exchange, [txn.get(key)])).resolve()
         if not exchanged and not responses[0]:
             return False
         self.revision = responses.revision if exchanged else responses[0][0][1].create_revision
+        self._unclaim()
         self.key = key
         return True
 
     def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
         """The request that deletes both keys, because the exchange may be in doubt."""
-        deletions = [txn.delete(namespace + key) for key in (self._marker, self._waiting_key)]
+        deletions = [txn.delete(namespace + key) for key in (self._ticket or self.key, self._waiting_key)]
         existed = txn.create(namespace + self.key) == self.revision
         return api.transaction([existed], deletions, deletions, timeout=timeout)
 

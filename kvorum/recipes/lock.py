@@ -147,7 +147,7 @@ class BaseLock(Holder):
     def _wait(self, entry: QueueEntry, timeout: float | None, report: Callable[[], object]) -> Steps[bool]:
         on_lost = self._on_lost and report
         try:
-            return (yield from within(timeout, lambda until: entry.take(b"", until, on_lost)))
+            return (yield from within(timeout, lambda until: entry.take(None, until, on_lost)))
         except EntryLost as lost:
             raise LockLost(str(lost)) from None
 

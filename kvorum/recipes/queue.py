@@ -10,16 +10,16 @@ scheme, client/v3/concurrency). Further contenders with the same lease add a ran
 has not granted it. When an entry becomes the first, its owner checks that it still exists: the lease may have ended
 while it waited (Jepsen found this bug in etcd 3.4.3).
 
-After a lost response, a join is recognized by its *marker*, a key that no other contender writes. A key with a suffix,
-or on the entry's own lease, is its own marker. Otherwise another process may have created the key with the same lease,
-so the join also creates the key with a random suffix, and the entry's next request deletes that.
+Another client may still write the plain key with the same lease. So after a lost response, a key counts as the entry's
+only if it has the join's value. A lock has no value of its own, so on the caller's lease it gets a random *tag*.
 
 No entry stays without an owner. abandon() can be called at any moment, and has the renewer remove whatever may exist:
 
     the entry's own lease      is revoked, which also refuses a join that is still on its way
     a known key                is deleted if it still has its create revision
-    a join without a response  its key is deleted whenever its marker appears, until each such attempt has been seen or
-                               for DOUBT_SECONDS, also if a later attempt has succeeded
+    a join without a response  its key is deleted until each such attempt has been seen, or for DOUBT_SECONDS, also if
+                               a later attempt has succeeded. The entry has claimed the key in this process, and keeps
+                               the claim.
 
 Private (docs/reference/python.md).
 """
@@ -28,6 +28,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Callable
 from time import monotonic
 from typing import Any
@@ -41,6 +42,7 @@ from kvorum.core.lease import Cleanup, LeaseHandle
 from kvorum.errors import Compacted, KvorumError, LeaseNotFound, NoSpace
 from kvorum.recipes.steps import PAUSE_SECONDS, Grant, Pause, Steps, WatchOnce, is_outage
 from kvorum.recipes.writes import Write
+from kvorum.results import KVMetadata
 from kvorum.txn import Key, to_bytes
 
 __all__: list[str] = []
@@ -49,6 +51,11 @@ WITHDRAW_SECONDS = 2.0
 """How long a failed wait tries to remove its entry before it leaves that to the renewer."""
 DOUBT_SECONDS = 120.0
 """How long a join without a response may still be applied."""
+
+_TAG = re.compile(rb"lock:[0-9a-f]{16}")
+
+_claims: dict[bytes, QueueEntry] = {}
+"""The keys that entries of this process use."""
 
 
 class EntryLost(Exception):
@@ -70,7 +77,7 @@ class QueueEntry:
         self._modified = 0  # the key's last known mod revision
         self._joins_seen = 0  # attempts whose outcome is recorded in `revision`
         self._removed = False
-        self._marker = b""
+        self._joined_value = b""
         self.key, self.revision = b"", 0
         self.left_at = 0
         """The revision of leave(). If its response is lost, an estimate that the owner has stored here stays."""
@@ -101,11 +108,13 @@ class QueueEntry:
         """A comparison for transactions that holds while the entry exists."""
         return txn.create(self.key) == self.revision
 
-    def take(self, value: Key, until: float, on_lost: Callable[[], object] | None) -> Steps[bool]:
+    def take(self, value: Key | None, until: float, on_lost: Callable[[], object] | None) -> Steps[bool]:
         """Join, and wait until the entry is the first. If that fails, or at the monotonic time `until`, withdraw.
 
-        Raises EntryLost.
+        `value` is None for a lock. Raises EntryLost.
         """
+        if value is None:
+            value = b"" if self._owns_lease else b"lock:" + os.urandom(8).hex().encode()
         try:
             yield from self.join(value)
             if seen := (yield from self._wait(until)):
@@ -125,39 +134,37 @@ class QueueEntry:
 
     def guard(self, seen: int) -> None:
         """Lose the entry if its key is deleted after the revision `seen`."""
-        self._keeper.guard(self._keeper.prefix + self.key, self.revision, seen, self.ending)
+        self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
 
     def join(self, value: Key) -> Steps[None]:
         """Create the key, with a suffix if its plain name is taken."""
+        self._joined_value = to_bytes(value)
         if self._lease is None:
             self._lease = yield from Write(Grant(self._ttl)).resolve()
         if isinstance(self._lease, LeaseHandle):
             self._lease_ending = self._lease._ending
         self._lease_ending.listen(self.ending.lose)
         self.ending.listen(self._detach)
-        plain = key_of(self._prefix, self.lease)
-        if self._prefers_plain_name():
-            yield from self._create(plain, plain if self._owns_lease else plain + _random_suffix(), value)
+        suffix = b"" if self._prefers_plain_name() else _random_suffix()
         while not self.revision:
-            unique = plain + _random_suffix()
-            yield from self._create(unique, unique, value)
-        if self._marker != self.key:
-            yield from Write(api.transaction([], [self._unmark(b"")])).resolve()
-            self._marker = self.key
+            self.key = key_of(self._prefix, self.lease) + suffix
+            suffix = _random_suffix()
+            if _claims.setdefault(self._whole_key, self) is self:
+                yield from self._create(value)
 
     def _prefers_plain_name(self) -> bool:
         """Whether this process has granted the lease. The others leave the name without a suffix to that one."""
         return isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
 
-    def _create(self, key: bytes, marker: bytes, value: Key) -> Steps[None]:
-        """Create the key and its marker, and set `revision`, unless another contender has the key."""
+    def _create(self, value: Key) -> Steps[None]:
+        """Create the key and set `revision`, unless another contender has the key."""
+        is_plain = self.key == key_of(self._prefix, self.lease)
+        if is_plain and not self._owns_lease and (yield api.get_response(self.key, count_only=True)).count:
+            self._unclaim()
+            return
         self._join = None
         self._joins_seen = 0
-        self.key, self._marker = key, marker
-        names = sorted({key, marker})
-        are_missing = [txn.create(name) == 0 for name in names]
-        puts = [txn.put(name, value, self.lease) for name in names]
-        self._join = join = Write(api.transaction(are_missing, puts, [txn.get(marker)]))
+        self._join = join = self._put_if(txn.create(self.key) == 0, value)
         try:
             created, responses = yield from join.resolve()
         except NoSpace:
@@ -166,28 +173,32 @@ class QueueEntry:
             raise
         if created:
             self.revision = responses.revision
-        elif join.doubt and responses[0] and (found := responses[0][0][1]).lease_id == self.lease.id:
-            self.revision = found.create_revision
+        elif join.doubt and self._is_from_join(*responses[0][0]):
+            self.revision = responses[0][0][1].create_revision
             self._joins_seen += 1
         self._joins_seen += 1  # only now, because an interrupt can come before any line
         self._modified = self.revision
         if self._joins_in_doubt and not self._owns_lease:
             self._keeper.finish(self._delete_when_created())
+        elif not self.revision:
+            self._unclaim()
+
+    def _is_from_join(self, value: bytes | None, found: KVMetadata) -> bool:
+        """Whether a join of this entry has written the key that was found."""
+        return found.lease_id == self.lease.id and value == self._joined_value
 
     def _look_up_join(self) -> Steps[None]:
         """Record the outcome of a join that etcd may have applied before its error, but cannot apply later."""
         with contextlib.suppress(KvorumError, ClientClosed):  # the doubt stays
-            _, found = yield api.get(self._marker)
-            if found is not None and found.lease_id == self.lease.id:
+            value, found = yield api.get(self.key)
+            if found is not None and self._is_from_join(value, found):
                 self.revision = found.create_revision
             self._joins_seen += 1
 
     def update(self, value: Key) -> Steps[bool]:
         """Change the entry's value. False if the entry is gone."""
         while True:
-            is_unchanged = txn.mod(self.key) == self._modified
-            put = txn.put(self.key, value, self.lease)
-            write = Write(api.transaction([is_unchanged], [put], [txn.get(self.key)]))
+            write = self._put_if(txn.mod(self.key) == self._modified, value)
             written, responses = yield from write.resolve()
             if written:
                 self._modified = responses.revision
@@ -198,6 +209,9 @@ class QueueEntry:
             self._modified = found.mod_revision
             if write.doubt and current == to_bytes(value):
                 return True
+
+    def _put_if(self, condition: pb.Compare, value: Key) -> Write:
+        return Write(api.transaction([condition], [txn.put(self.key, value, self.lease)], [txn.get(self.key)]))
 
     def _wait(self, until: float) -> Steps[int]:
         """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
@@ -289,10 +303,9 @@ class QueueEntry:
         self._keeper.finish(cleanup)
 
     def _delete_when_created(self) -> Cleanup:
-        """The cleanup for the joins in doubt. It spares a key that was created without this entry's marker."""
-        key, marker = self._keeper.prefix + self.key, self._keeper.prefix + self._marker
-        is_late_join = [txn.lease(marker) == self.lease.id, txn.create(marker) != self.revision]
-        request = api.transaction(is_late_join, [txn.delete(name) for name in sorted({key, marker})])
+        key = self._whole_key
+        is_from_join = [txn.lease(key) == self.lease.id, txn.value(key) == self._joined_value]
+        request = api.transaction([*is_from_join, txn.create(key) != self.revision], [txn.delete(key)])
         unseen = self._joins_in_doubt
         first_response: list[float] = []
 
@@ -309,15 +322,9 @@ class QueueEntry:
         return Cleanup(request, done, lambda: not self._lease_ending.happened)
 
     def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
-        """The request that removes the entry, and succeeds if its key existed. `namespace` precedes the keys."""
+        """The request that removes the entry, and succeeds if its key existed. `namespace` precedes the key."""
         key = namespace + self.key
-        unmark = [] if self._marker == self.key else [self._unmark(namespace)]
-        return api.transaction([txn.create(key) == self.revision], [txn.delete(key), *unmark], unmark, timeout=timeout)
-
-    def _unmark(self, namespace: bytes) -> pb.RequestOp:
-        """The operation that deletes the marker. It spares that of a late join, which the cleanup looks for."""
-        marker = namespace + self._marker
-        return txn.txn([txn.create(marker) == self.revision], [txn.delete(marker)])
+        return api.transaction([txn.create(key) == self.revision], [txn.delete(key)], timeout=timeout)
 
     def _give_up(self) -> None:
         self.ending.give_up()
@@ -332,6 +339,23 @@ class QueueEntry:
 
     def _detach(self) -> None:
         self._lease_ending.forget(self.ending.lose)
+        if self._joins_in_doubt:
+            self._lease_ending.listen(self._unclaim)
+        else:
+            self._unclaim()
+
+    def _unclaim(self) -> None:
+        if _claims.get(self._whole_key) is self:
+            _claims.pop(self._whole_key, None)
+
+    @property
+    def _whole_key(self) -> bytes:
+        return self._keeper.prefix + self.key
+
+
+def is_lock_value(value: bytes) -> bool:
+    """Whether a key with this value can be a lock's: it is empty or a tag."""
+    return not value or _TAG.fullmatch(value) is not None
 
 
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:

@@ -54,14 +54,5 @@ def await_queue(client: Client, name: bytes, length: int) -> None:
         raise AssertionError(f"{error}; the queue is {queue()}") from error
 
 
-def await_places(client: Client, name: bytes, count: int) -> None:
-    """Like await_queue(), but a key and the marker of its unresolved join count as one."""
-
-    def places() -> set[int]:
-        return {pair["create"] for pair in client("get", key=name + b"/", prefix=True)["pairs"]}
-
-    eventually(lambda: len(places()) == count, what=f"{count} places in the queue")
-
-
 def is_held(holder: Handle) -> bool:
     return bool(holder.client("txn", **{"if": [{"held": holder.name}]})["succeeded"])

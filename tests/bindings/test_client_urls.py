@@ -16,7 +16,7 @@ from kvorum import errors, recipes, txn, undo
 from kvorum.recipes import aio as aio_recipes
 from tests.bindings.driver import Handle
 from tests.bindings.faults import await_other_leader, member
-from tests.bindings.locks import DELETE, PUT, LosingRelay, await_places, await_queue, is_held
+from tests.bindings.locks import DELETE, PUT, LosingRelay, await_queue, is_held
 from tests.bindings.python_driver import grpc_only
 from tests.system.harness.cluster import eventually
 from tests.timing import HANG_SECONDS, slowness
@@ -61,9 +61,9 @@ def test_a_lost_join_is_resolved_and_takes_one_place_in_the_queue(
     relay.lose(lost, PUT + re.escape(prefix))
     first = Handle(client, op, **fields)
     eventually(relay.has_struck.is_set, what="the join")
-    await_places(witness, prefix, int(lost == "response"))
+    await_queue(witness, prefix, int(lost == "response"))
     rival = Handle(witness, op, name=prefix, value=b"v", ttl=LONG_TTL)
-    await_places(witness, prefix, 1 + (lost == "response"))
+    await_queue(witness, prefix, 1 + (lost == "response"))
     relay.reset()
     holder, waiter = (first, rival) if lost == "response" else (rival, first)
     holder.created.answer()

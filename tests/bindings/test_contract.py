@@ -116,7 +116,7 @@ def test_c2_a_lost_join_neither_adopts_nor_deletes_the_key_of_another_process(ea
         relay.lose("message", PUT + re.escape(key))
         contender = contend(client, op, name, lease_handle=lease.name, timeout_ms=round(1000 * slowness()))
         eventually(relay.has_struck.is_set, what="the join")
-        created = witness("put", key=key, value=b"other", lease=lease["lease"])["revision"]
+        created = witness("put", key=key, value=b"" if op == "lock" else b"other", lease=lease["lease"])["revision"]
         if is_cancelled:
             client.cancel(contender.created)
         relay.reset()

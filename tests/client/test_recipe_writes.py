@@ -108,6 +108,7 @@ def done(result):
 def network(monkeypatch):
     network = Network()
     monkeypatch.setattr("kvorum.recipes.writes.PAUSE_SECONDS", 0)
+    monkeypatch.setattr("kvorum.recipes.queue._claims", {})  # each network begins with the same lease IDs
     monkeypatch.setattr("kvorum.recipes.steps._watch_once", network.watch_once)
     monkeypatch.setattr("kvorum.recipes.aio.steps._watch_once", coroutine(network.watch_once))
     return network
@@ -171,11 +172,11 @@ def test_a_join_does_not_adopt_the_key_of_another_process_with_its_lease(network
 def test_a_join_in_doubt_leaves_the_plain_key_to_another_process_with_its_lease(network, make, fates):
     lease = network.lease(60)
     network.fates = list(fates)
-    network.meanwhile = lambda: network.apply(api.put(b"r/%x" % lease.id, "other", lease))
+    network.meanwhile = lambda: network.apply(api.put(b"r/%x" % lease.id, "", lease))
     with contextlib.nullcontext() if fates == [LATE] else pytest.raises(errors.ConnectionLost):
         assert not done(make("Lock", lease=lease).acquire(0))
     network.deliver()
-    assert network.values() == [b"other"]
+    assert network.values() == [b""]
 
 
 @pytest.mark.parametrize("fate", [OK, UNANSWERED, LATE])

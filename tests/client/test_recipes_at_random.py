@@ -22,6 +22,7 @@ from kvorum import etcd_pb2 as pb
 from kvorum.core import api
 from kvorum.core.lease import Cleanup, HeldLease, LeaseHandle
 from kvorum.recipes import aio
+from kvorum.recipes.queue import is_lock_value
 from kvorum.recipes.steps import WatchOnce
 from kvorum.wire import METHODS
 from tests.seeds import fixed_or_new
@@ -187,7 +188,8 @@ async def contenders(world: Any) -> None:
         await world.pause()
         first = min(world.pairs(b"r/"), key=lambda kv: kv.create_revision)
         assert holders == [token]
-        assert (first.create_revision, first.value) == (token, value)
+        assert first.create_revision == token
+        assert first.value == value if value else is_lock_value(first.value)
         holders.clear()
 
     async def lock(lease: LeaseHandle | None) -> None:

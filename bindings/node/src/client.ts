@@ -175,13 +175,13 @@ export class Client {
   /** Waits for the lock. Rejects with a LostError if the waiter's lease ends first. */
   async lock(name: Bytes, options: QueueOptions = {}): Promise<Lock> {
     checkOptions(options, QUEUE_OPTIONS);
-    return new Lock((await QueueEntry.acquire(this.#scope, name, "", options, Infinity))!);
+    return new Lock((await QueueEntry.acquire(this.#scope, name, undefined, options, Infinity))!);
   }
 
   /** Like `lock`, but resolves with undefined if the lock is still taken after `wait` milliseconds (default 0). */
   async tryLock(name: Bytes, options: QueueOptions & { wait?: number } = {}): Promise<Lock | undefined> {
     checkOptions(options, ["wait", ...QUEUE_OPTIONS]);
-    const entry = await QueueEntry.acquire(this.#scope, name, "", options, options.wait ?? 0);
+    const entry = await QueueEntry.acquire(this.#scope, name, undefined, options, options.wait ?? 0);
     return entry && new Lock(entry);
   }
 

@@ -1,4 +1,4 @@
-import { type Bytes, checkOptions } from "./arguments";
+import { type Bytes, bytes, checkOptions } from "./arguments";
 import { CALL_OPTIONS, type CallOptions, persist } from "./deadline";
 import { CompactedError } from "./errors";
 import { type KeyRange, prefix } from "./keys";
@@ -54,7 +54,8 @@ export class Election {
   /** Becomes a candidate with this value, and resolves once it leads. */
   async campaign(value: Bytes, options: QueueOptions = {}): Promise<Leadership> {
     checkOptions(options, QUEUE_OPTIONS);
-    return new Leadership((await QueueEntry.acquire(this.#scope, this.#name, value, options, Infinity))!);
+    const content = bytes("value", value);
+    return new Leadership((await QueueEntry.acquire(this.#scope, this.#name, content, options, Infinity))!);
   }
 
   async leader(options: CallOptions = {}): Promise<Leader | undefined> {

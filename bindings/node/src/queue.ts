@@ -2,8 +2,8 @@
  * The wait queue behind locks and elections, with etcd's layout: each contender creates the key `NAME/LEASE`, and the
  * key with the lowest create revision is first. A contender watches only its own key and the one before it.
  *
- * Another process may use the application's lease, and so the same key. On such a lease, a join also creates a marker:
- * the key with a random suffix. If the response is lost, the marker shows whose key it is. The next request deletes it.
+ * Another process may write the same key with the application's lease. So after a lost response, the key counts as the
+ * entry's only if it has the join's value. A lock has none of its own, so on such a lease it gets a random tag.
  */
 import { randomBytes } from "node:crypto";
 import { type Bytes, bytes, invalid, milliseconds } from "./arguments";
@@ -92,8 +92,6 @@ export class QueueEntry {
   /** The key's create revision, or 0 before the entry has joined. */
   revision = 0;
   readonly #completeKey: Buffer;
-  /** The marker, unless the entry has a lease of its own or has deleted it. */
-  #marker?: Buffer;
   readonly #ended: AbortController;
   /** Whether an attempt to join may have created the key without telling so. */
   #inDoubt = false;
@@ -107,25 +105,28 @@ export class QueueEntry {
     private readonly queue: Buffer,
     readonly lease: Lease,
     private readonly ownsLease: boolean,
+    private readonly value: Buffer,
   ) {
     this.client = scope.client;
     this.key = Buffer.concat([queue, Buffer.from(BigInt.asUintN(64, lease.id).toString(16))]);
     this.#completeKey = Buffer.concat([scope.namespace, this.key]);
-    if (!ownsLease) this.#marker = Buffer.concat([this.key, Buffer.from(`-${randomBytes(8).toString("hex")}`)]);
     this.#ended = linkedController(lease.signal);
     refreshOnRead(this.signal, () => lease.checkExpiry());
   }
 
-  /** Joins the queue and waits to be first. Leaves it on failure, or with undefined after `wait` milliseconds. */
+  /**
+   * Joins the queue and waits to be first. Leaves it on failure, or with undefined after `wait` milliseconds. `content`
+   * is undefined for a lock.
+   */
   static async acquire(
     scope: QueueScope,
     name: Bytes,
-    value: Bytes,
+    content: Buffer | undefined,
     options: QueueOptions,
     wait: number,
   ): Promise<QueueEntry | undefined> {
     const queue = queuePrefix(name);
-    const content = bytes("value", value);
+    const value = content ?? Buffer.from(options.lease ? `lock:${randomBytes(8).toString("hex")}` : "");
     const until = performance.now() + milliseconds("wait", wait);
     if (options.lease !== undefined && !(options.lease instanceof Lease))
       throw invalid("lease", "made by client.lease()", options.lease);
@@ -144,13 +145,13 @@ export class QueueEntry {
       signal.throwIfAborted();
       const grant = () => scope.client.lease(options.ttl ?? DEFAULT_TTL, { signal });
       const lease = options.lease ?? (await (wait === Infinity ? persist(signal, grant) : grant()));
-      entry = new QueueEntry(scope, queue, lease, !options.lease);
+      entry = new QueueEntry(scope, queue, lease, !options.lease, value);
       onAbort(
         signal,
         onAbort(entry.signal, (reason) => waiting.abort(reason)),
       );
       await entry.#reserve(signal);
-      await abortable((entry.#joined = entry.#join(content)), signal);
+      await abortable((entry.#joined = entry.#join()), signal);
       void entry.#guard();
       for (let ahead; (ahead = await entry.#predecessor(signal));) {
         const left = until - performance.now();
@@ -229,15 +230,9 @@ export class QueueEntry {
     const { signal } = this.lease;
     // A join that is still in flight would create the key after its deletion.
     if (!this.ownsLease) await this.#joined?.catch(ignore);
-    if (signal.aborted) return false;
-    const marker = this.#marker;
-    if (marker && !this.revision && this.#inDoubt) {
-      const { kvs } = await this.client.range(marker, { signal });
-      this.revision = kvs.at(0)?.createRevision ?? 0;
-    }
-    if (!this.revision) return false;
-    const remove = this.client.txn().if(this.exists).do(op.delete(this.key));
-    if (marker) remove.do(op.delete(marker)).else(op.delete(marker));
+    if (signal.aborted || !(this.revision || (this.#inDoubt && !this.ownsLease))) return false;
+    const remove = this.client.txn().do(op.delete(this.key));
+    remove.if(this.revision ? this.exists : compare.value(this.key, "=", this.value));
     return (await remove.commit({ signal })).succeeded;
   }
 
@@ -261,13 +256,13 @@ export class QueueEntry {
    * A key that exists already belongs to another process with the same lease, unless an earlier attempt made it. The
    * call has no timeout, so that its session resends it until the outcome is known.
    */
-  async #join(value: Buffer): Promise<void> {
+  async #join(): Promise<void> {
     const { signal } = this.lease;
-    const join = this.client.txn();
-    for (const key of this.#marker ? [this.key, this.#marker] : [this.key])
-      join.if(compare.createRevision(key, "=", 0)).do(op.put(key, value, { lease: this.lease }));
-    const proof = op.range(this.#marker ?? this.key);
-    join.do(proof).else(proof);
+    const join = this.client
+      .txn()
+      .if(compare.createRevision(this.key, "=", 0))
+      .do(op.put(this.key, this.value, { lease: this.lease }), op.range(this.key))
+      .else(op.range(this.key));
     const { succeeded, results } = await persist(signal, () =>
       join.commit({ signal, timeout: Infinity }).catch((error) => {
         this.#inDoubt ||= error instanceof AmbiguousError;
@@ -275,12 +270,12 @@ export class QueueEntry {
       }),
     );
     const found = results.at(-1);
-    const created = found?.type === "range" ? found.kvs.at(0) : undefined;
-    if (!created || !(succeeded || this.#inDoubt)) throw new SharedLeaseError();
-    this.revision = created.createRevision;
+    const kv = found?.type === "range" ? found.kvs[0] : undefined;
+    if (!succeeded && !(this.#inDoubt && kv?.value.equals(this.value))) throw new SharedLeaseError();
+    if (kv) this.revision = kv.createRevision;
   }
 
-  /** The entry before this one. The same transaction checks that this one still exists, and deletes its marker. */
+  /** The entry before this one. The same transaction checks that this one still exists. */
   async #predecessor(signal: AbortSignal): Promise<{ kv: KeyValue; revision: number } | undefined> {
     const before = op.range(prefix(this.queue), {
       sortBy: "create",
@@ -289,12 +284,11 @@ export class QueueEntry {
       maxCreateRevision: this.revision - 1,
       keysOnly: true,
     });
-    const look = this.client.txn().if(this.exists).do(before);
-    if (this.#marker) look.do(op.delete(this.#marker));
-    const { results, revision } = await persist(signal, () => look.commit({ signal }));
+    const { results, revision } = await persist(signal, () =>
+      this.client.txn().if(this.exists).do(before).commit({ signal }),
+    );
     const [found] = results;
     if (found?.type !== "range") throw this.lose();
-    this.#marker = undefined;
     return found.kvs[0] && { kv: found.kvs[0], revision };
   }
 

@@ -129,13 +129,14 @@ test("a contender takes the key that its own ambiguous attempt has made", async 
   assert.equal((await lock).token, 5);
 });
 
-test("a contender in doubt leaves a key without its marker to the other process with its lease", async (t) => {
+test("a contender in doubt leaves a key with another value to the other process with its lease", async (t) => {
   const { a, client } = await setUp(t);
   grantLeases(a, 600);
   const lock = client.lock("name", { lease: await client.lease(600) });
   (await a.next(methods.txn)).fail(10, "kvorum: the result of the write is no longer kept");
-  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false, responses: [{ responseRange: {} }] });
-  (await a.next(methods.range)).send({});
+  const responses = [{ responseRange: { kvs: [{ createRevision: 5n }] } }];
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false, responses });
+  (await a.next(methods.txn)).reply(pb.TxnResponse, { succeeded: false });
   await assert.rejects(lock, /already holds/);
   assert.deepEqual(a.inbox, []);
 });

@@ -213,7 +213,7 @@ public final class Client implements AutoCloseable {
      * as with a {@code get} that times out, unless a thread waits for it again within {@code ttl}.
      */
     public CompletableFuture<Lock> lock(ByteString name, Duration ttl, Duration maxWait) {
-        return Contender.of(this, Contender.queueOf(this, name), ttl).await(ByteString.EMPTY, maxWait, Lock::new);
+        return Contender.of(this, Contender.queueOf(this, name), ttl).awaitLock(maxWait);
     }
 
     public CompletableFuture<Lock> lock(String name, Duration ttl, Duration maxWait) {
@@ -230,7 +230,7 @@ public final class Client implements AutoCloseable {
      * lease alive. Contenders that share a lease exclude each other like any others.
      */
     public CompletableFuture<Lock> lock(ByteString name, Lease lease, Duration maxWait) {
-        return Contender.of(this, Contender.queueOf(this, name), lease).await(ByteString.EMPTY, maxWait, Lock::new);
+        return Contender.of(this, Contender.queueOf(this, name), lease).awaitLock(maxWait);
     }
 
     public CompletableFuture<Lock> lock(String name, Lease lease, Duration maxWait) {

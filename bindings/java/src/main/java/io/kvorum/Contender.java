@@ -4,6 +4,7 @@ import com.google.protobuf.ByteString;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Function;
 
 /**
@@ -39,7 +40,17 @@ record Contender(Core core, Namespace namespace, long timeoutNanos, Keys queue, 
 
     /** {@code convert} gets null if another contender is first. */
     <R> CompletableFuture<R> tryOnce(Function<QueueEntry, R> convert) {
-        return start(ByteString.EMPTY, timeoutNanos, false, convert);
+        return start(lockValue(), timeoutNanos, false, convert);
+    }
+
+    CompletableFuture<Lock> awaitLock(Duration maxWait) {
+        return await(lockValue(), maxWait, Lock::new);
+    }
+
+    /** Empty, or on the application's lease a random tag, by which {@link QueueEntry} recognizes its key. */
+    private ByteString lockValue() {
+        return lease == null ? ByteString.EMPTY
+                : ByteString.copyFromUtf8(String.format("lock:%016x", ThreadLocalRandom.current().nextLong()));
     }
 
     private <R> CompletableFuture<R> start(ByteString value, long limitNanos, boolean waits,

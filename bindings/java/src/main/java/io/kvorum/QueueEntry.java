@@ -3,19 +3,16 @@ package io.kvorum;
 import com.google.protobuf.ByteString;
 import io.kvorum.proto.Compare;
 import io.kvorum.proto.Event;
+import io.kvorum.proto.KeyValue;
 import io.kvorum.proto.PutRequest;
 import io.kvorum.proto.RangeRequest;
-import io.kvorum.proto.RangeResponse;
-import io.kvorum.proto.RequestOp;
 import io.kvorum.proto.TxnRequest;
 import io.kvorum.proto.TxnResponse;
 import io.kvorum.proto.WatchCreateRequest;
-import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
-import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Consumer;
 
@@ -31,9 +28,8 @@ import java.util.function.Consumer;
  * <p>It leaves by revoking its own lease, or on the application's lease by deleting its key. The deletion waits for the
  * outcome of the put, which could otherwise overtake it and leave a key without an owner.
  *
- * <p>Another process may use the application's lease, and so the same key. On such a lease, the put also creates a
- * marker: the key with a random suffix. If the response is lost, the marker shows whose key it is. The next request
- * deletes it.
+ * <p>Another process may write the same key with the application's lease. So after a lost response, the key counts as
+ * the entry's only if it has the value of the put.
  */
 final class QueueEntry {
     private static final long RETRY_NANOS = 100 * Loop.MILLISECOND;
@@ -54,8 +50,6 @@ final class QueueEntry {
     /** The entries with the same key, which wait until this one has none. */
     private final Set<QueueEntry> successors = new LinkedHashSet<>();
     private CompletableFuture<Lease> granted;
-    /** The marker, or null if the entry has a lease of its own or has deleted it. */
-    private ByteString marker;
     /** The latest attempt to put the key, or null. */
     private Call<TxnResponse> put;
     /** Completes once {@code revision} and {@code putInDoubt} have the outcome of that attempt. */
@@ -86,7 +80,6 @@ final class QueueEntry {
             if (error == null) {
                 lease = given;
                 key = contender.queue().key().concat(ByteString.copyFromUtf8(Long.toHexString(lease.id())));
-                marker = ownsLease() ? null : key.concat(ByteString.copyFromUtf8("-" + UUID.randomUUID()));
                 lease.entries.add(this);
                 join();
             } else if (!granted.isCancelled()) {
@@ -155,17 +148,19 @@ final class QueueEntry {
         if (ended.isDone()) {
             return;
         }
-        List<ByteString> created = marker == null ? List.of(key) : List.of(key, marker);
-        TxnRequest request = Txn.when(created.stream().map(QueueEntry::isMissing).toArray(Compare[]::new))
-                .then(created.stream().map(this::putOf).toArray(RequestOp[]::new))
-                .otherwise(Op.get(Keys.of(marker == null ? key : marker))).build();
+        Keys own = Keys.of(key);
+        TxnRequest request = Txn.when(Cmp.createRevision(own).equalTo(0))
+                .then(Op.put(PutRequest.newBuilder().setKey(key).setValue(value).setLease(lease.id()).build()))
+                .otherwise(Op.get(own)).build();
         putRecorded = new CompletableFuture<>();
         put = core.calls.call(Method.TXN, request, TxnResponse.parser(), Arguments.FOREVER_NANOS);
         put.whenComplete((joined, error) -> {
             putInDoubt |= error instanceof AmbiguousException;
-            if (error == null && (joined.getSucceeded() || putInDoubt)) {
-                revision = joined.getSucceeded() ? joined.getHeader().getRevision()
-                        : createRevision(joined.getResponses(0).getResponseRange());
+            if (error == null && joined.getSucceeded()) {
+                revision = joined.getHeader().getRevision();
+            } else if (error == null && putInDoubt) {
+                KeyValue found = joined.getResponses(0).getResponseRange().getKvs(0);
+                revision = found.getValue().equals(value) ? found.getCreateRevision() : 0;
             }
             putRecorded.complete(null);
             if (ended.isDone()) {
@@ -183,39 +178,14 @@ final class QueueEntry {
         });
     }
 
-    private static Compare isMissing(ByteString name) {
-        return Cmp.createRevision(Keys.of(name)).equalTo(0);
-    }
-
-    private RequestOp putOf(ByteString name) {
-        return Op.put(PutRequest.newBuilder().setKey(name).setValue(value).setLease(lease.id()).build());
-    }
-
-    /** The create revision of the key that was read, or 0 if it is missing. */
-    private static long createRevision(RangeResponse found) {
-        return found.getKvsCount() == 0 ? 0 : found.getKvs(0).getCreateRevision();
-    }
-
-    /** The operations, followed by the deletion of the marker if there is one. */
-    private RequestOp[] andUnmark(RequestOp... operations) {
-        List<RequestOp> all = new ArrayList<>(List.of(operations));
-        if (marker != null) {
-            all.add(Op.delete(Keys.of(marker)));
-        }
-        return all.toArray(RequestOp[]::new);
-    }
-
     private void advance() {
         RangeRequest before = contender.queue().rangeRequest().setMaxCreateRevision(revision - 1).setLimit(1)
                 .setKeysOnly(true).setSortTarget(RangeRequest.SortTarget.CREATE)
                 .setSortOrder(RangeRequest.SortOrder.DESCEND).build();
-        run(Txn.when(exists()).then(andUnmark(Op.get(before))), found -> {
+        run(Txn.when(exists()).then(Op.get(before)), found -> {
             if (!found.getSucceeded() || !lease.isAlive()) {
                 lose();
-                return;
-            }
-            marker = null;
-            if (found.getResponses(0).getResponseRange().getKvsCount() == 0) {
+            } else if (found.getResponses(0).getResponseRange().getKvsCount() == 0) {
                 first.complete(this);
             } else if (!waits) {
                 giveUp(null);
@@ -333,23 +303,14 @@ final class QueueEntry {
     }
 
     private CompletableFuture<?> deleteKey() {
-        return putRecorded.thenCompose(nothing -> resolvePut()).thenCompose(nothing -> {
-            if (revision == 0 || lease.ended.isDone()) {
+        return putRecorded.thenCompose(nothing -> {
+            if (revision == 0 && !putInDoubt || lease.ended.isDone()) {
                 return CompletableFuture.completedFuture(null);
             }
-            Txn txn = Txn.when(exists()).then(andUnmark(Op.delete(Keys.of(key)))).otherwise(andUnmark());
+            Compare isOwn = revision == 0 ? Cmp.value(Keys.of(key)).equalTo(value) : exists();
+            Txn txn = Txn.when(isOwn).then(Op.delete(Keys.of(key)));
             return core.calls.call(Method.TXN, txn.build(), TxnResponse.parser(), contender.timeoutNanos());
         }).thenRun(this::vacate);
-    }
-
-    /** Reads from the marker whether a put in doubt has created the key, and sets {@code revision} if so. */
-    private CompletableFuture<Void> resolvePut() {
-        if (revision != 0 || !putInDoubt || lease.ended.isDone()) {
-            return CompletableFuture.completedFuture(null);
-        }
-        RangeRequest request = Keys.of(marker).rangeRequest().build();
-        return core.calls.call(Method.RANGE, request, RangeResponse.parser(), contender.timeoutNanos())
-                .thenAccept(found -> revision = createRevision(found));
     }
 
     /** The key is gone, or goes with its lease. */

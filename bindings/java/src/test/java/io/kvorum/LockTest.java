@@ -9,7 +9,6 @@ import io.kvorum.proto.LeaseGrantResponse;
 import io.kvorum.proto.LeaseKeepAliveResponse;
 import io.kvorum.proto.LeaseRevokeRequest;
 import io.kvorum.proto.RangeResponse;
-import io.kvorum.proto.RequestOp;
 import io.kvorum.proto.ResponseOp;
 import io.kvorum.proto.TxnRequest;
 import io.kvorum.proto.TxnResponse;
@@ -166,7 +165,7 @@ class LockTest extends WithFakeNode {
         client.get("k");
         node.expect(Method.RANGE);
         node.reply(put, FIRST);
-        node.reply(expectDeletion(put), FIRST);
+        node.reply(expectDeletion(), FIRST);
         letIn();
         assertTrue(retry.join().isHeld());
     }
@@ -223,8 +222,8 @@ class LockTest extends WithFakeNode {
         FakeNode.Request again = node.expect(Method.TXN);
         assertEquals(put.record().id(), again.record().id());
         node.reply(again, FIRST);
-        node.fail(expectDeletion(put), 7, "etcdserver: permission denied");
-        node.reply(expectDeletion(put), FIRST);
+        node.fail(expectDeletion(), 7, "etcdserver: permission denied");
+        node.reply(expectDeletion(), FIRST);
         letIn();
         assertTrue(next.join().isHeld());
         assertEquals(Optional.empty(), client.tryLock("name", lease).join());
@@ -233,14 +232,11 @@ class LockTest extends WithFakeNode {
         assertFalse(next.join().isHeld());
     }
 
-    /** Expects the deletion of the key and the marker that {@code put} has created. */
-    private FakeNode.Request expectDeletion(FakeNode.Request put) {
-        TxnRequest join = put.record().parse(TxnRequest.parser());
-        RequestOp unmark = Op.delete(Keys.of(join.getSuccess(1).getRequestPut().getKey()));
-        Txn deletion = Txn.when(Cmp.createRevision(Keys.of("name/2a")).equalTo(5))
-                .then(Op.delete(Keys.of("name/2a")), unmark).otherwise(unmark);
+    private FakeNode.Request expectDeletion() {
         FakeNode.Request request = node.expect(Method.TXN);
-        assertEquals(deletion.build(), request.record().parse(TxnRequest.parser()));
+        TxnRequest txn = request.record().parse(TxnRequest.parser());
+        assertEquals(Txn.when(Cmp.createRevision(Keys.of("name/2a")).equalTo(5)).then(Op.delete(Keys.of("name/2a")))
+                .build(), txn);
         return request;
     }
 
