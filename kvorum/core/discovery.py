@@ -40,12 +40,14 @@ class Discovery:
         self.wants_login = False
         """The channel has to log in, even if no call waits."""
         self._is_refreshing = False  # the next response to Hello is that of a refresh
+        self._has_logged_in = False  # for the present refresh
         self._unconfirmed: pb.HelloResponse | None = None  # a list of one member, while MemberList is in flight
 
     def refresh(self, connection: Connection | None, now: float) -> None:
         """Have Hello repeated. Without a connection, the channel dials, which sends Hello too."""
         self.refresh_at = now + REFRESH_SECONDS
         self._is_refreshing = True
+        self._has_logged_in = False
         if connection is not None and connection.phase is Phase.READY:
             connection.hello_due = True
 
@@ -75,9 +77,13 @@ class Discovery:
             return
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         token = connection.token or b""
-        if self._login is not None and not self._login.is_given and renews(error, token) and needs_login(error, token):
-            self._login.refused(token)
-            self.wants_login = True
+        login = self._login
+        if login is None or login.is_given or self._has_logged_in:
+            return
+        if renews(error, token) and needs_login(error, token):
+            login.refused(token)
+            self.wants_login = self._has_logged_in = True
+            self._is_refreshing = True  # the Hello after the login may list one member too
 
     def _follow(self, connection: Connection, hello: pb.HelloResponse) -> None:
         self._endpoints.retain([*_addresses(connection, hello), connection.endpoint])

@@ -106,6 +106,20 @@ def test_an_idle_client_whose_token_has_expired_logs_in_once(is_accepted):
     assert list(harness.core.endpoints) == [A, B, C]
 
 
+@pytest.mark.parametrize("is_refused_again", [False, True])
+def test_a_list_of_one_member_is_confirmed_after_the_login_too(is_refused_again):
+    harness = Harness(A, login=Login("ada", "password"))
+    harness.answer(told_of_one_member(harness), errors.InvalidAuthToken())
+    harness.advance(0)
+    harness.answer(*harness.sent(), pb.AuthenticateResponse(token="new").SerializeToString())
+    harness.answer(harness.sent()[-1], pb.HelloResponse(members=[pb.Endpoint(native=A)]).SerializeToString())
+    one_member = pb.MemberListResponse(members=[pb.Member()]).SerializeToString()
+    harness.answer(*harness.sent(), errors.InvalidAuthToken() if is_refused_again else one_member)
+    harness.advance(REFRESH_SECONDS / 2)
+    assert harness.sent() == []
+    assert list(harness.core.endpoints) == ([A, B, C] if is_refused_again else [A])
+
+
 def test_without_discovery_hello_is_not_repeated():
     harness = Harness(A, discover=False)
     harness.read()
