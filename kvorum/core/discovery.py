@@ -55,7 +55,7 @@ class Discovery:
         """Handle a response to Hello. One over gRPC names no native port, and is ignored."""
         if not any(member.native for member in hello.members):
             return
-        self.refresh_at = now + REFRESH_SECONDS
+        self.refresh_at = min(self.refresh_at, now + REFRESH_SECONDS)
         self._endpoints.learn(_addresses(connection, hello))
         if len(hello.members) > 1:
             self._follow(connection, hello)

@@ -15,8 +15,8 @@ from tests.timing import HANG_SECONDS
 
 pytestmark = pytest.mark.routes("native")
 
-REFRESH_SECONDS = 30 + 5
-"""The interval of Hello, and time for it and for a login."""
+REFRESH_SECONDS = 30 + 10
+"""The interval of Hello, and time for it and for a login. An idle synchronous client takes one step a second."""
 TTL = 15
 ROOT = {"user": "root", "password": "secret"}
 

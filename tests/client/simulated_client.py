@@ -263,6 +263,7 @@ class World(ExitStack):
             message = {
                 Method.AUTHENTICATE: pb.AuthenticateResponse(token="token"),
                 Method.SESSION_OPEN: pb.SessionOpenResponse(session=b"session"),
+                Method.MEMBER_LIST: pb.MemberListResponse(members=[{} for one in self.members if not one.is_removed]),
                 Method.STATUS: pb.StatusResponse(leader=int(member.state != "leaderless")),
             }.get(record.method, pb.PutResponse())
         message.header.CopyFrom(header)

@@ -120,6 +120,19 @@ def test_a_list_of_one_member_is_confirmed_after_the_login_too(is_refused_again)
     assert list(harness.core.endpoints) == ([A, B, C] if is_refused_again else [A])
 
 
+def test_other_hellos_do_not_postpone_the_refresh():
+    """Each reconnect and each login sends one, but only a refresh confirms a list of one member."""
+    with World("native", [NEAR] * 2, listed=1) as world:
+        world.call(1)
+        world.members[1].is_removed = True
+        kill(world, world.members[1])
+        for _ in range(4):
+            world.run(REFRESH_SECONDS / 3)
+            reset(world, world.members[0])
+            world.call(1)
+        assert len(world.calls.endpoints) == 1
+
+
 def test_without_discovery_hello_is_not_repeated():
     harness = Harness(A, discover=False)
     harness.read()
