@@ -34,6 +34,7 @@ from kvorum._shared.bbolt import Entry
 from storage import protobuf, row_keys, tags
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
+from storage.mvcc import deleted_keys
 from storage.mvcc.history import revision_changes
 from storage.mvcc.range_tombstones import is_uncovered
 from storage.snapshot import bolt
@@ -90,10 +91,23 @@ def _changes(keyspace: Keyspace) -> Iterator[Entry]:
             if not (uncovered and is_uncovered(uncovered, _history_key(row, event))):
                 yield _change(b"".join([revision, _SEPARATOR, row[9:]]), event)
         elif revision != last:  # in etcd, each deleted key has its own sub-revision
-            last, main = revision, row_keys.revision_position(row)[0]
-            singles = chain.from_iterable(revision_changes(keyspace.engine, tombstones, main, 0, prev=False))
-            for at, change in enumerate(singles):
-                yield _change(_REVISION.pack(main, b"_", at), change.event)
+            last = revision
+            yield from _expanded(keyspace, row_keys.revision_position(row)[0])
+
+
+def _expanded(keyspace: Keyspace, main: int) -> Iterator[Entry]:
+    """The changes of a revision that has a range tombstone. If that is its only change, and the deleted keys are listed
+    already, no events are built."""
+    engine = keyspace.engine
+    tombstone = next(one for one in keyspace.tombstones.all if one.main == main)
+    later = engine.first(row_keys.revision_key(main, 1), row_keys.revision_key(main + 1, 0))
+    if later is None and deleted_keys.is_listed(engine, tombstone):
+        for at, listed in enumerate(deleted_keys.listed(engine, tombstone)):
+            yield _deletion(_REVISION.pack(main, b"_", at), row_keys.history_user_key(listed))
+        return
+    singles = chain.from_iterable(revision_changes(engine, keyspace.tombstones, main, 0, prev=False))
+    for at, change in enumerate(singles):
+        yield _change(_REVISION.pack(main, b"_", at), change.event)
 
 
 def _history_key(row: bytes, event: bytes) -> bytes:
@@ -104,7 +118,11 @@ def _history_key(row: bytes, event: bytes) -> bytes:
 def _change(key: bytes, event: bytes) -> Entry:
     if event[0] == _PUT:
         return key, protobuf.event_kv(event)
-    return key + b"t", protobuf.field(tags.KEY_VALUE_KEY, protobuf.event_key(event))
+    return _deletion(key, protobuf.event_key(event))
+
+
+def _deletion(key: bytes, user_key: bytes) -> Entry:
+    return key + b"t", protobuf.field(tags.KEY_VALUE_KEY, user_key)
 
 
 def _deletions(engine: Engine, revisions: list[int]) -> Iterator[Entry]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import random
 import struct
 
 import pytest
@@ -12,9 +13,10 @@ from kvorum import etcd_pb2 as pb
 from storage import protobuf
 from storage.engine.base import Engine
 from storage.keyspace import Keyspace
+from storage.mvcc import deleted_keys
 from storage.snapshot import export
 from tests.storage.bolt_files import read
-from tests.support.stores import Store
+from tests.support.stores import Store, delete_op, put_op
 
 
 def exported(keyspace: Keyspace) -> dict[bytes, dict[bytes, bytes]]:
@@ -81,3 +83,24 @@ def test_after_a_compaction_the_state_at_its_revision_is_there(store: Store, swe
     assert list(buckets[b"key"]) == [*map(place, range(first, 8)), place(8, deleted=True), place(9)]
     assert buckets[b"meta"][b"scheduledCompactRev"] == place(5)
     assert buckets[b"meta"].get(b"finishedCompactRev") == (place(5) if swept else None)
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_listed_deletions_are_exported_like_their_events(store: Store, monkeypatch, seed: int) -> None:
+    """Range tombstones are alone in their revision or not, have long keys, and come from leases too."""
+    monkeypatch.setattr("storage.mvcc.range_tombstones.KEYS_MAX", 2)
+    rng = random.Random(seed)
+    for lease in range(1, 9):
+        store.grant(lease)
+        for _ in range(12):
+            store.put(b"k%02d" % rng.randrange(30) + b"x" * rng.choice([0, 400]), lease=rng.choice([0, lease]))
+        deletion = delete_op(b"k%02d" % rng.randrange(10), b"l")
+        if rng.random() < 0.3:
+            store.revoke(lease)
+        else:
+            store.txn(success=rng.choice([[deletion], [deletion], [put_op(b"a"), deletion], [deletion, put_op(b"z")]]))
+    store.sweep()
+    assert any(deleted_keys.is_listed(store.keyspace.engine, one) for one in store.keyspace.tombstones.all)
+    from_lists = exported(store.keyspace)
+    monkeypatch.setattr(deleted_keys, "is_listed", lambda *_: False)
+    assert exported(store.keyspace) == from_lists
