@@ -75,8 +75,9 @@ def run(options: Options) -> list[Table]:
         f"or after each job (aged), without a compaction. **Restore** of one key from a directory: the aged archive "
         f"also has {plan.archive_days:g} days of older segments and snapshots, at the default intervals."
     )
+    entries = 2 * plan.deletions * JOB_KEYS  # a put and a deletion of each key
     beside_etcd = [
-        Row("time for each MB", "ms", [1000 * etcd.seconds / etcd_mb], [1000 * aged.seconds / aged_mb]),
+        Row("time for each entry", "µs", [1e6 * etcd.seconds / entries], [1e6 * aged.seconds / entries]),
         Row("size", "MB", [etcd_mb], [aged_mb]),
         Row("peak memory of the member", "MB", [etcd.peak_mb], [aged.peak_mb]),
     ]

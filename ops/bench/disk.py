@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import random
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -44,8 +45,24 @@ def _small(rng: random.Random, number: int) -> pb.PutRequest:
     return pb.PutRequest(key=keyspace.key(number), value=rng.randbytes(SMALL_BYTES))
 
 
+def _document(rng: random.Random, number: int) -> pb.PutRequest:
+    """A JSON document like a service's registration."""
+    document = {
+        "name": f"web-{number:06}",
+        "namespace": rng.choice(["default", "billing", "search"]),
+        "address": f"10.{rng.randrange(4)}.{rng.randrange(256)}.{rng.randrange(256)}",
+        "ports": [{"name": "http", "port": 8080, "protocol": "TCP"}, {"name": "metrics", "port": 9090}],
+        "labels": {"app": "web", "tier": "frontend", "version": f"1.{rng.randrange(30)}.{rng.randrange(9)}"},
+        "conditions": {"ready": True, "serving": True},
+        "uid": rng.randbytes(16).hex(),
+        "zone": f"eu-west-1{rng.choice('abc')}",
+    }
+    return pb.PutRequest(key=keyspace.key(number), value=json.dumps(document).encode())
+
+
 CONTENTS = {
     "12,000 Pods": Content(12_000, _pod, goal=0.5),
+    "50,000 JSON values of 350 bytes": Content(50_000, _document, goal=0.6),
     f"1,000,000 random values of {SMALL_BYTES} bytes": Content(1_000_000, _small, goal=1.0),
 }
 
