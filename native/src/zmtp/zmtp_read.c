@@ -155,6 +155,9 @@ void zmtp_read(struct zmtp *z, struct connection *c) {
     if (c->refused) return zmtp_end(z, c);
     if (is_over_limit(z) && c->open && *c->address && has_remote_messages(z)) return; /* epoll reports it again */
     for (size_t decrypted = 0;;) {
+        /* Read ahead: one read() then takes all records that have arrived. The loop goes on until OpenSSL holds none
+         * of them, so it must stop reading ahead to end during a flood. */
+        if (c->tls && c->open) SSL_set_read_ahead(c->tls, decrypted < READ_BYTES_MAX);
         bool fits = make_room(z, c);
         size_t room = c->size - c->to;
         ssize_t got = !fits    ? 0
@@ -176,7 +179,8 @@ void zmtp_read(struct zmtp *z, struct connection *c) {
         }
         if (c->tls) { /* gives one record at a time; epoll doesn't report what it holds */
             decrypted += (size_t)got;
-            if (decrypted >= READ_BYTES_MAX && !SSL_pending(c->tls)) break;
+            bool seems_last = c->open && got < SSL3_RT_MAX_PLAIN_LENGTH; /* if more has arrived, epoll reports it */
+            if ((seems_last || decrypted >= READ_BYTES_MAX) && !SSL_has_pending(c->tls)) break;
         } else if ((size_t)got < room || (c->messages && c->whole >= READ_BYTES_MAX)) {
             break;
         }

@@ -32,7 +32,7 @@ bool zmtp_tls_checks_origin(const struct zmtp_tls *t);
 /* Why the handshake or reading has just failed. `reason` stays as it is if the other side has only gone. */
 void zmtp_tls_explain(const SSL *tls, char reason[ZMTP_REASON_BYTES]);
 
-/* Like recv(). Data may be left in `tls`, where epoll doesn't see it: SSL_pending() tells. */
+/* Like recv(). Data may be left in `tls`, where epoll doesn't see it: SSL_has_pending() tells. */
 ssize_t zmtp_tls_read(SSL *tls, void *to, size_t room);
 /* Like sendmsg(). After less than everything was sent, the next call must begin with the rest, and have at least as
  * much. */
