@@ -196,6 +196,10 @@ class Engine(Protocol):
         """The part of `size_bytes` that holds large values, each of them once."""
         ...
 
+    def saved_table_bytes(self) -> int:
+        """By how much `size_bytes` would be larger if no table were compressed."""
+        ...
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         """What `blob_bytes` would be without compression. It can lag behind (storage/engine/blob_sizes.py)."""
         ...

@@ -140,6 +140,13 @@ class RocksEngine:
         engine._manifest_limit = None
         return engine
 
+    @classmethod
+    def for_small_disk(cls, path: Path) -> RocksEngine:
+        """A new store that is filled once, and takes as little space as possible meanwhile."""
+        engine = cls(path, value_cache_bytes=0)
+        engine._set_options(rocks_options.compaction_options(engine.disk, is_short=True))
+        return engine
+
     def __init__(
         self,
         path: Path,
@@ -394,6 +401,9 @@ class RocksEngine:
     def size_bytes(self) -> int:
         return self._compactions.table_bytes() + self.blob_bytes().total
 
+    def saved_table_bytes(self) -> int:
+        return self._compactions.saved_table_bytes()
+
     def blob_bytes(self) -> BlobBytes:
         return self._compactions.blob_bytes()
 
@@ -405,8 +415,12 @@ class RocksEngine:
         return self._compactions.rewriting_bytes()
 
     def fit_compactions(self, free_bytes: int) -> None:
-        """Suspend automatic compactions while one might not fit on the disk, where it would only take the space of the
-        flushes. Writes do not stall meanwhile, and the free space bounds the growth of level 0. Raises OSError."""
+        """Adapt the compactions to the free space. Raises OSError.
+
+        While a usual one might not fit, they are small (storage/engine/rocks_options.py). While not even those fit,
+        the automatic ones are suspended, because they would only take the space of the flushes. Writes do not stall
+        meanwhile, and the free space bounds the growth of level 0.
+        """
         self._compactions.fit(free_bytes)
 
     def collect_garbage(self, data_bytes: int) -> bool:

@@ -19,11 +19,14 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 from rocksdict import BottommostLevelCompaction, CompactOptions, Rdict
 
@@ -34,8 +37,9 @@ from storage.engine.blob_sizes import BlobSizes
 from storage.engine.copies import data_files
 from storage.engine.marker_waste import MarkerWaste
 from storage.engine.rocks_errors import translated
+from storage.engine.rocks_options import compaction_options
 from storage.failpoint import hit
-from storage.sizes.disk import COMPACTION_BYTES, DiskSizes
+from storage.sizes.disk import COMPACTION_BYTES, REWRITE_BYTES_MAX, DiskSizes
 
 DEFRAGMENTED_SHARE = 32
 """A defragmentation leaves garbage of at most one part in this many, rather than rewrite all older files for it."""
@@ -43,6 +47,7 @@ TABLE_TRIES = 3
 """A table escapes a compaction if it is moved meanwhile, or if RocksDB silently refuses for lack of space."""
 RETRY_SECONDS = 60.0
 """The pause after a collection that ran out of space."""
+_RAW_SIZE = re.compile(r"raw (?:key|value) size=(\d+)")
 
 
 class Compactions:
@@ -61,6 +66,7 @@ class Compactions:
         raise_if_stopped: Callable[[], None],
     ) -> None:
         self._db, self._set_options, self._raise_if_stopped = db, set_options, raise_if_stopped
+        self._disk = disk
         self._reserve_bytes = disk.reserve_bytes
         self._thread = ThreadPoolExecutor(1, "rocks-compact")
         self._defragment: Future[None] | None = None
@@ -68,10 +74,11 @@ class Compactions:
         self._collect_after = 0.0
         self._interrupted = False  # the collection gives way to a defragmentation
         self._closing = False
-        self._suspended = False
+        self._is_short = self._suspended = False
         self._errors_checked = 0
         self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
+        self._measured_bytes = self._raw_bytes = 0  # of the tables: their files, and their rows
         self._blob_sizes = BlobSizes(Path(db.path()), lambda: self.listing().files)
 
     @property
@@ -81,6 +88,10 @@ class Compactions:
     @property
     def _is_not_compacting(self) -> bool:
         return all(job is None or job.done() for job in (self._defragment, self._collection))
+
+    @property
+    def _is_defragmenting(self) -> bool:
+        return self._defragment is not None and not self._defragment.done()
 
     def attach(self, db: Rdict) -> None:
         """Continue with the reopened store."""
@@ -93,6 +104,15 @@ class Compactions:
     def table_bytes(self) -> int:
         """The size of the tables and memtables."""
         return self._property("live-sst-files-size") + self._property("cur-size-all-mem-tables")
+
+    def saved_table_bytes(self) -> int:
+        """See Engine.saved_table_bytes. The tables' properties are read only when their total size has changed."""
+        file_bytes = self._property("live-sst-files-size")
+        if file_bytes != self._measured_bytes:
+            properties = self._db.property_value("rocksdb.aggregated-table-properties") or ""
+            self._measured_bytes = file_bytes
+            self._raw_bytes = sum(map(int, _RAW_SIZE.findall(properties)))
+        return max(0, self._raw_bytes - file_bytes)
 
     def blob_bytes(self) -> BlobBytes:
         total = self._property("live-blob-file-size")
@@ -118,12 +138,29 @@ class Compactions:
 
     def fit(self, free_bytes: int) -> None:
         """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
-        short = free_bytes < COMPACTION_BYTES + self._reserve_bytes and (
-            free_bytes + self.rewriting_bytes() < min(self.table_bytes(), COMPACTION_BYTES) + self._reserve_bytes
-        )
-        if short != self._suspended:
-            self._suspended = short
-            self._set_options({"disable_auto_compactions": str(short).lower()})
+        is_short = self._is_short and self._is_defragmenting  # it keeps its small steps
+        is_suspended = False
+        if free_bytes < COMPACTION_BYTES + self._reserve_bytes:
+            spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
+            needed = self.table_bytes()
+            if self._is_short:  # the usual compactions would decompress the upper levels
+                needed += self.saved_table_bytes()
+            is_short |= spare < min(needed, COMPACTION_BYTES)
+            is_suspended = is_short and spare < largest_compaction(self._db.live_files(), self._disk.step_bytes)
+        if is_suspended:  # first, or the new options would start compactions
+            self._suspend(True)
+        self._set_short(is_short)
+        self._suspend(is_suspended)
+
+    def _suspend(self, is_suspended: bool) -> None:
+        if is_suspended != self._suspended:
+            self._suspended = is_suspended
+            self._set_options({"disable_auto_compactions": str(is_suspended).lower()})
+
+    def _set_short(self, is_short: bool) -> None:
+        if is_short != self._is_short:
+            self._is_short = is_short
+            self._set_options(compaction_options(self._disk, is_short=is_short))
 
     def check(self) -> int:
         """See RocksEngine.check."""
@@ -136,6 +173,10 @@ class Compactions:
         """`compresses`: new blob files are compressed, so the older ones are rewritten even without garbage."""
         assert self._defragment is None or self._defragment.done()
         self._interrupted = True
+        spare = filesystem.free_bytes(self._db.path()) - self._reserve_bytes
+        if not self._is_short and spare < min(self.table_bytes(), REWRITE_BYTES_MAX):
+            self._suspend(True)  # until fit() has found that the automatic compactions fit
+            self._set_short(True)
         self._defragment = self._thread.submit(self._run_defragment, compresses)
 
     def defragmented(self) -> bool:
@@ -169,7 +210,7 @@ class Compactions:
             if not self._collection.done():
                 return True
             self._end_collection(self._collection)
-        if self._suspended or not self._is_not_compacting or time.monotonic() < self._collect_after:
+        if self._is_short or not self._is_not_compacting or time.monotonic() < self._collect_after:
             return False
         self._begin_collection(data_bytes)
         if self._collection is None:
@@ -287,6 +328,21 @@ class Compactions:
         self._thread.shutdown()
         self._blob_sizes.close()
         return cancelled
+
+
+def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
+    """The most that one compaction rewrites while space is short: level 0, or a table with those that it overlaps in
+    the next level. The latter may take `step_bytes` of the reserve, which are not counted."""
+    levels = sorted({table["level"] for table in tables} - {0})
+    largest = sum(table["size"] for table in tables if table["level"] == 0)
+    for level, below in pairwise(levels):
+        lower = [table for table in tables if table["level"] == below]
+        for upper in (table for table in tables if table["level"] == level):
+            overlap = [
+                one for one in lower if one["start_key"] <= upper["end_key"] and upper["start_key"] <= one["end_key"]
+            ]
+            largest = max(largest, upper["size"] + sum(one["size"] for one in overlap) - step_bytes)
+    return largest
 
 
 def _to_last_level() -> CompactOptions:

@@ -19,9 +19,15 @@ OPEN_FILES_MAX = 1024
 MANIFEST_BYTES = 1 << 20
 """RocksDB begins a new MANIFEST beyond this size, after about 5,000 flushes. Every opening replays the whole file. The
 engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
+LEVEL_ZERO_FILES = 8
+BASE_LEVEL_BYTES = 128 << 20
+TABLE_BYTES = 64 << 20
+COMPACTION_TABLES = 25
+"""The last two are RocksDB's defaults."""
 
 
 def store_options(disk: DiskSizes | None = None) -> Options:
+    disk = disk or DiskSizes()
     table = BlockBasedOptions()
     table.set_block_cache(Cache(SIZES.block_cache))
     # Range scans are faster with blocks of 8 KB than of 4 KB. A get that misses the cache then reads more, so a short
@@ -39,7 +45,7 @@ def store_options(disk: DiskSizes | None = None) -> Options:
     options, _ = Options.load_latest(str(FIRST_OPTIONS))
     options.create_if_missing(True)
     options.set_block_based_table_factory(table)
-    options.set_write_buffer_size(min(SIZES.memtable, (disk or DiskSizes()).memtable_bytes_max))
+    options.set_write_buffer_size(min(SIZES.memtable, disk.memtable_bytes_max))
     options.set_max_write_buffer_number(MEMTABLES_MAX)
     # A filter for each memtable: a new key, or one that has not changed lately, is not searched there.
     options.set_memtable_prefix_bloom_ratio(0.01)
@@ -49,12 +55,14 @@ def store_options(disk: DiskSizes | None = None) -> Options:
     options.set_level_compaction_dynamic_level_bytes(True)
     # Every flush covers the whole range of keys, so compacting level 0 rewrites all of level 1. Compacting eight files
     # at a time into a level of the same size writes half as much as compacting four.
-    options.set_level_zero_file_num_compaction_trigger(8)
-    options.set_max_bytes_for_level_base(128 << 20)
+    options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES)
+    options.set_max_bytes_for_level_base(BASE_LEVEL_BYTES)
+    options.set_target_file_size_base(_table_bytes(disk))
     # No compression in the first two levels: recent data is soon rewritten, and compressing it would take 40 % of the
-    # time of flushes and compactions. Most of a large store is in deeper levels. The quota counts uncompressed data,
-    # and without compression the files would need about twice the disk space for the same quota.
+    # time of flushes and compactions. The last level has most of the data, and is always compressed, also while it is
+    # the second. Otherwise a store that shrinks would be rewritten without compression, and grow.
     options.set_compression_per_level([DBCompressionType.none(), DBCompressionType.none(), DBCompressionType.lz4()])
+    options.set_bottommost_compression_type(DBCompressionType.lz4())
     # Sync large files incrementally. Otherwise the kernel writes a whole table at once, and WAL syncs, which puts wait
     # for, queue behind it.
     options.set_bytes_per_sync(1 << 20)
@@ -72,6 +80,35 @@ def store_options(disk: DiskSizes | None = None) -> Options:
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)
     return options
+
+
+def _table_bytes(disk: DiskSizes) -> int:
+    """The size of a new table below level 0. A compaction rewrites whole tables, so they must fit into the reserve."""
+    return disk.step_bytes if disk.is_small else TABLE_BYTES
+
+
+def compaction_options(disk: DiskSizes, *, is_short: bool) -> dict[str, str]:
+    """The options of an open store that depend on whether disk space is short. If not, they are store_options()'s.
+
+    While it is, every table is compressed: the space that a member keeps free is a share of its compressed files, which
+    the uncompressed rows of a large deletion could exceed. And each compaction is small, because it frees its input
+    only at its end: level 0 is merged with a small level, and the others in steps.
+    """
+    if is_short:
+        return {
+            "compression_per_level": "kLZ4Compression",
+            "level0_file_num_compaction_trigger": "2",
+            "max_bytes_for_level_base": str(disk.step_bytes),
+            "target_file_size_base": str(disk.step_bytes),
+            "max_compaction_bytes": str(2 * disk.step_bytes),
+        }
+    return {
+        "compression_per_level": "kNoCompression:kNoCompression:kLZ4Compression",
+        "level0_file_num_compaction_trigger": str(LEVEL_ZERO_FILES),
+        "max_bytes_for_level_base": str(BASE_LEVEL_BYTES),
+        "target_file_size_base": str(_table_bytes(disk)),
+        "max_compaction_bytes": str(COMPACTION_TABLES * _table_bytes(disk)),
+    }
 
 
 def import_options() -> Options:

@@ -97,6 +97,9 @@ class WriteBuffer:
     def blob_bytes(self) -> BlobBytes:
         return self._engine.blob_bytes()
 
+    def saved_table_bytes(self) -> int:
+        return self._engine.saved_table_bytes()
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         return self._engine.uncompressed_blob_bytes()
 

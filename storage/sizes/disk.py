@@ -6,11 +6,13 @@ segments only after one, and deleted data is freed only after one.
     free on the disk                      below it
     ------------------------------------  -----------------------------------------------------------
     four times the blob garbage           the garbage is collected early
-    the tables + reserve_bytes            automatic compactions pause
+    the tables + reserve_bytes            compactions become small and flushes are compressed;
+                                          a defragmentation gets the reserve file
+    level 0 + reserve_bytes               automatic compactions pause
     the snapshot + transfer_free_bytes    a snapshot is refused
     SEGMENT_BYTES + reserve_bytes         the WAL only reuses its segments
     rewrite_bytes() + reserve_bytes       an alarm; writes are refused unless the others serve
-    reserve_bytes                         a sweep or a defragmentation gets the reserve file
+    reserve_bytes                         a sweep gets the reserve file
     flush_free_bytes                      no flush begins; clients leave before one is needed
 
     free in the WAL's segments
@@ -75,6 +77,8 @@ class DiskSizes:
         """Both memtables fit into it."""
         self.flush_bytes = 2 * self.memtable_bytes_max
         """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly adds files."""
+        self.step_bytes = reserve // 4
+        """The size of the tables that a compaction writes while space is short. It rewrites about two at a time."""
         self.margin_bytes = reserve // 4
         """Hysteresis: a member accepts writes again only when this much more is free."""
 

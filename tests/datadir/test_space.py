@@ -100,6 +100,14 @@ def test_the_store_is_within_the_estimate(tmp_path: Path, shape: dict[str, int])
     assert lower.file_bytes <= built <= upper.file_bytes < 3 * built
 
 
+@pytest.mark.parametrize("shape", [{"changes": 5000}, {"changes": 3000, "value_bytes": 900, "ratio": 30}])
+def test_a_compressed_store_is_not_below_the_lower_bound(tmp_path: Path, shape: dict[str, int]) -> None:
+    snapshot = Database.from_bytes(database(**shape))
+    from_snapshot.fill(tmp_path, snapshot, from_snapshot.Options(), saves_space=True)
+    built = sum(path.stat().st_size for path in tmp_path.glob("*.sst"))
+    assert store_size.estimate(snapshot).lower.file_bytes <= built < snapshot.size * 2
+
+
 @pytest.mark.parametrize("ratio", [1, 3, 20, 1000])
 @pytest.mark.parametrize("sample_bytes", [MIB // 2, 32 * MIB])
 def test_the_estimate_follows_the_compression(tmp_path: Path, monkeypatch, ratio: int, sample_bytes: int) -> None:

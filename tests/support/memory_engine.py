@@ -139,6 +139,9 @@ class MemoryEngine:
     def blob_bytes(self) -> BlobBytes:
         return BlobBytes(0, 0)
 
+    def saved_table_bytes(self) -> int:
+        return 0
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         return self.blob_bytes()
 

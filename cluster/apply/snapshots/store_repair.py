@@ -35,6 +35,7 @@ from storage.engine.rocks_options import store_options
 from storage.engine.write_buffer import WriteBuffer
 from storage.keyspace import Keyspace
 from storage.migrations.detection import note_store_format
+from storage.sizes.measuring import disk_sizes
 from storage.snapshot import damage, replacement
 from storage.snapshot.checkpoint import copy_path
 from storage.snapshot.damage import Note
@@ -94,7 +95,7 @@ class StoreRepair:
 
     def _open_store(self) -> tuple[RocksEngine, Keyspace]:
         damage.verify(self._store)
-        options = store_options()
+        options = store_options(disk_sizes(self._store))
         options.set_disable_auto_compactions(not self.may_compact)
         engine = RocksEngine(self._store, options)
         try:

@@ -21,7 +21,7 @@ from cluster.apply.proposer.callers import Caller
 from cluster.apply.proposer.store_health import DAMAGED, StoreHealth
 from cluster.apply.space.flushes import Flushes
 from cluster.apply.space.quota import Quota
-from cluster.apply.space.reported_sizes import ReportedSizes
+from cluster.apply.space.reported_sizes import ReportedSizes, required_bytes
 from cluster.runtime import log
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
@@ -43,9 +43,11 @@ class Reserve(Protocol):
     """`file_bytes` of disk space that are kept from other programs (cluster/apply/space/reserve_file.py)."""
 
     held: bool
+    is_lent: bool
     file_bytes: int
 
     def hold(self) -> None: ...
+    def lend(self) -> None: ...
     def release(self) -> None: ...
 
 
@@ -70,10 +72,14 @@ class Defragmenter:
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
         # The most data that the files can hold.
-        self._peak_bytes = (keyspace.engine.size_bytes() + keyspace.engine.blob_bytes().total) // 2
-        # That figure until the first defragmentation. What compression has saved is known only later.
+        engine = keyspace.engine
+        self._peak_bytes = (engine.size_bytes() + engine.saved_table_bytes() + engine.blob_bytes().total) // 2
+        # That figure until the first defragmentation. What compression has saved in blob files is known later.
         self._opened_bytes = self._peak_bytes
         self._compacted = keyspace.compacted  # when the store was opened
+        self._bytes_at_loan = 0  # the size of the files when the reserve file was lent
+        if reserve is not None and reserve.is_lent:  # by the previous process
+            quota.lent_bytes = reserve.file_bytes
         self.needs_reopen = False
         """A defragmentation ran out of space, so the next one can succeed only after this process has restarted."""
 
@@ -98,32 +104,63 @@ class Defragmenter:
         if self._running is not None or self.needs_reopen:
             return
         wanted, sweeping = bool(self._waiting) or self._is_due(), self._keyspace.sweeping
-        reserve = self._reserve
-        if reserve is not None and reserve.held:
-            if (wanted or sweeping) and self._quota.disk_free_bytes < self._quota.disk.reserve_bytes:
-                reserve.release()
-                return  # the next tick measures the new free space
-        elif reserve is not None and self._quota.disk_headroom >= self._quota.disk.reserve_file_headroom:
-            reserve.hold()
+        if self._reserve is not None and self._fit_reserve(self._reserve, defragments=wanted, sweeps=sweeping):
+            return  # the next tick measures the new free space
         if wanted and not sweeping:
             self._begin()
+
+    def _fit_reserve(self, reserve: Reserve, *, defragments: bool, sweeps: bool) -> bool:
+        """Release the reserve file if pending work may need it, or create it again. Returns True after a release.
+
+        A defragmentation gets it in advance, because RocksDB gives up when the disk is full. That is a loan, which
+        writes may use afterwards only if they still lack space although the files have shrunk by a tenth.
+        """
+        quota = self._quota
+        if reserve.held:
+            if (defragments or sweeps) and quota.disk_free_bytes < quota.disk.reserve_bytes:
+                reserve.release()
+            elif defragments and quota.disk_free_bytes < self._rewrite_bytes_max():
+                reserve.lend()
+                quota.lent_bytes = reserve.file_bytes
+                self._bytes_at_loan = self._keyspace.engine.size_bytes()
+            return not reserve.held
+        if defragments:
+            return False
+        if reserve.is_lent:
+            quota.lent_bytes = 0
+            fits = quota.disk_free_bytes >= reserve.file_bytes + quota.disk.reserve_bytes
+            has_shrunk = self._keyspace.engine.size_bytes() <= self._bytes_at_loan * 9 // 10
+            if fits and not (quota.disk_full and has_shrunk):
+                reserve.hold()
+            else:
+                reserve.release()
+        elif quota.disk_headroom >= quota.disk.reserve_file_headroom:
+            reserve.hold()
+        return False
 
     def _is_due(self) -> bool:
         """Whether the disk is full, enough space can be reclaimed, and the live data fits into the free space."""
         if not self._quota.disk_full:
             return False
-        size, free = self._keyspace.size_bytes, self._quota.disk_free_bytes
-        if self._reserve is not None and self._reserve.held and free < self._quota.disk.reserve_bytes:
+        free = self._quota.disk_free_bytes
+        if self._reserve is not None and self._reserve.held:
             free += self._reserve.file_bytes
-        worthwhile = self._peak_bytes - size >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
-        return worthwhile and self._rewrite_bytes(size) <= free
+        deleted = self._peak_bytes - self._keyspace.size_bytes
+        is_worthwhile = deleted >= max(self._peak_bytes // 10, GARBAGE_BYTES_MIN)
+        return is_worthwhile and self._rewrite_bytes() <= free
 
-    def _rewrite_bytes(self, size: int) -> int:
-        """The free space that a defragmentation of `size` bytes of data needs. Blob files are rewritten a few at a
-        time, and only if they are partly live."""
-        needed, engine = min(2 * size, REWRITE_BYTES_MAX), self._keyspace.engine
-        if blobs := engine.blob_bytes().total:
-            return min(needed, engine.size_bytes() - blobs + self._quota.disk.reserve_bytes)
+    def _rewrite_bytes_max(self) -> int:
+        """The free space that certainly suffices for a defragmentation."""
+        engine = self._keyspace.engine
+        tables = engine.size_bytes() - engine.blob_bytes().total
+        return min(tables, REWRITE_BYTES_MAX) + self._quota.disk.reserve_bytes
+
+    def _rewrite_bytes(self) -> int:
+        """The free space that a defragmentation probably needs. Blob files are rewritten a few at a time, and only if
+        they are partly live."""
+        needed = min(required_bytes(self._keyspace).total, REWRITE_BYTES_MAX)
+        if self._keyspace.engine.blob_bytes().total:
+            return min(needed, self._rewrite_bytes_max())
         return needed
 
     def _begin(self) -> None:

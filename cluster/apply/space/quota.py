@@ -87,6 +87,8 @@ class Quota:
         self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, session.timeout_ticks
         self._rewriting_bytes, self._headroom_gauge = rewriting_bytes, session.metrics.disk_headroom_bytes
         self.disk = disk
+        self.lent_bytes = 0
+        """The free space that belongs to the reserve file while a defragmentation has it. Writes must leave it."""
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk at the last tick."""
         self._disk_headroom = self.disk_free_bytes - self._reserved_bytes()
@@ -97,7 +99,7 @@ class Quota:
         self._waiting: list[tuple[Caller, int]] = []
 
     def _reserved_bytes(self) -> int:
-        reserve = self.disk.reserve_bytes
+        reserve = self.disk.reserve_bytes + self.lent_bytes
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return reserve + REWRITE_BYTES_MAX
         engine = self._keyspace.engine

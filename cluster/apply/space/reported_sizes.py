@@ -45,11 +45,30 @@ class ReportedSizes:
         self._unreclaimable_bytes = self._excess_bytes()
 
     def _excess_bytes(self) -> int:
-        """An estimate of how much larger the files are than the data requires. A large value is stored once, and is
-        taken to compress like the others. A small one is stored twice."""
-        engine = self._keyspace.engine
-        uncompressed = engine.uncompressed_blob_bytes().live
-        large = min(self._keyspace.size_bytes, uncompressed)
-        small = self._keyspace.size_bytes - large
-        required = large * engine.blob_bytes().live // max(uncompressed, 1) + 2 * small
-        return max(0, engine.size_bytes() - required)
+        """An estimate of how much larger the files are than the data requires."""
+        return max(0, self._keyspace.engine.size_bytes() - required_bytes(self._keyspace).total)
+
+
+class Required(NamedTuple):
+    """The size of the files that hold some data."""
+
+    tables: int
+    blobs: int
+
+    @property
+    def total(self) -> int:
+        return self.tables + self.blobs
+
+
+def required_bytes(keyspace: Keyspace) -> Required:
+    """An estimate of the files without garbage. A large value is stored once, and a small one twice. Each is taken to
+    compress like the others of its kind."""
+    engine = keyspace.engine
+    blobs = engine.blob_bytes()
+    uncompressed = engine.uncompressed_blob_bytes().live
+    large = min(keyspace.size_bytes, uncompressed)
+    small = keyspace.size_bytes - large
+    tables = max(engine.size_bytes() - blobs.total, 1)
+    return Required(
+        2 * small * tables // (tables + engine.saved_table_bytes()), large * blobs.live // max(uncompressed, 1)
+    )

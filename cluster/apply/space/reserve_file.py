@@ -30,7 +30,8 @@ class ReserveFile:
         self._failures = log.RateLimited()
         self.file_bytes = disk.reserve_bytes * node_segment_bytes() // SEGMENT_BYTES
         self.held = exists(self._path) and self._path.stat().st_size == self.file_bytes
-        if not self.held:  # it is incomplete, or was made for another size of the disk
+        self.is_lent = exists(self._path) and not self._path.stat().st_size
+        if not (self.held or self.is_lent):  # it is incomplete, or was made for another size of the disk
             self._path.unlink(missing_ok=True)
 
     def hold(self) -> None:
@@ -45,14 +46,22 @@ class ReserveFile:
             finally:
                 os.close(fd)
             self.held = True
+            self.is_lent = False
         except OSError as error:
             self._failures.warn(f"cannot reserve disk space in {self._path}: {error.strerror}")
+
+    def lend(self) -> None:
+        """Free the space for a defragmentation. The empty file tells the next process to take it back."""
+        log.info(f"lending the {self.file_bytes >> 20} MiB of {self._path} to a defragmentation")
+        self._path.write_bytes(b"")
+        self.held = False
+        self.is_lent = True
 
     def release(self) -> None:
         if self.held:
             log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
         self._path.unlink(missing_ok=True)
-        self.held = False
+        self.held = self.is_lent = False
 
     def _is_wal_allocated(self) -> bool:
         try:

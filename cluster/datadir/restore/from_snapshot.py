@@ -202,9 +202,10 @@ def fill(
 ) -> restore.Found:
     """Create a store that the release `compatible_with` can open.
 
-    `saves_space`: write as a member does. An import is faster, but keeps more small values in uncompressed tables.
+    `saves_space`: write as a member does when its disk is nearly full. An import is faster, but keeps more small
+    values in uncompressed tables.
     """
-    engine = RocksEngine(store, value_cache_bytes=0) if saves_space else RocksEngine.for_import(store)
+    engine = RocksEngine.for_small_disk(store) if saves_space else RocksEngine.for_import(store)
     try:
         with progress.bar("Restoring") as show:
             found = restore.restore(

@@ -16,8 +16,6 @@ from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
 _ROW_BYTES_MIN, _ROW_BYTES_MAX = 12, 40
 """What a row takes in a table beyond its key and value, with its share of the index and the filter."""
 _EMPTY_STORE_BYTES = 64 << 10
-_UNCOMPRESSED_BYTES = 128 << 20
-"""RocksDB compresses no table of a smaller store (storage/engine/rocks_options.py)."""
 _SAMPLE_BYTES, _SAMPLE_PERIOD_BYTES = 32 << 10, 1 << 20
 _LARGE_SAMPLE_BYTES = 32 << 20
 _LZ4_TO_ZLIB_MAX = 4
@@ -68,7 +66,7 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
         else:
             small_bytes += len(stored)
             compression.add(stored)
-    least = max(min(small_bytes, _UNCOMPRESSED_BYTES), int(small_bytes * compression.ratio()))
+    least = int(small_bytes * compression.ratio())
     least_blobs, most_blobs = blobs.bounds(large_bytes) if compresses else (large_bytes, large_bytes)
     lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
     blob_headers = large_changes * 2 * _ROW_BYTES_MAX

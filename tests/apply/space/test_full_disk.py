@@ -27,6 +27,7 @@ class Disk(MemoryEngine):
     """An engine with files of a given size, on a disk with a reserve."""
 
     file_bytes = RESERVE
+    is_lent = False
 
     def __init__(self, files: int, free: int) -> None:
         super().__init__()
@@ -49,10 +50,15 @@ class Disk(MemoryEngine):
         return True
 
     def hold(self) -> None:
-        self.held, self.free = True, self.free - RESERVE
+        self.held, self.is_lent, self.free = True, False, self.free - RESERVE
+
+    def lend(self) -> None:
+        self.release()
+        self.is_lent = True
 
     def release(self) -> None:
-        self.held, self.free = False, self.free + RESERVE
+        self.free += RESERVE * self.held
+        self.held = self.is_lent = False
 
 
 def member(disk: Disk, data: int) -> ApplydHarness:
@@ -140,6 +146,37 @@ def test_a_caller_gets_the_reserve_and_it_is_taken_back_when_there_is_room() -> 
     disk.files, disk.free = 0, 300 * MIB
     harness.tick(1)
     assert disk.held
+
+
+@pytest.mark.parametrize(
+    ("left", "files", "is_returned"),
+    [(150, 300, True), (60, 120, True), (130, 265, False)],
+    ids=["nothing was deleted", "enough was freed", "writes need it"],
+)
+def test_a_defragmentation_borrows_the_reserve_before_it_could_run_out_of_space(left, files, is_returned) -> None:
+    disk = Disk(300 * MIB, 150 * MIB)
+    harness = member(disk, 150 * MIB)
+    resize(harness, left * MIB)
+    harness.turn(ClientFrame(b"c", DEFRAGMENT))
+    while not disk.defragmentations:
+        harness.tick(1)
+    assert not disk.held
+    assert harness.apply.metrics.disk_headroom_bytes.value == -RESERVE
+    disk.free += disk.files - files * MIB
+    disk.files = files * MIB
+    harness.tick(10)
+    assert (harness.answers(), disk.held) == ({1: (Code.OK, b"")}, is_returned)
+
+
+def test_a_new_process_takes_back_a_reserve_that_was_lent(tmp_path) -> None:
+    reserve = ReserveFile(str(tmp_path), str(tmp_path), DiskSizes())
+    reserve.hold()
+    reserve.lend()
+    assert ReserveFile(str(tmp_path), str(tmp_path), DiskSizes()).is_lent
+    disk = Disk(300 * MIB, 150 * MIB)
+    disk.lend()
+    member(disk, 150 * MIB).tick(1)
+    assert (disk.held, disk.free) == (True, 150 * MIB)
 
 
 @pytest.mark.parametrize("asked", [False, True])

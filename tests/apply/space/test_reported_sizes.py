@@ -59,3 +59,17 @@ def test_what_a_defragmentation_leaves_does_not_call_for_another(store):
 
     leave_garbage(store, 1)
     assert sizes.measure().total > 1.5 * store.keyspace.size_bytes
+
+
+@pytest.mark.parametrize("ratio", [1, 4, 30])
+def test_the_garbage_of_small_values_counts_with_its_compressed_size(store, ratio):
+    store.put(range(2000), 900, ratio)
+    store.put(range(1), 900, ratio)
+    store.defragment()
+    store.delete(number for number in range(2000) if number % 10)
+    store.put(range(1), 900, ratio)
+    store.compact()
+    total, in_use = ReportedSizes(store.keyspace, 0).measure()
+    before = store.engine.size_bytes()
+    store.defragment()
+    assert total - in_use == pytest.approx(before - store.engine.size_bytes(), rel=0.15)

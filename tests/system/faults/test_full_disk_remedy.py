@@ -1,0 +1,173 @@
+"""The manual's remedy for a full disk works, whatever has filled it.
+
+Each seed chooses a small volume, the size and compressibility of keys and values, and how much more space another
+program takes. The member is filled, half of its keys are deleted, and the page's commands run as they are printed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from pathlib import Path
+from random import Random
+from typing import NamedTuple
+
+import pytest
+
+import kvorum
+from kvorum import errors
+from storage.sizes.disk import DiskSizes
+from tests.conftest import environment
+from tests.seeds import new_seeds, open_ended
+from tests.support.manual import commands
+from tests.system.harness.cluster import Cluster, eventually
+from tests.system.harness.disk import small_disk
+from tests.timing import HANG_SECONDS
+
+KEYS_MAX, DATA_BYTES_MAX = 200_000, 200 << 20
+"""Beyond these, another program fills the disk, so that a case takes seconds."""
+TXN_BYTES, TXN_PUTS = 1 << 19, 128
+MANUAL_ENDPOINT = "10.0.0.1:2381"
+
+
+class Case(NamedTuple):
+    """`random_share` of each key and value does not compress. `taken_reserves` is the space that another program
+    takes once the disk is full, as a multiple of the reserve file."""
+
+    mebibytes: int
+    key_bytes: int
+    value_bytes: int
+    random_share: float
+    taken_reserves: float
+    is_defragmented: bool
+    restarts: bool
+
+
+def random_case(seed):
+    rng = Random(seed)
+    return Case(
+        mebibytes=rng.choice([176, 192, 224, 256, 320]),
+        key_bytes=rng.choice([12, 12, 40, 200, 3000, 100_000]),
+        value_bytes=rng.choice([0, 30, 150, 350, 900, 1100, 20_000, 300_000]),
+        random_share=rng.choice([0.0, 0.1, 0.3, 1.0]),
+        taken_reserves=rng.choice([0.0, 0.5, 1.0]),
+        is_defragmented=rng.random() < 0.5,
+        restarts=rng.random() < 0.3,
+    )
+
+
+class Writer:
+    """Puts new keys, alternately under `a/` and `b/`."""
+
+    def __init__(self, client, case):
+        self._client, self._case = client, case
+        self._rng = Random(0)
+        self._pair_bytes = case.key_bytes + case.value_bytes
+        self.keys = 0
+
+    @property
+    def data_bytes(self):
+        return self.keys * self._pair_bytes
+
+    def _bytes(self, size):
+        return self._rng.randbytes(int(size * self._case.random_share)).ljust(size, b".")
+
+    def write(self):
+        """Commit one transaction. Returns False if it is refused for lack of space."""
+        count = 2 * max(1, min(TXN_PUTS, TXN_BYTES // self._pair_bytes) // 2)
+        puts = []
+        for number in range(self.keys, self.keys + count):
+            key = b"%c/%010d" % (b"ab"[number % 2], number) + self._bytes(self._case.key_bytes - 12)
+            puts.append(self._client.transactions.put(key, self._bytes(self._case.value_bytes)))
+        try:
+            self._client.transaction(compare=[], success=puts, failure=[])
+        except errors.NoSpace:
+            return False
+        self.keys += count
+        return True
+
+
+def file_bytes(cluster):
+    size = 0
+    for path in (cluster.data_dir(0) / "store").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            size += path.stat().st_size * (path.suffix in (".sst", ".blob"))
+    return size
+
+
+def free_bytes(disk):
+    found = os.statvfs(disk)
+    return found.f_bavail * found.f_frsize
+
+
+def take(disk, size):
+    """Let another program take this much more space, or all that is left."""
+    with open(disk / "application.log", "ab") as file:
+        if size := min(size, free_bytes(disk)):
+            os.posix_fallocate(file.fileno(), file.tell(), size)
+
+
+def follow_the_manual(cluster):
+    script = "\n".join(["set -e", *commands("Recover from a NOSPACE alarm")])
+    assert MANUAL_ENDPOINT in script
+    done = subprocess.run(
+        ["sh", "-c", script.replace(MANUAL_ENDPOINT, cluster.endpoint(0))],
+        env=environment(PATH=f"{Path(sys.executable).parent}:{os.environ['PATH']}"),
+        capture_output=True,
+        text=True,
+        timeout=4 * HANG_SECONDS,
+    )
+    assert done.returncode == 0, done.stderr + cluster.log(0)[-2000:]
+
+
+def check(case, directory):
+    print(case)
+    cluster = Cluster(directory, 1)
+    reserve_bytes = DiskSizes(case.mebibytes << 20).reserve_bytes
+    with (
+        small_disk(cluster.data_dir(0), case.mebibytes) as disk,
+        cluster,
+        kvorum.client(cluster.endpoints, timeout=HANG_SECONDS) as client,
+    ):
+        eventually((disk / "reserve").exists)
+        writer = Writer(client, case)
+        while writer.keys < KEYS_MAX and writer.data_bytes < DATA_BYTES_MAX and writer.write():
+            pass
+        if case.is_defragmented:
+            client.defragment()
+        while writer.write():
+            take(disk, max(0, int(cluster.metric(0, "kvorum_disk_headroom_bytes"))) // 8)
+        take(disk, int(case.taken_reserves * reserve_bytes))
+        before = cluster.metric(0, "kvorum_store_size_bytes")
+        print(f"{writer.keys} keys, {int(before) >> 20} MiB in the store, {free_bytes(disk) >> 20} MiB free")
+
+        assert client.delete_prefix("a/").deleted == writer.keys // 2
+        if case.restarts:
+            cluster.stop(0)
+            cluster.start(0, wait=False)
+            client.get("b/")
+        process = cluster.pid(0, "apply")
+        follow_the_manual(cluster)
+
+        eventually(lambda: file_bytes(cluster) <= before, what=f"files of at most {before:.0f} bytes")
+        print(f"{file_bytes(cluster) >> 20} MiB in files, {free_bytes(disk) >> 20} MiB free")
+        assert client.get_prefix_response("b/", count_only=True).count == writer.keys // 2
+        if case.key_bytes > case.value_bytes and not writer.write():
+            client.delete(client.get_prefix_response("b/", keys_only=True, limit=1).kvs[0].key)
+            follow_the_manual(cluster)
+        eventually(writer.write, what="an accepted write")
+        assert cluster.pid(0, "apply") == process
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize("seed", range(24))
+def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
+    check(random_case(seed), tmp_path)
+
+
+@open_ended
+def test_the_remedy_with_new_seeds(tmp_path):
+    for seed in new_seeds():
+        check(random_case(seed), tmp_path / str(seed))
