@@ -22,7 +22,7 @@ import kvorum
 import kvorum.aio
 from kvorum import errors
 from kvorum import etcd_pb2 as pb
-from kvorum._connections import lookup
+from kvorum._connections import lookup, resolver
 from kvorum._connections.etcd3 import endpoints_of, rule_of
 from kvorum._connections.fallback import FallbackTransport
 from kvorum.core.call import Call
@@ -366,6 +366,8 @@ def test_a_pause_between_pumps_does_not_make_a_named_native_port_look_silent(mon
     with FakeNode() as node:
         named = node.address.replace("127.0.0.1", "localhost")
         monkeypatch.setattr(lookup, "look_up_any", lambda *_: (named, None))
+        is_paused = threading.Event()
+        monkeypatch.setattr(resolver, "addresses_of", lambda *_: is_paused.wait(10) and ["127.0.0.1"])
         endpoint = ProtocolRule(GrpcOptions(is_library=True)).choose("http://127.0.0.1:1")
         channel = Channel(Endpoints([endpoint], Random(0)), Random(0))
         transport = FallbackTransport(channel, id, id, Keyring())
@@ -374,6 +376,8 @@ def test_a_pause_between_pumps_does_not_make_a_named_native_port_look_silent(mon
             transport.pump(0.0)
             eventually(lambda: all(one.result for one in transport._lookups.values()))
             transport.pump(1.0)
-            eventually(lambda: all(one.lookup.result for one in transport._resolving.values()))
+            (resolving,) = transport._resolving.values()
+            is_paused.set()
+            eventually(lambda: resolving.lookup.result)
             transport.pump(2.5)
             assert channel.current.found == named
