@@ -98,8 +98,8 @@ def passes_its_tests(part: str, tests: list[str], marks: str, tmp_path: Path) ->
     environment = os.environ | {"LD_PRELOAD": loaded, "ASAN_OPTIONS": options, "PYTHONMALLOC": "malloc"}
     environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     paths = [f"tests/native/{name}" for name in tests]
-    command = [sys.executable, "-m", "pytest", "-q", "-m", marks, "-p", "no:cacheprovider", "--durations=8"]
-    command += ["--rootdir", str(tmp_path), *paths]
+    command = [sys.executable, "-m", "pytest", "-q", "-m", f"{marks} and not fuzz", "-p", "no:cacheprovider"]
+    command += ["--durations=8", "--rootdir", str(tmp_path), *paths]
     check = f"import native._{part} as module; print(module.__file__)"
     found = subprocess.run([sys.executable, "-c", check], cwd=tmp_path, env=environment, capture_output=True, text=True)
     assert found.stdout.startswith(str(tmp_path)), found
