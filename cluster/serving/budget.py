@@ -182,6 +182,10 @@ class Budget:
             return False
         return _fits(holder.building, holder.address.building, SIZES.building - self.total.building)
 
+    def has_room_for_copy(self, holder: Holder, size: int) -> bool:
+        """Whether the connection may have its own copy of `size` bytes, whose cost it shares with others so far."""
+        return self.has_room(holder) and _fits(size, holder.address.building, SIZES.building - self.total.building)
+
     def keeps_up(self, holder: Holder) -> bool:
         """Whether the client has read enough for further calls to start."""
         return holder.ungranted < SMALL_BYTES or self._fits_ungranted(holder, 1)

@@ -6,7 +6,9 @@
 A step handles about STEP_WORK watchers or requests. A job that cannot send waits until it can, and costs nothing
 meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
 only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
-If it stalls again while it catches up, it keeps its current parcel, so that it advances by a slice each time.
+If it stalls again while it catches up, it keeps its current parcel, so that it advances by a slice each time. That
+takes a copy for each stream, so the client must have shown that it reads, and the copy must fit into the budget. A
+gateway's connection that has room again shows nothing about any of its clients.
 
 A client that is still connected is always notified that a stream was closed. Otherwise it would wait for events
 forever.
@@ -192,6 +194,8 @@ class WatchClients:
         stream.client.holder.add_requests(-len(stream.requests.pop(0).payload) - ITEM_BYTES)
 
     def pause(self, stream: Stream, paused: bool) -> None:
+        if stream.paused and not paused:
+            stream.has_resumed = True
         stream.paused = paused
         if not paused:
             self.scheduler.wake(stream.job)
@@ -232,7 +236,7 @@ class WatchClients:
                 self.remove(stream.watchers.popitem()[1])
             elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
                 return False
-            elif not self._sender.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
+            elif not self._sender.accepts(stream.client, _next_size(stream)):
                 self._sender.wait(stream.connection, job)
                 return False
             elif stream.unsent:
@@ -243,7 +247,8 @@ class WatchClients:
             elif stream.stalled:
                 watcher = stream.stalled.popitem()[0]
                 self._count_stall(stream)
-                stream.has_resumed = True
+                if not stream.client.number:  # the connection is the client's own, and has room again
+                    stream.has_resumed = True
                 self.resume(watcher)
             elif stream.awaits_progress or not self.serve_request(stream):
                 return False
@@ -425,6 +430,7 @@ class WatchClients:
             return False
         watcher.resumes_at = resumes_at
         stream.client.waiting_since = NEVER
+        stream.sent_bytes += parcel.size
         self.work += self._sender.put_shared(watcher, parcel) // WORK_BYTES
         return True
 
@@ -452,7 +458,9 @@ class WatchClients:
             self._put(stream, [response.SerializeToString()])
 
     def _put(self, stream: Stream, response: Response) -> None:
-        self.work += _size(response) // WORK_BYTES
+        size = _size(response)
+        stream.sent_bytes += size
+        self.work += size // WORK_BYTES
         self._sender.put(stream, response)
 
     def defer(self, stream: Stream, response: Response) -> None:
@@ -495,6 +503,14 @@ class WatchClients:
 def _charge_stream(holder: Holder, stream: Stream, sign: int) -> None:
     holder.add_requests(sign * sum([len(request.payload) + ITEM_BYTES for request in stream.requests]))
     holder.add_building(sign * sum([_size(response) for response in stream.unsent]))
+
+
+def _next_size(stream: Stream) -> int:
+    """The size of what the stream's job expects to send next. A stalled watcher that resumed without
+    room for it would read its slice again and again."""
+    if stream.unsent:
+        return _size(stream.unsent[0])
+    return stream.refused_bytes if stream.stalled else 0
 
 
 def _size(response: Response) -> int:

@@ -28,6 +28,8 @@ from cluster.watch.range_index import RangeIndex
 from kvorum import etcd_pb2 as pb
 
 NEVER: Final = -1
+BUFFERS_BYTES = 16 << 20
+"""The most that a client is taken to accept without reading it: the largest window of gRPC for Go."""
 
 Response = list[bytes]
 """An encoded WatchResponse, in parts."""
@@ -232,7 +234,9 @@ class Stream:
         "login",
         "next_id",
         "paused",
+        "refused_bytes",
         "requests",
+        "sent_bytes",
         "stalled",
         "stalled_at",
         "unsent",
@@ -252,10 +256,17 @@ class Stream:
         self.awaits_progress = False  # a task responds to its last request
         self.unsent: list[Response] = []  # in parts, because watchers of the same keys share large ones
         self.stalled: dict[Watcher, None] = {}
-        self.has_resumed = False  # a stalled watcher, so its client does read
+        self.has_resumed = False  # its client has fallen behind, and then read on
+        self.sent_bytes = 0
+        self.refused_bytes = 0  # the size of the last parcel at which a watcher has stalled
         self.stalled_at = 0  # the tick since which it has stalled watchers
         self.waited = 0  # the ticks for which it had some before
         self.last_record = 0  # the number of its last record in the outbox
+
+    @property
+    def is_read(self) -> bool:
+        """Whether its client has shown that it reads."""
+        return self.has_resumed or self.sent_bytes > BUFFERS_BYTES
 
 
 class WatchConnection(Connection):

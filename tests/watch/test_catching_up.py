@@ -12,7 +12,7 @@ from cluster.watch.ring import Ring
 from kvorum.wire import Kind
 from storage.sizes.memory import SIZES
 from tests.support.sizes import scale_budget
-from tests.watch.crowd import Crowd, Watch
+from tests.watch.crowd import GATEWAY, Crowd, Place, Watch
 
 WRITES = 10  # in each turn; a plain slice holds two
 BEHIND = 12  # turns
@@ -161,3 +161,90 @@ def test_stalled_watchers_keep_slices_only_within_their_share(
     world.run()
     assert not any(world.missing(watch) for watch in watches)
     assert not world.watchd.budget.total.held
+
+
+def hold_after(world: Import, places: list[Place], stall: Callable[[], object]) -> int:
+    """Let the watchers take one response, and call `stall`. Returns the bytes that the process then holds for them."""
+    watches = [world.watches[place][1] for place in places]
+    before = [watch.next for watch in watches]
+    while [watch.next for watch in watches] == before:
+        world.turn()
+    stall()
+    for _ in range(5):
+        world.tick()
+        world.run()
+    return world.watchd.budget.total.building
+
+
+def far_behind(world: Import, count: int, stall: Callable[[list[Place]], object]) -> list[Place]:
+    """Clients of the gateway whose watchers have left a pass, because of `stall`."""
+    places = [world.open(100 + at) for at in range(count)]
+    watches = [world.create(place, start_revision=2, **PREFIX) for place in places]
+    while not all(watch.next > 2 for watch in watches):
+        world.turn()
+    stall(places)
+    for _ in range(4 * BEHIND):
+        world.write()
+    return places
+
+
+def tell_all(world: Import, places: list[Place], kind: Kind) -> None:
+    for place in places:
+        world.tell(place, kind)
+
+
+@pytest.mark.parametrize("from_ring", [False, True])
+def test_a_full_gateway_gives_no_client_a_copy_of_a_slice(from_ring: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 200)
+    world = Import(from_ring, value_bytes=5000, response_bytes_max=20_000)
+    places = far_behind(world, 20, lambda _: world.room.update({GATEWAY: 0}))
+    world.room[GATEWAY] = 30
+    assert not hold_after(world, places, lambda: None)
+    del world.room[GATEWAY]
+    world.tick()
+    world.run()
+    assert not any(world.missing(world.watches[place][1]) for place in places)
+
+
+def test_readers_that_share_a_slice_and_stall_stay_within_the_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each one's part of the shared slice is so small that it always has room."""
+    monkeypatch.setattr(SIZES, "building", 30 << 20)
+    world = Import(value_bytes=5000, response_bytes_max=20_000)
+    places = far_behind(world, 100, lambda places: tell_all(world, places, Kind.STREAM_PAUSE))
+    tell_all(world, places, Kind.STREAM_RESUME)
+    assert 0 < hold_after(world, places, lambda: tell_all(world, places, Kind.STREAM_PAUSE)) < SIZES.building // 2
+    tell_all(world, places, Kind.STREAM_RESUME)
+    world.run()
+    assert not any(world.missing(world.watches[place][1]) for place in places)
+
+
+@pytest.mark.parametrize("reads_every", [2, 6])
+def test_a_slow_reader_catches_up_beside_stalled_ones(reads_every: int) -> None:
+    world = Import(response_bytes_max=200)
+    world.step_seconds /= 8
+    far_behind(world, 200, lambda places: tell_all(world, places, Kind.STREAM_PAUSE))
+    place, _ = world.open(1), world.open(1, 2)
+    watch = world.create(place, start_revision=world.keyspace.revision - BEHIND * WRITES, **PREFIX)
+
+    def each_turn() -> None:
+        world.tell(place, Kind.STREAM_PAUSE if world.turns % reads_every else Kind.STREAM_RESUME)
+
+    assert world.catches_up([watch], each_turn, lag=2 * BEHIND)
+
+
+@pytest.mark.parametrize("from_ring", [False, True])
+def test_a_reader_that_never_pauses_catches_up_behind_a_gateway_that_is_often_full(
+    from_ring: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 200)
+    monkeypatch.setattr("cluster.serving.outbox.BUFFERED_BYTES", 0)
+    monkeypatch.setattr("cluster.watch.clients.WAIT_TICKS", 0)
+    monkeypatch.setattr("cluster.watch.streams.BUFFERS_BYTES", 200)
+    world = Import(from_ring, response_bytes_max=200)
+    world.step_seconds /= 8
+    watch = world.create(world.open(1), start_revision=2, **PREFIX)
+
+    def each_turn() -> None:
+        world.room[GATEWAY] = 100 if world.turns % 4 < 2 else 0
+
+    assert world.catches_up([watch], each_turn, lag=BEHIND - 4)

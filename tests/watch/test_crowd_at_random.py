@@ -39,6 +39,7 @@ LIMITS = {
     "cluster.watch.delivery.BUNDLE_BYTES": (300, 1 << 20),
     "cluster.watch.delivery.DIRECT_WORK": (0, 5, 1024),
     "cluster.watch.delivery.JOINED_BYTES": (50, 1 << 20),
+    "cluster.watch.streams.BUFFERS_BYTES": (300, 16 << 20),
     "storage.sizes.memory.SIZES.event_ring": (0, 500, 1 << 20),
     "cluster.watch.watchd.BUNDLES_PER_TURN": (1, 200),
     "storage.mvcc.range_tombstones.KEYS_MAX": (1, 5000),
@@ -56,6 +57,7 @@ COUNTED = (
 )
 THRESHOLDS = {  # a method, and whether its result and arguments show that the threshold was reached
     "no room": (Budget, "has_room", lambda result, *_: not result),
+    "no room for a copy": (Budget, "has_room_for_copy", lambda result, *_: not result),
     "unread": (Budget, "keeps_up", lambda result, *_: not result),
     "refused": (Budget, "accepts_request", lambda result, *_: not result),
     "sliced input": (Intake, "add", lambda _, intake, connection, share, frames, handle: len(frames) > 1),
