@@ -154,6 +154,7 @@ class SubscriberKeys:
         self._keys, self._metrics = keys, metrics
         self._reasons = sockets.Refusals()
         self.fd = int(self._zap.FD)
+        self.tick(0)  # the descriptor reports requests only after a first attempt to read
 
     def tick(self, failed: int) -> None:
         """Serve the ZAP requests. `failed` counts the handshakes that failed before a ZAP request was made. libzmq

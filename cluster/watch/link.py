@@ -93,7 +93,7 @@ class WatchLink:
             yield client
         if self._sockets.woken_by(self._adopter.fd):
             self._adopt()
-        if self._subscriber_keys:
+        if self._subscriber_keys and (failed or self._sockets.woken_by(self._subscriber_keys.fd)):
             self._subscriber_keys.tick(failed)
         if self._ticker.follow() if apply_ticked else self._ticker.due():
             self._sockets.report_refusals(self._clients, "port for watches", self._refusals)

@@ -18,7 +18,7 @@ from cluster.runtime.metrics import WatchMetrics, metrics_directory
 from cluster.runtime.process import Process
 from cluster.runtime.stop_times import DISMISSAL_SECONDS
 from cluster.watch.link import WatchLink
-from cluster.watch.pacing import Pacer
+from cluster.watch.pacing import IDLE_SECONDS, Pacer
 from cluster.watch.watchd import Watchd
 
 
@@ -58,19 +58,26 @@ def main(argv: Sequence[str]) -> int:
     )
     process.freeze_heap()
     process.wake_without_preempting()
-    pacer, cpu_wait, delivered = Pacer(), CpuWait(), 0  # the link has started ZeroMQ's threads, which count too
+    pacer = Pacer()
+    cpu_wait = CpuWait()  # the link has started ZeroMQ's threads, which count too
     heap = Heap()
+    delivered = 0
+    began_at = ended_at = 0.0  # of this delivery, and of the last one with its pause
     metrics.serving.set(True)
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)
+        if not delivered:
+            began_at = time.monotonic()
         delivered += watchd.turn()
         metrics.last_turn.set_to_current_time()
         heap.turn()
         if delivered and not watchd.has_jobs:  # a delivery can take several turns
             delivered = 0
-            seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
-            if seconds and watchd.may_pause:
-                link.pause(seconds)
+            if began_at - ended_at < IDLE_SECONDS:
+                seconds = pacer.pause_after_delivery(time.monotonic(), time.process_time(), cpu_wait.seconds())
+                if seconds and watchd.may_pause:
+                    link.pause(seconds)
+            ended_at = time.monotonic()
     deadline = time.monotonic() + DISMISSAL_SECONDS
     while watchd.stop() and time.monotonic() < deadline:
         link.wait(unused=False, busy=True)

@@ -20,6 +20,9 @@ SECONDS_MIN: Final = 0.001
 SECONDS_MAX: Final = 0.018
 RARE_SECONDS: Final = 0.05
 """Deliveries that are further apart have nothing to batch."""
+IDLE_SECONDS: Final = SECONDS_MAX / 2
+"""After a delivery that the process has awaited for so long, even the longest pause would collect little. The caller
+then neither measures nor pauses, because reading the measure costs as much as a small delivery."""
 _WEIGHT: Final = 0.25
 """Of the last delivery in the moving average."""
 
