@@ -10,8 +10,6 @@ record in the scanner's array (native.offsets). Pure.
 
 from __future__ import annotations
 
-from contextlib import suppress
-
 from native import fast_path, offsets
 from native.fast_path import FastPath, FastPathResult
 from storage.engine.rocks_errors import StoreDamaged
@@ -23,8 +21,10 @@ from storage.state.results import Result
 def prefetch(txn: Changes, keys: list[bytes]) -> None:
     """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
     overlay, cache = txn.overlay, txn.cache
-    with suppress(StoreDamaged):  # the request that needs the key finds the damage again
+    try:  # noqa: SIM105 - `suppress` would be three interpreted calls
         overlay.fetch(keys, brief=not txn.with_prev)
+    except StoreDamaged:  # the request that needs the key finds the damage again
+        pass
     for key in keys:
         if key in overlay.kvs and key not in cache:
             txn.load_meta(key)
