@@ -16,7 +16,6 @@ A watcher must be faster than the writes, however long it waits for apply, for a
 grows by a multiple of what was written since the last one: that of the pass, or that of the watcher with which the pass
 begins or continues. Reading it takes apply's time, which slows the writers down. Watchers that have left a pass come
 back in lanes of their own: they tend to leave again, and would get only one slice for each long pass of new watchers.
-A stall adds to the slice only if the client has shown that it reads. Otherwise the slice would wait in the gateway.
 
 A pass with few watchers asks apply only for the changes that they watch (storage/mvcc/selected_history.py). A watcher
 of other changes that arrives while such a slice is being fetched is late for that slice.
@@ -91,13 +90,6 @@ class CatchUp:
         self._fetching: deque[Pass] = deque()  # those that need history; it is requested for the first
         self._sequence = 0
         delivery.fall_behind = self._add
-        self._clients.resume = self._resume
-
-    def _resume(self, watcher: Watcher) -> None:
-        """Place a watcher that was stalled."""
-        if watcher.written != NEVER and not watcher.stream.is_read:
-            watcher.written = self._delivery.ring.added
-        self._delivery.place(watcher)
 
     def _add(self, watcher: Watcher) -> None:
         magnitude = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2

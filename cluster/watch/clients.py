@@ -8,7 +8,8 @@ meanwhile. A client's tasks wait only briefly, and only if all of them would: fo
 only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
 If it stalls again while it catches up, it keeps its current parcel, so that it advances by a slice each time. That
 takes a copy for each stream, so the client must have shown that it reads, and the copy must fit into the budget. A
-gateway's connection that has room again shows nothing about any of its clients.
+gateway's connection that has room again shows nothing about any of its clients. So until a client has shown it, its
+watchers that catch up wait for a full gateway as long as it takes, with the parcels that they share.
 
 A client that is still connected is always notified that a stream was closed. Otherwise it would wait for events
 forever.
@@ -236,7 +237,7 @@ class WatchClients:
                 self.remove(stream.watchers.popitem()[1])
             elif stream.paused or not (stream.unsent or stream.stalled or stream.requests):
                 return False
-            elif not self._sender.accepts(stream.client, _next_size(stream)):
+            elif not self._sender.accepts(stream.client, _size(stream.unsent[0]) if stream.unsent else 0):
                 self._sender.wait(stream.connection, job)
                 return False
             elif stream.unsent:
@@ -477,7 +478,8 @@ class WatchClients:
         if may_wait and (client.streams == 1 or not is_held):
             if client.waiting_since == NEVER:
                 client.waiting_since = self.ticks
-            if self.ticks - client.waiting_since < WAIT_TICKS:
+            awaits_gateway = stream.is_untried and watcher.state is WatcherState.CATCHING_UP and not is_held
+            if awaits_gateway or self.ticks - client.waiting_since < WAIT_TICKS:
                 if not is_held:
                     self._sender.wait(stream.connection, client.job)
                 return False
@@ -503,14 +505,6 @@ class WatchClients:
 def _charge_stream(holder: Holder, stream: Stream, sign: int) -> None:
     holder.add_requests(sign * sum([len(request.payload) + ITEM_BYTES for request in stream.requests]))
     holder.add_building(sign * sum([_size(response) for response in stream.unsent]))
-
-
-def _next_size(stream: Stream) -> int:
-    """The size of what the stream's job expects to send next. A stalled watcher that resumed without
-    room for it would read its slice again and again."""
-    if stream.unsent:
-        return _size(stream.unsent[0])
-    return stream.refused_bytes if stream.stalled else 0
 
 
 def _size(response: Response) -> int:

@@ -83,6 +83,7 @@ class Delivery:
         self.events = 0  # sent since the last reset
         self.fall_behind: Callable[[Watcher], None] = clients.remove
         """Takes a watcher that must catch up. CatchUp sets it."""
+        clients.resume = lambda watcher: self.place(watcher)
 
     def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> Scan | None:
         """Begin a new session with apply, which sends the changes after `head`. Returns the scan of the previous
@@ -335,9 +336,10 @@ class Delivery:
         clients = self.clients
         stream = watcher.stream
         is_behind = watcher.state is WatcherState.CATCHING_UP
+        if is_behind and stream.is_untried:
+            watcher.written = self.ring.added  # a slice that grew by this wait might stay in the gateway
         if not self._on_refused(watcher):
             return False
-        stream.refused_bytes = parcel.size
         if is_behind and stream.is_read and clients.budget.has_room_for_copy(stream.client.holder, parcel.size):
             matching, covered, _ = self._lacking(watcher, parcel)
             if matching:

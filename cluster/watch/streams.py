@@ -234,7 +234,6 @@ class Stream:
         "login",
         "next_id",
         "paused",
-        "refused_bytes",
         "requests",
         "sent_bytes",
         "stalled",
@@ -258,7 +257,6 @@ class Stream:
         self.stalled: dict[Watcher, None] = {}
         self.has_resumed = False  # its client has fallen behind, and then read on
         self.sent_bytes = 0
-        self.refused_bytes = 0  # the size of the last parcel at which a watcher has stalled
         self.stalled_at = 0  # the tick since which it has stalled watchers
         self.waited = 0  # the ticks for which it had some before
         self.last_record = 0  # the number of its last record in the outbox
@@ -267,6 +265,11 @@ class Stream:
     def is_read(self) -> bool:
         """Whether its client has shown that it reads."""
         return self.has_resumed or self.sent_bytes > BUFFERS_BYTES
+
+    @property
+    def is_untried(self) -> bool:
+        """Whether it belongs to a gateway's client that has yet to show that it reads."""
+        return self.client.number > 0 and not self.is_read
 
 
 class WatchConnection(Connection):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from random import Random
 
 import pytest
 
@@ -163,13 +164,17 @@ def test_stalled_watchers_keep_slices_only_within_their_share(
     assert not world.watchd.budget.total.held
 
 
-def hold_after(world: Import, places: list[Place], stall: Callable[[], object]) -> int:
-    """Let the watchers take one response, and call `stall`. Returns the bytes that the process then holds for them."""
+def take_one_response(world: Import, places: list[Place]) -> None:
+    """Take turns until one of the watchers has advanced."""
     watches = [world.watches[place][1] for place in places]
     before = [watch.next for watch in watches]
     while [watch.next for watch in watches] == before:
         world.turn()
-    stall()
+
+
+def hold_after_pause(world: Import, places: list[Place]) -> int:
+    """Pause the streams. Returns the bytes of events that the process then still holds."""
+    tell_all(world, places, Kind.STREAM_PAUSE)
     for _ in range(5):
         world.tick()
         world.run()
@@ -199,7 +204,13 @@ def test_a_full_gateway_gives_no_client_a_copy_of_a_slice(from_ring: bool, monke
     world = Import(from_ring, value_bytes=5000, response_bytes_max=20_000)
     places = far_behind(world, 20, lambda _: world.room.update({GATEWAY: 0}))
     world.room[GATEWAY] = 30
-    assert not hold_after(world, places, lambda: None)
+    take_one_response(world, places)
+    for _ in range(5):
+        world.tick()
+        world.run()
+    assert not any(stream.unsent for stream in world.watchd._clients.streams)
+    assert not hold_after_pause(world, places)
+    tell_all(world, places, Kind.STREAM_RESUME)
     del world.room[GATEWAY]
     world.tick()
     world.run()
@@ -212,7 +223,8 @@ def test_readers_that_share_a_slice_and_stall_stay_within_the_budget(monkeypatch
     world = Import(value_bytes=5000, response_bytes_max=20_000)
     places = far_behind(world, 100, lambda places: tell_all(world, places, Kind.STREAM_PAUSE))
     tell_all(world, places, Kind.STREAM_RESUME)
-    assert 0 < hold_after(world, places, lambda: tell_all(world, places, Kind.STREAM_PAUSE)) < SIZES.building // 2
+    take_one_response(world, places)
+    assert 0 < hold_after_pause(world, places) < SIZES.building // 2
     tell_all(world, places, Kind.STREAM_RESUME)
     world.run()
     assert not any(world.missing(world.watches[place][1]) for place in places)
@@ -233,13 +245,14 @@ def test_a_slow_reader_catches_up_beside_stalled_ones(reads_every: int) -> None:
 
 
 @pytest.mark.parametrize("from_ring", [False, True])
+@pytest.mark.parametrize("buffers_bytes", [200, 1 << 30])
 def test_a_reader_that_never_pauses_catches_up_behind_a_gateway_that_is_often_full(
-    from_ring: bool, monkeypatch: pytest.MonkeyPatch
+    from_ring: bool, buffers_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 200)
     monkeypatch.setattr("cluster.serving.outbox.BUFFERED_BYTES", 0)
     monkeypatch.setattr("cluster.watch.clients.WAIT_TICKS", 0)
-    monkeypatch.setattr("cluster.watch.streams.BUFFERS_BYTES", 200)
+    monkeypatch.setattr("cluster.watch.streams.BUFFERS_BYTES", buffers_bytes)
     world = Import(from_ring, response_bytes_max=200)
     world.step_seconds /= 8
     watch = world.create(world.open(1), start_revision=2, **PREFIX)
@@ -248,3 +261,19 @@ def test_a_reader_that_never_pauses_catches_up_behind_a_gateway_that_is_often_fu
         world.room[GATEWAY] = 100 if world.turns % 4 < 2 else 0
 
     assert world.catches_up([watch], each_turn, lag=BEHIND - 4)
+
+
+@pytest.mark.parametrize("room", [3, 10, 30])
+def test_watchers_that_catch_up_share_an_overloaded_gateway(room: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("cluster.serving.outbox.FRAME_BYTES", 200)
+    monkeypatch.setattr("cluster.serving.outbox.BUFFERED_BYTES", 0)
+    world = Import(response_bytes_max=200)
+    world.step_seconds /= 32
+    world.watchd.scheduler.clock = lambda: world.work_clock() + 5 * world.step_seconds * world.seen["frames"]
+    places = far_behind(world, 20, lambda _: world.room.update({GATEWAY: 0}))
+    rng = Random(1)
+    for _ in range(300):
+        world.room[GATEWAY] = rng.randrange(room)
+        world.write()
+    positions = [world.watches[place][1].next for place in places]
+    assert min(positions) > max(positions) / 4
