@@ -75,6 +75,7 @@ class Compactions:
         self._interrupted = False  # the collection gives way to a defragmentation
         self._closing = False
         self._is_short = self._suspended = False
+        self._tables_fit = True  # into the free space; `_is_short` lasts until they also fit uncompressed
         self._errors_checked = 0
         self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
@@ -140,9 +141,11 @@ class Compactions:
         """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
         is_short = self._is_short and self._is_defragmenting  # it keeps its small steps
         is_suspended = False
+        self._tables_fit = True
         if free_bytes < COMPACTION_BYTES + self._reserve_bytes:
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
+            self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
             if self._is_short:  # the usual compactions would decompress the upper levels
                 needed += self.saved_table_bytes()
             is_short |= spare < min(needed, COMPACTION_BYTES)
@@ -210,7 +213,7 @@ class Compactions:
             if not self._collection.done():
                 return True
             self._end_collection(self._collection)
-        if self._is_short or not self._is_not_compacting or time.monotonic() < self._collect_after:
+        if not self._tables_fit or not self._is_not_compacting or time.monotonic() < self._collect_after:
             return False
         self._begin_collection(data_bytes)
         if self._collection is None:

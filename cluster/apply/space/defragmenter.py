@@ -77,7 +77,7 @@ class Defragmenter:
         # That figure until the first defragmentation. What compression has saved in blob files is known later.
         self._opened_bytes = self._peak_bytes
         self._compacted = keyspace.compacted  # when the store was opened
-        self._bytes_at_loan = 0  # the size of the files when the reserve file was lent
+        self._bytes_at_loan = engine.size_bytes()  # when the reserve file was lent, or this process started
         if reserve is not None and reserve.is_lent:  # by the previous process
             quota.lent_bytes = reserve.file_bytes
         self.needs_reopen = False

@@ -60,6 +60,19 @@ def test_compression_ends_only_when_the_uncompressed_tables_fit(store):
         assert store.engine._compactions._is_short == is_short
 
 
+def test_garbage_is_collected_as_soon_as_the_compressed_tables_fit(store):
+    store.engine.fit_compactions(0)
+    store.put(range(2000), 800, ratio=20)
+    compactions = store.engine._compactions
+    begun = []
+    compactions._begin_collection = begun.append
+    for spare in 0, compactions.table_bytes() + store.engine.saved_table_bytes() // 2:
+        store.engine.fit_compactions(store.engine.disk.reserve_bytes + spare)
+        store.engine.collect_garbage(store.keyspace.size_bytes)
+        assert compactions._is_short
+        assert bool(begun) == bool(spare)
+
+
 def stored_options(path: Path, names) -> dict[str, str]:
     newest = max(path.glob("OPTIONS-*")).read_text()
     lines = dict(line.strip().partition("=")[::2] for line in newest.splitlines())
