@@ -172,6 +172,26 @@ def test_the_check_finds_a_name_with_two_types() -> None:
     assert not names_of_two_types(ast.parse(wrong.replace("KeyError", "OSError")))
 
 
+def reads_after_none(function: ast.FunctionDef) -> list[str]:
+    """Attributes that the function sets to None unconditionally, and then compares with None."""
+    cleared, found = set(), []
+    for statement in function.body:
+        for node in ast.walk(statement):
+            if isinstance(node, ast.Compare) and ast.unparse(node.left) in cleared:
+                found.append(ast.unparse(node.left))
+        if isinstance(statement, ast.Assign) and ast.unparse(statement.value) == "None":
+            cleared |= {ast.unparse(one) for one in statement.targets if isinstance(one, ast.Attribute)}
+    return found
+
+
+def test_no_function_tests_an_attribute_that_it_has_set_to_none() -> None:
+    wrong = "def f(self):\n self.a = None\n while self.a is None: self.fill()"
+    assert reads_after_none(ast.parse(wrong).body[0]) == ["self.a"]
+    for module in MODULES:
+        nodes = ast.walk(ast.parse((ROOT / compile.source(module)).read_text()))
+        assert not [one.name for one in nodes if isinstance(one, ast.FunctionDef) and reads_after_none(one)], module
+
+
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(compile.current() is None, reason="needs a build: python -m native.compile --quick"),

@@ -185,7 +185,11 @@ class MembershipChanges:
         self._next()
 
     def _next(self) -> None:
+        """End the change in flight, and begin the next one."""
         self._in_flight = None
+        self._begin_waiting()
+
+    def _begin_waiting(self) -> None:
         while self._waiting and self._in_flight is None:
             caller, payload, arrived = self._waiting.popleft()
             try:
