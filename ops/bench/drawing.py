@@ -19,7 +19,8 @@ STYLE = {"svg.fonttype": "none", "svg.hashsalt": "kvorum", "font.size": 9}
 
 def draw(plot: Plot, path: Path) -> None:
     height = 1 + len(plot.labels) * (0.16 + 0.12 * len(plot.series))
-    figure, axes = pyplot.subplots(figsize=(8, height), layout="constrained")
+    width = 9.5 if "" in plot.series else 8  # the labels of ratios are longer
+    figure, axes = pyplot.subplots(figsize=(width, height), layout="constrained")
     (_ratios if "" in plot.series else _bars)(axes, plot)
     axes.set_yticks(range(len(plot.labels)), plot.labels)
     axes.set(xlabel=plot.axis, title=plot.title, ylim=(len(plot.labels) - 0.4, -0.6))

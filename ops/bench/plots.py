@@ -42,9 +42,10 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
         ratio = median("ratio", section, table, row)
         return ratio if rows(section, table)[row].more_is_better else 1 / ratio
 
-    shown_sections = {section for section, _, _ in page.HEADLINES.values()}
-    shown_runs = [run for run in recorded if run["section"] in shown_sections]
-    version = shown_runs[-1]["setup"].partition(",")[0]
+    def with_release(label: str) -> str:
+        setups = [run["setup"] for run in recorded if run["section"] == page.HEADLINES[label][0]]
+        return f"{label} ({setups[-1].partition(',')[0].removeprefix('kvorum ')})"
+
     headlines = sorted(page.HEADLINES, key=lambda label: -advantage(*page.HEADLINES[label]))
     three, noisy = ("throughput", "three members"), ("noisy", "the well-behaved client's p99")
     rates = [row for row, figure in rows(*three).items() if figure.unit == "/s" and "events" not in row]
@@ -52,9 +53,9 @@ def plots(recorded: Sequence[Run]) -> dict[str, Plot]:
     clients = {"etcd": "etcd", "kvorum": "kvorum, etcd's client", "native": "kvorum, its Python client"}
     return {
         "headlines.svg": Plot(
-            f"{version} compared with etcd, on two cores",
+            "kvorum (release in brackets) and etcd, on two cores",
             "three members and etcd's Go client, unless stated otherwise",
-            headlines,
+            [with_release(label) for label in headlines],
             {"": [advantage(*page.HEADLINES[label]) for label in headlines]},
         ),
         "throughput.svg": Plot(
