@@ -15,6 +15,8 @@ MEMORY_BYTES_MAX = 4 << 20
 """Allowed growth of one process: the log's cache and the memtable hold what the operations have written."""
 DESCRIPTORS_MAX = 2
 """At the first measurement, a process may not have reconnected to its two neighbours yet."""
+EXPRESS_DESCRIPTORS, EXPRESS_THREADS = 7, 1
+"""Nor may raft have its express connections with the other member, which stay closed for a while after a delay."""
 
 
 class Usage(NamedTuple):
@@ -26,8 +28,10 @@ class Usage(NamedTuple):
     children: int
     memory_bytes: int
 
-    def is_within(self, before: Usage) -> bool:
+    def is_within(self, before: Usage, *, is_raft: bool = False) -> bool:
         allowed = Usage(DESCRIPTORS_MAX, 0, 0, MEMORY_BYTES_MAX)
+        if is_raft:
+            allowed = allowed._replace(descriptors=DESCRIPTORS_MAX + EXPRESS_DESCRIPTORS, threads=EXPRESS_THREADS)
         return all(now - first <= growth for now, first, growth in zip(self, before, allowed, strict=True))
 
 
@@ -61,7 +65,7 @@ def expect_flat(cluster: Cluster, operation: Callable[[int], object], count: int
     def is_flat() -> bool:
         grown.clear()
         for process, pid in pids.items():
-            if not (found := usage(pid)).is_within(before[process]):
+            if not (found := usage(pid)).is_within(before[process], is_raft=process[1] == "raft"):
                 grown[process] = before[process], found
         return not grown
 
