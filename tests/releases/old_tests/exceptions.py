@@ -17,7 +17,7 @@ FAILING = (
         "assert None",
     ),
     Excepted(
-        ("0.4.0", "0.5.0", "0.7.0"),
+        ("0.4.0", "0.5.0", "0.6.0", "0.7.0"),
         "client/test_endpoints.py::test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_ones",
         Reason.INTERNALS,
         "It calls Endpoints.handshake_seconds(), whose limit depended on the clock.",
