@@ -140,7 +140,7 @@ def check(case, directory):
         while writer.write():
             take(disk, max(0, int(cluster.metric(0, "kvorum_disk_headroom_bytes"))) // 8)
         take(disk, int(case.taken_reserves * reserve_bytes))
-        before = cluster.metric(0, "kvorum_store_size_bytes")
+        before = max(cluster.metric(0, "kvorum_store_size_bytes"), file_bytes(cluster))  # the metric can lag
         print(f"{writer.keys} keys, {int(before) >> 20} MiB in the store, {free_bytes(disk) >> 20} MiB free")
 
         assert client.delete_prefix("a/").deleted == writer.keys // 2
