@@ -98,12 +98,15 @@ def test_views_and_instances_repair_themselves_after_a_restore_and_raise_in_anot
     ):
         client = clients[0]
         views = both_views(awaited, clients, "services/s/")
-        client.put("services/s/k", "before")
+        for _ in range(30):  # a watch notices a restore only if the new cluster's revision is below its own
+            client.put("services/s/k", "before")
         Service(client, "s").register("sync", ttl=TTL)
         awaited(aio_recipes.Service(clients[1], "s").register("asyncio", ttl=TTL))
         hold = client.lock("lock", TTL).take()
         revision = [client.put("services/s/old", "").header.revision for _ in range(30)][-1]
         eventually(lambda: all(view.revision == revision for view in views))
+        watchers = len(views) + 3  # the instances and the lock start theirs after a delay
+        eventually(lambda: cluster.metric(0, "etcd_debugging_mvcc_watcher_total") >= watchers)
 
         replace()
         with kvorum.client(cluster.endpoints) as new:
