@@ -52,9 +52,12 @@ async def connected(cluster: Cluster) -> AsyncIterator[Clients]:
 
 
 def play(cluster: Cluster, scene: Callable[[Clients], Awaitable[None]]) -> None:
+    """Run a scene. It must leave no lease, because the tests share the cluster and count its leases."""
+
     async def main() -> None:
         async with connected(cluster) as clients, asyncio.timeout(HANG_SECONDS):
             await scene(clients)
+            assert not await clients[0].leases()
 
     cluster.await_ready()
     asyncio.run(main())
@@ -292,6 +295,7 @@ def test_a_lease_lost_in_a_campaign_or_as_leader(cluster: Cluster) -> None:
             lease.let_go()
             with pytest.raises(NotLeading):
                 await Election(clients[1], "elections/lost", lease=lease).campaign("bob", timeout=HANG_SECONDS)
+            await lease.revoke()
         lease = await clients[1].lease(60)
         second = Election(clients[1], "elections/lost", lease=lease)
         await second.campaign("bob")
