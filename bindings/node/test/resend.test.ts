@@ -187,3 +187,14 @@ test("a login leaves a member that cannot serve after one timeout", async (t) =>
   (await b.next(methods.authenticate)).fail(3, "etcdserver: authentication failed, invalid user ID or password");
   await assert.rejects(get, RefusedError);
 });
+
+test("a login stays at a member whose round trip exceeds the client's timeout", async (t) => {
+  const { a, b, client } = await setUp(t, { timeout: 100, user: "ada", password: "secret" });
+  const delayed = (respond: (request: Received) => void) => (request: Received) =>
+    void setTimeout(() => respond(request), 400);
+  a.automatic.set(methods.authStatus.number, (request) => request.send({}));
+  a.automatic.set(methods.put.number, succeed);
+  for (const [method, respond] of a.automatic) a.automatic.set(method, delayed(respond));
+  await client.put("k", "v", { timeout: 10_000 });
+  assert.deepEqual([a.logins, b.logins], [1, 0]);
+});

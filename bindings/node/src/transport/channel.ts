@@ -28,6 +28,7 @@ const DISCOVERY_TIMEOUT_MILLISECONDS = 10_000;
 const LOCAL_METHODS = [methods.hello.number, methods.status.number, methods.memberList.number];
 /** Needs a leader, but no login. */
 const LOGIN_PROBE = { ...methods.authStatus };
+const OWN_CALL_ROUND_TRIPS = 3;
 const SESSION_CLOSE_MILLISECONDS = 500;
 
 export interface ChannelOptions {
@@ -54,7 +55,7 @@ export class Channel {
   readonly login: Login;
   readonly #links: Failover<Link>;
   #closing?: ClosedError;
-  readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {})).session);
+  readonly #sessions = new Sessions(async () => (await this.call(methods.sessionOpen, {}, this.#ownOptions)).session);
 
   /** @param main The channel whose token this one borrows, and which refreshes the list of members for both. */
   constructor(
@@ -73,7 +74,7 @@ export class Channel {
           const probes = setInterval(() => void this.#leaveIfLoginHangs(), probeInterval).unref();
           const login = this.call(methods.authenticate, credentials, { timeout });
           const { token } = await login.finally(() => clearInterval(probes));
-          if (this.#links.current) await this.#greet(token).catch(ignore);
+          if (this.#links.current) await this.#greet(token, this.#ownOptions.timeout).catch(ignore);
           return token;
         }),
     );
@@ -231,6 +232,12 @@ export class Channel {
     });
   }
 
+  /** The options of the calls that the channel makes itself. The client's timeout can be too short for the distance. */
+  get #ownOptions(): { timeout: number } {
+    const roundTrip = this.#links.current?.roundTripMilliseconds ?? 0;
+    return { timeout: Math.max(this.options.timeout, OWN_CALL_ROUND_TRIPS * roundTrip) };
+  }
+
   #leaveIfUseless(): void {
     const connection = this.#links.current?.connection;
     if (connection?.stalled) connection.abandon(new UnavailableError(Code.Unavailable, "the node does not respond"));
@@ -240,7 +247,7 @@ export class Channel {
   /** Such a member still answers serializable reads, and fails the others only after the deadline of many callers. */
   readonly #leaveIfLeaderless = shared(async () => {
     const connection = this.#links.current?.connection;
-    const { leader } = await this.call(methods.status, methods.status.request.create());
+    const { leader } = await this.call(methods.status, methods.status.request.create(), this.#ownOptions);
     if (!leader) connection?.abandon(new UnavailableError(Code.Unavailable, Text.noLeader));
   });
 
@@ -248,7 +255,7 @@ export class Channel {
   readonly #leaveIfLoginHangs = shared(async () => {
     const connection = this.#links.current?.connection;
     if (!connection) return;
-    await this.call(LOGIN_PROBE, {}).catch((error) => {
+    await this.call(LOGIN_PROBE, {}, this.#ownOptions).catch((error) => {
       if (error instanceof UnavailableError && this.login.token === undefined) connection.abandon(error);
     });
   });
@@ -265,7 +272,7 @@ export class Channel {
   }
 
   /** Repeats Hello, from whose response the cluster learns the members. */
-  async #greet(token: string, timeout?: number): Promise<pb.HelloResponse> {
+  async #greet(token: string, timeout: number): Promise<pb.HelloResponse> {
     const deadline = this.deadline({ timeout });
     try {
       const { connection, address } = await this.link(deadline, 0);

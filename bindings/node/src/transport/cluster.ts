@@ -14,6 +14,8 @@ export interface Link {
   connection: Connection;
   address: Address;
   hello: pb.HelloResponse;
+  /** How long that Hello took. */
+  roundTripMilliseconds: number;
 }
 
 export class Cluster {
@@ -97,7 +99,9 @@ export class Cluster {
     const connection = await this.#connectWithin(limit, target);
     return this.within(CONNECT_MILLISECONDS, async (deadline) => {
       try {
-        return { connection, address: target, hello: await this.greet(connection, target, "", deadline, watches) };
+        const began = performance.now();
+        const hello = await this.greet(connection, target, "", deadline, watches);
+        return { connection, address: target, hello, roundTripMilliseconds: performance.now() - began };
       } catch (error) {
         connection.close("Hello failed");
         if (error instanceof RefusedError) throw error;
