@@ -31,8 +31,9 @@ from kvorum.json_codec import BadJson, JsonSplitter, filling, message_of, quoted
 from kvorum.wire import Method
 from native import edge
 
-STEP_VALUES = 256
-"""The values of a request that one step decodes."""
+STEP_VALUES = 1_000
+"""The values of a request that one step decodes, in a millisecond or two. That covers a transaction of 128 puts.
+Concurrent requests that need several steps are decoded side by side, so they would all reach apply in one burst."""
 STREAM_VALUES_MAX = 1_000
 """A message of a stream is decoded at once. A meaningful one has about ten values."""
 NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}

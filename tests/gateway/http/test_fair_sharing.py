@@ -140,7 +140,7 @@ def many_events(world: Noisy) -> None:
 
 def large_requests(world: Noisy) -> None:
     for client in [world.client() for _ in range(2)]:
-        world.sends(client, request("kv/txn", b'{"compare":[%s{}]}' % (b"{}," * 12_000)))
+        world.sends(client, request("kv/txn", b'{"compare":[%s{}]}' % (b"{}," * 48 * json_exchange.STEP_VALUES)))
 
 
 def pipelines(world: Noisy) -> None:
@@ -169,6 +169,19 @@ def test_turns_are_bounded_and_short_calls_wait_for_few(
             world.responds(call, b"")
     assert turns <= (2 if address == b"10.0.0.2" else 8)
     assert world.gateway.wait_ms == 0, "the noise has not ended yet"
+
+
+def test_concurrent_bulk_transactions_are_passed_on_one_by_one(world: Noisy) -> None:
+    put = {"request_put": {"key": "a2V5", "value": "dmFsdWU="}}
+    body = json.dumps({"success": [put] * 128}).encode()
+    data = request("kv/txn", body)
+    events = [(world.client().id, 0, 0, len(data), 0, edge.BYTES, 0, 0) for _ in range(100)]
+    world.front.batches.append(Batch(b"", 0, events, data))
+    passed_on = []
+    while sum(passed_on) < 100:
+        world.turn()
+        passed_on.append(sum(call.method == Method.TXN for call in world.link.apply) - sum(passed_on))
+    assert max(passed_on) <= 10
 
 
 def test_a_large_response_is_written_in_pieces_while_its_client_reads(world: Noisy) -> None:
