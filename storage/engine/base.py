@@ -200,6 +200,10 @@ class Engine(Protocol):
         """By how much `size_bytes` would be larger if no table were compressed."""
         ...
 
+    def mean_key_bytes(self) -> int:
+        """The mean size of a row's key in the tables, before compression."""
+        ...
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         """What `blob_bytes` would be without compression. It can lag behind (storage/engine/blob_sizes.py)."""
         ...

@@ -202,10 +202,15 @@ class RocksEngine:
         families = {"default": self._options}
         return _opened(self._path, lambda: Rdict(str(self._path), self._options, families, access))
 
+    @property
+    def _is_idle(self) -> bool:
+        """Whether nothing uses the store, so that it can be reopened."""
+        return self._handles.idle and self._flusher.idle and self._compactions.idle
+
     def _fit_manifest(self) -> None:
         """After a rollover, raise the limit if it is too close to the list of files. That waits for a call at which
         nothing uses the store and the disk has space. Until then, MANIFEST is only rolled over more often."""
-        if self._manifest_limit is None or not (self._handles.idle and self._flusher.idle and self._compactions.idle):
+        if self._manifest_limit is None or not self._is_idle:
             return
         name = manifest.current(self._path)
         if name == self._manifest_checked:
@@ -220,14 +225,17 @@ class RocksEngine:
         self._manifest_checked = name
 
     def _reopen(self) -> None:
-        """No row changes, so the caches and gaps stay valid. After an OSError, the engine is unusable."""
+        """Flush, close and open the store. After an OSError, the engine is unusable.
+
+        No row changes, so the caches and gaps stay valid.
+        """
         _translated(lambda: self._db.flush(True))
         _translated(self._db.close)
+        self._options.set_disable_auto_compactions(True)  # until the options that fit the free space apply again
         self._db = self._open(AccessType.read_write())
         for user in self._handles, self._flusher, self._compactions:
             user.attach(self._db)
-        if self._changed_options:
-            self._set_options(self._changed_options)
+        self._set_options({"disable_auto_compactions": "false", **self._changed_options})
 
     def _stored(self, key: bytes) -> bytes | None:
         """Like `get`, without resolving a reference."""
@@ -407,6 +415,9 @@ class RocksEngine:
     def blob_bytes(self) -> BlobBytes:
         return self._compactions.blob_bytes()
 
+    def mean_key_bytes(self) -> int:
+        return self._compactions.mean_key_bytes()
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         return self._compactions.uncompressed_blob_bytes()
 
@@ -427,6 +438,8 @@ class RocksEngine:
         return self._compactions.collect_garbage(data_bytes)
 
     def begin_defragment(self) -> None:
+        if self._compactions.have_failed and self._is_idle:
+            self._reopen()
         self._compactions.begin_defragment(compresses=self._compresses)
 
     def defragmented(self) -> bool:

@@ -12,7 +12,7 @@ this can take very long. So when the blob files hold much more than the store's 
 rocksdict drops the status of a compaction, so the status is derived from RocksDB's count of background errors, and from
 an empty write, which fails with the text of an error that has stopped the store. A compaction that ran out of space
 does not stop the store. But RocksDB then refuses every compaction whose input exceeds the free space, however small its
-output, until the store is opened again.
+output, until the store is opened again. The engine does that before a defragmentation.
 """
 
 from __future__ import annotations
@@ -48,6 +48,7 @@ TABLE_TRIES = 3
 RETRY_SECONDS = 60.0
 """The pause after a collection that ran out of space."""
 _RAW_SIZE = re.compile(r"raw (?:key|value) size=(\d+)")
+_MEAN_KEY_SIZE = re.compile(r"raw average key size=(\d+)")
 
 
 class Compactions:
@@ -80,6 +81,7 @@ class Compactions:
         self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
         self._measured_bytes = self._raw_bytes = 0  # of the tables: their files, and their rows
+        self._mean_key_bytes = 0
         self._blob_sizes = BlobSizes(Path(db.path()), lambda: self.listing().files)
 
     @property
@@ -94,6 +96,11 @@ class Compactions:
     def _is_defragmenting(self) -> bool:
         return self._defragment is not None and not self._defragment.done()
 
+    @property
+    def have_failed(self) -> bool:
+        """Whether a compaction has run out of space since the store was opened."""
+        return self._property("background-errors") > 0
+
     def attach(self, db: Rdict) -> None:
         """Continue with the reopened store."""
         assert self.idle
@@ -107,13 +114,23 @@ class Compactions:
         return self._property("live-sst-files-size") + self._property("cur-size-all-mem-tables")
 
     def saved_table_bytes(self) -> int:
-        """See Engine.saved_table_bytes. The tables' properties are read only when their total size has changed."""
+        """See Engine.saved_table_bytes."""
+        self._measure_tables()
+        return max(0, self._raw_bytes - self._measured_bytes)
+
+    def mean_key_bytes(self) -> int:
+        """See Engine.mean_key_bytes."""
+        self._measure_tables()
+        return self._mean_key_bytes
+
+    def _measure_tables(self) -> None:
+        """Read the tables' properties, if their total size has changed."""
         file_bytes = self._property("live-sst-files-size")
         if file_bytes != self._measured_bytes:
             properties = self._db.property_value("rocksdb.aggregated-table-properties") or ""
             self._measured_bytes = file_bytes
             self._raw_bytes = sum(map(int, _RAW_SIZE.findall(properties)))
-        return max(0, self._raw_bytes - file_bytes)
+            self._mean_key_bytes = sum(map(int, _MEAN_KEY_SIZE.findall(properties)))
 
     def blob_bytes(self) -> BlobBytes:
         total = self._property("live-blob-file-size")

@@ -100,6 +100,9 @@ class WriteBuffer:
     def saved_table_bytes(self) -> int:
         return self._engine.saved_table_bytes()
 
+    def mean_key_bytes(self) -> int:
+        return self._engine.mean_key_bytes()
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         return self._engine.uncompressed_blob_bytes()
 

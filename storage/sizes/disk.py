@@ -44,6 +44,10 @@ COMPACTION_BYTES: Final = 512 << 20
 """The output of a compaction of level 0, with a margin."""
 REWRITE_BYTES_MAX: Final = 2 << 30
 """RocksDB rewrites a large store in parts: a compaction reads up to 25 tables of 64 MiB, or level 0 and the next."""
+DELETED_KEYS_MAX: Final = 5000
+"""A request deletes up to this many keys one by one, in one batch (storage/mvcc/range_tombstones.py)."""
+LONG_KEY_BYTES: Final = 1024
+"""The change of such a key is in a blob file, even without a value."""
 
 SEGMENT_BYTES: Final = 64 << 20
 RELEASE_BYTES: Final = 27 << 20
@@ -110,7 +114,7 @@ class DiskSizes:
         )
 
 
-def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int = 0) -> int:
+def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int = 0, mean_key_bytes: int = 0) -> int:
     """The space to keep for rewriting a store with `file_bytes` of files, of which `blob_bytes` are blob files.
 
     Deleted data leaves the disk only when RocksDB has rewritten its files, and it writes the new ones before it deletes
@@ -120,6 +124,15 @@ def rewrite_bytes(file_bytes: int, blob_bytes: int, uncompressed_blob_bytes: int
     the sweep and in the rewrite. That takes the size of the tables, up to twice that of the blob files before their
     compression. A quarter is added, because each flush and each new file also repeats keys: in RocksDB's MANIFEST, and
     in the sweep's position.
+
+    A lease adds a third copy to the tables. One request's deletions and their sweep put up to four copies of each key
+    into level 0, which RocksDB cannot rewrite in steps. Space is added for both. `mean_key_bytes`, of the tables' rows,
+    keeps it small for keys of ordinary length.
     """
-    long_keys = min(file_bytes - blob_bytes, 2 * max(blob_bytes, uncompressed_blob_bytes)) * 5 // 4
+    blobs = max(blob_bytes, uncompressed_blob_bytes)
+    tables = file_bytes - blob_bytes
+    key_rows = min(tables, 2 * blobs)
+    lease_rows = min(tables - key_rows, blobs * min(mean_key_bytes, LONG_KEY_BYTES) // LONG_KEY_BYTES)
+    level_zero = min(key_rows * 3 // 4 + 2 * lease_rows, 4 * DELETED_KEYS_MAX * mean_key_bytes)
+    long_keys = (key_rows + lease_rows) * 5 // 4 + level_zero
     return min(max(file_bytes // 2, long_keys), REWRITE_BYTES_MAX)

@@ -8,7 +8,16 @@ from kvorum.overview.diagnosis import problems
 from kvorum.overview.survey import Seen, Survey
 from kvorum.overview.thresholds import DISK_SPARE_BYTES
 from storage.engine.rocks_options import MEMTABLES_MAX
-from storage.sizes.disk import DISK_BYTES_MIN, LARGE_DISK_BYTES, SEGMENT_BYTES, WAL_RESERVE_BYTES, DiskSizes
+from storage.mvcc.range_tombstones import KEYS_MAX
+from storage.sizes.disk import (
+    DELETED_KEYS_MAX,
+    DISK_BYTES_MIN,
+    LARGE_DISK_BYTES,
+    SEGMENT_BYTES,
+    WAL_RESERVE_BYTES,
+    DiskSizes,
+    rewrite_bytes,
+)
 from storage.state.requests import Limits
 
 MIB = 1 << 20
@@ -27,6 +36,14 @@ def test_memtables_and_batches_fit_into_their_reserves_on_every_disk():
         assert min(disk.flush_free_bytes, disk.reserve_bytes // 2) >= MEMTABLES_MAX * disk.memtable_bytes_max
         assert disk.reserve_bytes >= DiskSizes(DISK_BYTES_MIN).reserve_bytes
     assert Limits().batch_bytes_max < WAL_RESERVE_BYTES
+
+
+def test_only_long_keys_keep_much_space_for_the_batch_of_a_deletion():
+    assert DELETED_KEYS_MAX == KEYS_MAX
+    usual = rewrite_bytes(90 * MIB, 30 * MIB)
+    assert rewrite_bytes(90 * MIB, 30 * MIB, mean_key_bytes=60) < usual + 2 * MIB
+    assert rewrite_bytes(90 * MIB, 30 * MIB, mean_key_bytes=5000) == 120 * MIB
+    assert rewrite_bytes(120 * MIB, 30 * MIB, mean_key_bytes=5000) > 200 * MIB, "on a lease"
 
 
 def test_only_a_disk_below_the_minimum_gets_a_warning():

@@ -142,6 +142,9 @@ class MemoryEngine:
     def saved_table_bytes(self) -> int:
         return 0
 
+    def mean_key_bytes(self) -> int:
+        return 0
+
     def uncompressed_blob_bytes(self) -> BlobBytes:
         return self.blob_bytes()
 

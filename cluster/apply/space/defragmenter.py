@@ -97,12 +97,14 @@ class Defragmenter:
             self._fail(self._waiting, errors.Refused(f"{DAMAGED}: cannot defragment", errors.Code.FAILED_PRECONDITION))
             self._waiting = []
             return
-        self._keyspace.engine.collect_garbage(self._keyspace.size_bytes)
         self._peak_bytes = max(self._peak_bytes, self._keyspace.size_bytes)
         if self._opened_bytes and self._quota.disk_full:
             self._peak_bytes = max(self._peak_bytes, self._opened_bytes + _saved_bytes(self._keyspace.engine))
-        if self._running is not None or self.needs_reopen:
-            return
+        if self._running is None and not self.needs_reopen:
+            self._begin_if_wanted()
+        self._keyspace.engine.collect_garbage(self._keyspace.size_bytes)  # last: a busy store cannot be reopened
+
+    def _begin_if_wanted(self) -> None:
         wanted, sweeping = bool(self._waiting) or self._is_due(), self._keyspace.sweeping
         if self._reserve is not None and self._fit_reserve(self._reserve, defragments=wanted, sweeps=sweeping):
             return  # the next tick measures the new free space

@@ -38,6 +38,7 @@ and expires like any other. Then the next request that exceeds the quota raises 
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
 from cluster.apply.calls.replies import Replies
 from cluster.apply.calls.requests import parsed
@@ -55,6 +56,8 @@ from storage.state.costs import newest_size
 
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
+HEADROOM_PER_BYTE_MAX: Final = 10
+"""The headroom that a byte of a long key on a lease uses up: four copies, and the space to rewrite them."""
 
 
 def operators_alarm(payload: bytes) -> bytes:
@@ -90,7 +93,8 @@ class Quota:
         self.lent_bytes = 0
         """The free space that belongs to the reserve file while a defragmentation has it. Writes must leave it."""
         self.disk_free_bytes = free_bytes()
-        """The free space on the store's disk at the last tick."""
+        """The free space on the store's disk, as measured at the last tick or since."""
+        self._measured_data_bytes = self._keyspace.size_bytes  # at that moment
         self._disk_headroom = self.disk_free_bytes - self._reserved_bytes()
         self._headroom_gauge.set(self._disk_headroom)
         self._disk_full = False
@@ -103,7 +107,8 @@ class Quota:
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return reserve + REWRITE_BYTES_MAX
         engine = self._keyspace.engine
-        rewrite = rewrite_bytes(engine.size_bytes(), engine.blob_bytes().total, engine.uncompressed_blob_bytes().total)
+        uncompressed = engine.uncompressed_blob_bytes().total
+        rewrite = rewrite_bytes(engine.size_bytes(), engine.blob_bytes().total, uncompressed, engine.mean_key_bytes())
         if self.disk_free_bytes < 2 * reserve + rewrite:  # only near the limit: it lists a directory
             rewrite = max(0, rewrite - self._rewriting_bytes())
         return reserve + rewrite
@@ -151,8 +156,14 @@ class Quota:
         return False
 
     def on_commit(self, commit: Commit, *, recovering: bool) -> None:
-        """`recovering`: the entries are being replayed, so their alarms have already been raised."""
+        """Check the disk and the quota after a commit.
+
+        `recovering`: the entries are being replayed, so their alarms have already been raised.
+        """
         puts = 0 if recovering else commit.operations.puts
+        growth = self._keyspace.size_bytes - self._measured_data_bytes
+        if 0 <= self._disk_headroom < growth * HEADROOM_PER_BYTE_MAX:  # a burst can fill the disk within a tick
+            self._measure_disk()
         if self._alarm_active:
             self._raised_at = None
             self._refuse(self._raft.ticks)
@@ -164,11 +175,15 @@ class Quota:
         self._leader_full = (self._raft.status.leader, self._raft.ticks)
         self._update_disk_alarms(self._disk_full)
 
-    def tick(self) -> None:
+    def _measure_disk(self) -> None:
         self.disk_free_bytes = self.free_bytes()
+        self._measured_data_bytes = self._keyspace.size_bytes
         headroom = self.disk_free_bytes - self._reserved_bytes()
         self._headroom_gauge.set(headroom)
         self._disk_headroom = -1 if self._raft.status.full else headroom
+
+    def tick(self) -> None:
+        self._measure_disk()
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:
             self._leader_full = None

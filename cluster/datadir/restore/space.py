@@ -131,7 +131,7 @@ class Space:
     def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
         """Below this, the member raises NOSPACE (cluster/apply/space/quota.py) or lacks its second segment."""
         wal = _wal_bytes() if self._shares_disk else 0
-        rewrite = rewrite_bytes(store.file_bytes, store.blob_bytes, store.uncompressed_blob_bytes)
+        rewrite = rewrite_bytes(store.file_bytes, store.blob_bytes, store.uncompressed_blob_bytes, store.mean_key_bytes)
         return wal + store.file_bytes + rewrite + sizes.reserve_bytes
 
     def _advised(self, store: StoreSize, sizes: DiskSizes) -> int:

@@ -28,6 +28,7 @@ class StoreSize(NamedTuple):
     table_bytes: int
     blob_bytes: int
     uncompressed_blob_bytes: int = 0
+    mean_key_bytes: int = 0
 
     @property
     def file_bytes(self) -> int:
@@ -41,7 +42,7 @@ class Bounds(NamedTuple):
 
 def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
     """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
-    changes = large_changes = large_bytes = small_bytes = key_bytes = 0
+    changes = large_changes = large_bytes = small_bytes = key_bytes = user_key_bytes = 0
     compression = _Compression()
     blobs = _BlobSample(min(1.0, _LARGE_SAMPLE_BYTES / snapshot.size))
     for _, stored in snapshot.entries(b"key"):
@@ -56,6 +57,7 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
         if kv.lease:
             key_rows += 1
         size = len(kv.key)
+        user_key_bytes += size
         index_bytes = size * min(size, BLOCK_BYTES) // BLOCK_BYTES  # the index has a key for each block
         key_bytes += key_rows * (size + index_bytes + _ROW_BYTES_MAX)
         if len(stored) >= LARGE_BYTES:
@@ -71,7 +73,8 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
     lower = StoreSize(least + changes * _ROW_BYTES_MIN, least_blobs, large_bytes)
     blob_headers = large_changes * 2 * _ROW_BYTES_MAX
     most = 2 * small_bytes + key_bytes + changes * _ROW_BYTES_MAX + _EMPTY_STORE_BYTES
-    return Bounds(lower, StoreSize(most, most_blobs + blob_headers, large_bytes))
+    mean_key_bytes = user_key_bytes // max(changes, 1) + _ROW_BYTES_MAX
+    return Bounds(lower, StoreSize(most, most_blobs + blob_headers, large_bytes, mean_key_bytes))
 
 
 def most_for_change(change: pb.Change) -> int:

@@ -86,6 +86,18 @@ def test_writes_leave_room_to_rewrite_half_of_the_store(files: int, rewrite: int
     assert [status for status, _ in harness.answers().values()] == ([] if spare else [Code.RESOURCE_EXHAUSTED])
 
 
+def test_a_burst_of_writes_is_refused_before_the_next_tick() -> None:
+    disk = Disk(300 * MIB, RESERVE + 150 * MIB + MIB)
+    harness = member(disk, 150 * MIB)
+    for number in range(10):
+        harness.turn(ClientFrame(b"c", put(number, b"%d" % number, bytes(100_000))))
+        for proposal in proposals(harness):
+            disk.free -= 300_000
+            harness.commit(proposal)
+    statuses = [status for status, _ in harness.answers().values()]
+    assert statuses == [Code.OK] * 4 + [Code.RESOURCE_EXHAUSTED] * 6
+
+
 @pytest.mark.parametrize(("blobs", "rewrite"), [(30, 150), (90, 225), (100, 250), (120, 225), (290, 150)])
 @pytest.mark.parametrize("spare", [0, MIB])
 def test_writes_leave_more_room_if_the_store_can_consist_of_long_keys(blobs: int, rewrite: int, spare: int) -> None:

@@ -168,6 +168,26 @@ def test_a_defragmentation_needs_less_free_space_than_the_live_values(tmp_path: 
             assert values_in(reopened.engine) == store.model
 
 
+@pytest.mark.integration
+def test_a_compaction_that_ran_out_of_space_does_not_fail_the_next_defragmentation(tmp_path: Path) -> None:
+    """Until it is reopened, RocksDB would refuse it, because its input exceeds the free space."""
+    with small_disk(tmp_path / "disk", 200) as disk, closing(BlobStore(disk / "store")) as store:
+        store.engine.fit_compactions(0)  # no automatic compaction may free the space
+        store.put(range(40_000), 500)
+        store.delete(range(1000, 40_000))
+        store.compact()
+        store.engine.flush()
+        ballast = fill(disk, but=100_000)
+        with pytest.raises(OSError, match="No space left"):
+            store.defragment()
+        ballast.unlink()
+        fill(disk, but=8 * MIB)
+        assert store.engine.size_bytes() > 16 * MIB
+        store.defragment()
+        assert store.engine.size_bytes() < 2 * MIB
+        assert values_in(store.engine) == store.model
+
+
 @pytest.mark.parametrize("interruption", ["defragment", "close"])
 def test_a_collection_gives_way(store: BlobStore, monkeypatch: pytest.MonkeyPatch, interruption: str) -> None:
     half_dead(store, files=20, every=3)

@@ -43,6 +43,7 @@ class Case(NamedTuple):
     taken_reserves: float
     is_defragmented: bool
     restarts: bool
+    has_lease: bool
 
 
 def random_case(seed):
@@ -55,6 +56,7 @@ def random_case(seed):
         taken_reserves=rng.choice([0.0, 0.5, 1.0]),
         is_defragmented=rng.random() < 0.5,
         restarts=rng.random() < 0.3,
+        has_lease=rng.random() < 0.3,
     )
 
 
@@ -65,6 +67,7 @@ class Writer:
         self._client, self._case = client, case
         self._rng = Random(0)
         self._pair_bytes = case.key_bytes + case.value_bytes
+        self._lease = client.lease(3600) if case.has_lease else None
         self.keys = 0
 
     @property
@@ -80,7 +83,7 @@ class Writer:
         puts = []
         for number in range(self.keys, self.keys + count):
             key = b"%c/%010d" % (b"ab"[number % 2], number) + self._bytes(self._case.key_bytes - 12)
-            puts.append(self._client.transactions.put(key, self._bytes(self._case.value_bytes)))
+            puts.append(self._client.transactions.put(key, self._bytes(self._case.value_bytes), self._lease))
         try:
             self._client.transaction(compare=[], success=puts, failure=[])
         except errors.NoSpace:
@@ -165,6 +168,12 @@ def check(case, directory):
 @pytest.mark.parametrize("seed", range(24))
 def test_the_remedy_frees_space_and_writes_work_again(tmp_path, seed):
     check(random_case(seed), tmp_path)
+
+
+@pytest.mark.soak
+@pytest.mark.parametrize(("key_bytes", "taken_reserves"), [(3000, 1.0), (8000, 1.0), (20_000, 0.0), (20_000, 1.0)])
+def test_the_remedy_with_long_keys_on_a_lease(tmp_path, key_bytes, taken_reserves):
+    check(Case(256, key_bytes, 0, 1.0, taken_reserves, is_defragmented=False, restarts=False, has_lease=True), tmp_path)
 
 
 @open_ended
