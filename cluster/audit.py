@@ -35,7 +35,8 @@ from cluster.runtime import log
 from kvorum import etcd_pb2 as pb
 from kvorum.wire import DEFINITIONS
 
-FILE_BYTES_MAX, FILES_MAX = 100 << 20, 10
+FILE_BYTES_MAX = 100 << 20
+FILES_MAX = 10
 WAITING_BYTES_MAX = 16 << 20
 PAUSE_SECONDS = 0.1
 CLOSE_SECONDS = 2.0
@@ -96,7 +97,10 @@ class Audit:
     def __init__(
         self, member: str, reads: bool, write: Callable[[str], None], now: Callable[[], float] = time.time
     ) -> None:
-        self._member, self._reads, self.write, self._now = member, reads, write, now
+        self._member = member
+        self._reads = reads
+        self.write = write
+        self._now = now
 
     def add(self, origin: Origin, user: str, method: int, request: bytes | Message, error: str) -> None:
         """Record a completed call. `error` is "" if it succeeded."""
@@ -200,7 +204,8 @@ class AuditFile:
             file = self._files.file_for(len(data))
             while written < len(data):
                 written += file.write(data[written:])
-            self._torn, self._error = False, ""
+            self._torn = False
+            self._error = ""
         except OSError as error:
             self._torn, self._error = self._torn or written > 0, error.strerror or str(error)
             self._lost += data.count(b"\n", written)

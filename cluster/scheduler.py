@@ -34,14 +34,17 @@ class Share:
     to None."""
 
     def __init__(self, parent: Share | None, step: Callable[[], bool] | None = None) -> None:
-        self.parent, self.step = parent, step
+        self.parent = parent
+        self.step = step
         self.seconds = 0.0
         """What the steps of this share and its descendants have cost. The owner may reset it."""
         self.active = False
         """It has work: it is in its parent's `ready`, or its step is running."""
         self.ready: list[tuple[float, int, Share]] = []
-        self.tag = self.now = 0.0
-        self.is_new = self.woken = False
+        self.tag = 0.0
+        self.now = 0.0
+        self.is_new = False
+        self.woken = False
 
 
 class Scheduler:
@@ -73,22 +76,27 @@ class Scheduler:
     def wake(self, job: Share) -> None:
         """The job has work."""
         job.woken = True
-        share, parent = job, job.parent
+        share = job
+        parent = job.parent
         while parent is not None and not share.active:
-            share.active, share.is_new = True, share.tag <= parent.now
+            share.active = True
+            share.is_new = share.tag <= parent.now
             if share.is_new:
                 share.tag = parent.now
             self._enqueue(parent, share)
-            share, parent = parent, parent.parent
+            share = parent
+            parent = parent.parent
 
     def turn(self) -> None:
         """Run the steps that fit into one turn."""
-        spent, before = 0.0, self.clock() if self.root.ready else 0.0
+        spent = 0.0
+        before = self.clock() if self.root.ready else 0.0
         while self.root.ready and spent < TURN_SECONDS:
             job = self.pop()
             more = job.step is not None and job.step()
             now = self.clock()
-            cost, before = max(now - before, STEP_SECONDS_MIN), now
+            cost = max(now - before, STEP_SECONDS_MIN)
+            before = now
             spent += cost
             self.charge(job, cost, more)
 
@@ -102,17 +110,21 @@ class Scheduler:
 
     def charge(self, job: Share, cost: float, more: bool) -> None:
         """Account for the step of the job from `pop`. `more`: it can continue at once."""
-        share, parent, more = job, job.parent, more or job.woken
+        share = job
+        parent = job.parent
+        more = more or job.woken
         while parent is not None:
             parent.now = max(parent.now, share.tag)
             if share.is_new:
                 parent.now += cost / (len(parent.ready) + 1)
             share.tag += cost
             share.seconds += cost
-            share.active, share.is_new = more, False
+            share.active = more
+            share.is_new = False
             if more:
                 self._enqueue(parent, share)
-            share, more = parent, bool(parent.ready)
+            share = parent
+            more = bool(parent.ready)
             parent = share.parent
 
     def _enqueue(self, parent: Share, share: Share) -> None:

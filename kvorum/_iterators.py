@@ -74,7 +74,8 @@ class _Guard(Generic[G]):
         if self._failure is None:
             return self._generator
         if self._start is not None:
-            self._generator, self._failure = self._start(), None
+            self._generator = self._start()
+            self._failure = None
             return self._generator
         if isinstance(self._failure, KvorumError):
             raise self._failure

@@ -53,7 +53,8 @@ async def wait_in_loop(ending: Ending) -> None:
     import asyncio  # lazily, to keep the import of the synchronous client fast
 
     ending.check_process()
-    loop, ended = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    ended = asyncio.Event()
 
     def wake() -> None:
         with contextlib.suppress(RuntimeError):  # the loop is closed

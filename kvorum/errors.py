@@ -154,73 +154,85 @@ class Ambiguous(KvorumError):
 class EmptyKey(Refused):
     """The key is empty."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: key is not provided"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: key is not provided"
 
 
 class KeyNotFound(Refused):
     """A put with `ignore_value` or `ignore_lease` names a key that does not exist."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: key not found"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: key not found"
 
 
 class ValueProvided(Refused):
     """A put has both `ignore_value` and a value."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: value is provided"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: value is provided"
 
 
 class LeaseProvided(Refused):
     """A put has both `ignore_lease` and a lease."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: lease is provided"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: lease is provided"
 
 
 class TooManyOps(Refused):
     """A list of a transaction exceeds the server's --max-txn-ops, which is 128 by default."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: too many operations in txn request"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: too many operations in txn request"
 
 
 class DuplicateKey(Refused):
     """One branch of a transaction puts a key twice, or both puts and deletes it."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: duplicate key given in txn request"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: duplicate key given in txn request"
 
 
 class InvalidSortOption(Refused):
     """The sort order or the sort target is unknown."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid sort option"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: invalid sort option"
 
 
 class BadClientVersion(Refused):
     """An etcd client has sent an invalid API version. kvorum's own clients never get this error."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid client api version"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: invalid client api version"
 
 
 class RequestTooLarge(Refused):
     """The request exceeds the server's --max-request-bytes, which is 1.5 MiB by default."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: request is too large"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: request is too large"
 
 
 class ExaminesTooMuch(Refused):
     """A write would read too much stored data. Split the transaction, or read outside of it."""
 
-    code, text = Code.INVALID_ARGUMENT, "kvorum: a write may compare, read or replace at most 256 MiB of stored data"
+    code = Code.INVALID_ARGUMENT
+    text = "kvorum: a write may compare, read or replace at most 256 MiB of stored data"
 
 
 class ReturnsTooMuch(Refused):
     """The response of a write or transaction would be too large. Set a limit on the ranges, or leave out prev_kv."""
 
-    code, text = Code.INVALID_ARGUMENT, "kvorum: a write or transaction may return at most 64 MiB of stored data"
+    code = Code.INVALID_ARGUMENT
+    text = "kvorum: a write or transaction may return at most 64 MiB of stored data"
 
 
 class CopiesTooMuch(Refused):
     """The puts with `ignore_value` would copy too much stored data. Split the transaction."""
 
-    code, text = Code.INVALID_ARGUMENT, "kvorum: a transaction may keep at most 16 MiB of values by ignore_value"
+    code = Code.INVALID_ARGUMENT
+    text = "kvorum: a transaction may keep at most 16 MiB of values by ignore_value"
 
 
 class Compacted(Refused):
@@ -229,7 +241,8 @@ class Compacted(Refused):
     `compact_revision` is the oldest readable revision if a watch ended with this error, else 0.
     """
 
-    code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted"
+    code = Code.OUT_OF_RANGE
+    text = "etcdserver: mvcc: required revision has been compacted"
     compact_revision = 0
 
     @property
@@ -241,239 +254,275 @@ class Compacted(Refused):
 class FutureRevision(Refused):
     """The store has not reached this revision yet."""
 
-    code, text = Code.OUT_OF_RANGE, "etcdserver: mvcc: required revision is a future revision"
+    code = Code.OUT_OF_RANGE
+    text = "etcdserver: mvcc: required revision is a future revision"
 
 
 class LeaseNotFound(Refused):
     """The lease has expired, was revoked, or never existed."""
 
-    code, text = Code.NOT_FOUND, "etcdserver: requested lease not found"
+    code = Code.NOT_FOUND
+    text = "etcdserver: requested lease not found"
 
 
 class LeaseExists(Refused):
     """Another lease has this ID."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: lease already exists"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: lease already exists"
 
 
 class LeaseTTLTooLarge(Refused):
     """The TTL is over 9,000,000,000 seconds."""
 
-    code, text = Code.OUT_OF_RANGE, "etcdserver: too large lease TTL"
+    code = Code.OUT_OF_RANGE
+    text = "etcdserver: too large lease TTL"
 
 
 class NotLeader(Refused):
     """Only the leader accepts this request, and the connected member is not the leader."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: not leader"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: not leader"
 
 
 class BadLeaderTransferee(Refused):
     """The target of move_leader() is not a voting member."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: bad leader transferee"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: bad leader transferee"
 
 
 class WrongDowngradeVersionFormat(Refused):
     """The target of a downgrade is not a version such as "3.5"."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: wrong downgrade target version format"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: wrong downgrade target version format"
 
 
 class InvalidDowngradeTargetVersion(Refused):
     """The cluster cannot be downgraded to this version."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid downgrade target version"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: invalid downgrade target version"
 
 
 class NoInflightDowngrade(Refused):
     """There is no downgrade to cancel."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: no inflight downgrade job"
 
 
 class PeerURLExists(Refused):
     """Another member has this peer URL."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: Peer URLs already exists"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: Peer URLs already exists"
 
 
 class MemberBadURLs(Refused):
     """A peer URL is invalid."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: given member URLs are invalid"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: given member URLs are invalid"
 
 
 class MemberNotFound(Refused):
     """No member has this ID, or the member was removed."""
 
-    code, text = Code.NOT_FOUND, "etcdserver: member not found"
+    code = Code.NOT_FOUND
+    text = "etcdserver: member not found"
 
 
 class MemberNotLearner(Refused):
     """The member to be promoted is already a voting member."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: can only promote a learner member"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: can only promote a learner member"
 
 
 class LearnerNotReady(Refused):
     """The learner's log is too far behind the leader's."""
 
-    code, text = (
-        Code.FAILED_PRECONDITION,
-        "etcdserver: can only promote a learner member which is in sync with leader",
-    )
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: can only promote a learner member which is in sync with leader"
 
 
 class TooManyLearners(Refused):
     """The cluster already has as many learners as --max-learners allows."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: too many learner members in cluster"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: too many learner members in cluster"
 
 
 class TooManyMembers(Refused):
     """The cluster has 40 members already. etcd has no such limit."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: too many members in cluster"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: too many members in cluster"
 
 
 class NotEnoughStarted(Refused):
     """After the change, the started members would not form a quorum."""
 
-    code, text = Code.UNKNOWN, "etcdserver: re-configuration failed due to not enough started members"
+    code = Code.UNKNOWN
+    text = "etcdserver: re-configuration failed due to not enough started members"
 
 
 class RootUserNotExist(Refused):
     """Authentication cannot be enabled until the user root exists."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: root user does not exist"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: root user does not exist"
 
 
 class RootRoleNotExist(Refused):
     """Authentication cannot be enabled until the user root has the role root."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: root user does not have root role"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: root user does not have root role"
 
 
 class UserExists(Refused):
     """A user with this name already exists."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: user name already exists"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: user name already exists"
 
 
 class UserEmpty(Refused):
     """A user without a name, or a request without a token where auth is enabled."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: user name is empty"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: user name is empty"
 
 
 class UserNotFound(Refused):
     """No user has this name."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: user name not found"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: user name not found"
 
 
 class RoleExists(Refused):
     """A role with this name already exists."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: role name already exists"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: role name already exists"
 
 
 class RoleNotFound(Refused):
     """No role has this name."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: role name not found"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: role name not found"
 
 
 class RoleEmpty(Refused):
     """The name of the role is empty."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: role name is empty"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: role name is empty"
 
 
 class AuthFailed(Refused):
     """The user name or the password is wrong."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: authentication failed, invalid user ID or password"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: authentication failed, invalid user ID or password"
 
 
 class NoPasswordUser(AuthFailed):
     """The user was created without a password and cannot log in with one."""
 
-    code, text = Code.UNKNOWN, "auth: authentication failed, password was given for no password user"
+    code = Code.UNKNOWN
+    text = "auth: authentication failed, password was given for no password user"
 
 
 class PermissionNotGiven(Refused):
     """The request to grant a permission does not contain one."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: permission not given"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: permission not given"
 
 
 class PermissionDenied(Refused):
     """The user's roles do not permit this request."""
 
-    code, text = Code.PERMISSION_DENIED, "etcdserver: permission denied"
+    code = Code.PERMISSION_DENIED
+    text = "etcdserver: permission denied"
 
 
 class RoleNotGranted(Refused):
     """The user does not have this role."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: role is not granted to the user"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: role is not granted to the user"
 
 
 class PermissionNotGranted(Refused):
     """The role has no permission for exactly this range."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: permission is not granted to the role"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: permission is not granted to the role"
 
 
 class AuthNotEnabled(Refused):
     """The request needs authentication to be enabled, and it is not."""
 
-    code, text = Code.FAILED_PRECONDITION, "etcdserver: authentication is not enabled"
+    code = Code.FAILED_PRECONDITION
+    text = "etcdserver: authentication is not enabled"
 
 
 class InvalidAuthToken(Refused):
     """The token is unknown or has expired: log in again."""
 
-    code, text = Code.UNAUTHENTICATED, "etcdserver: invalid auth token"
+    code = Code.UNAUTHENTICATED
+    text = "etcdserver: invalid auth token"
 
 
 class InvalidAuthManagement(Refused):
     """The change would lock everybody out, or the permission has no range."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: invalid auth management"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: invalid auth management"
 
 
 class AuthOldRevision(Refused):
     """Users, roles or permissions have changed since the token was checked: log in again."""
 
-    code, text = Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old"
+    code = Code.INVALID_ARGUMENT
+    text = "etcdserver: revision of auth store is old"
 
 
 class Malformed(Refused):
     """The payload is not the method's protobuf message."""
 
-    code, text = Code.INTERNAL, "grpc: error unmarshalling request"
+    code = Code.INTERNAL
+    text = "grpc: error unmarshalling request"
 
 
 class Unimplemented(Refused):
     """The member does not know this method, for example because it runs an older release."""
 
-    code, text = Code.UNIMPLEMENTED, "unknown method"
+    code = Code.UNIMPLEMENTED
+    text = "unknown method"
 
 
 class VersionMismatch(Refused):
     """The member does not support the client's version of the native protocol."""
 
-    code, text = Code.FAILED_PRECONDITION, "kvorum: protocol version not supported"
+    code = Code.FAILED_PRECONDITION
+    text = "kvorum: protocol version not supported"
 
 
 class Corrupt(Refused):
     """A CORRUPT alarm is active: members hold different data. The cluster refuses writes until the alarm is
     disarmed."""
 
-    code, text = Code.DATA_LOSS, "etcdserver: corrupt cluster"
+    code = Code.DATA_LOSS
+    text = "etcdserver: corrupt cluster"
 
 
 class NoSpace(Unavailable):
@@ -482,31 +531,36 @@ class NoSpace(Unavailable):
     etcd may have applied the write, so there the error is also an instance of Ambiguous.
     """
 
-    code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded"
+    code = Code.RESOURCE_EXHAUSTED
+    text = "etcdserver: mvcc: database space exceeded"
 
 
 class TooManyRequests(Unavailable):
     """The member is overloaded, or the client has exceeded a limit. Retry after a delay."""
 
-    code, text = Code.RESOURCE_EXHAUSTED, "etcdserver: too many requests"
+    code = Code.RESOURCE_EXHAUSTED
+    text = "etcdserver: too many requests"
 
 
 class NoLeader(Unavailable):
     """The member knows of no leader: an election is in progress, or the member cannot reach a quorum."""
 
-    code, text = Code.UNAVAILABLE, "etcdserver: no leader"
+    code = Code.UNAVAILABLE
+    text = "etcdserver: no leader"
 
 
 class Unhealthy(Unavailable):
     """Some members are disconnected, so a membership change could lose the quorum."""
 
-    code, text = Code.UNAVAILABLE, "etcdserver: unhealthy cluster"
+    code = Code.UNAVAILABLE
+    text = "etcdserver: unhealthy cluster"
 
 
 class Unreachable(Unavailable):
     """Raised by the client: it could not connect to any endpoint, so the request was not sent."""
 
-    code, text = Code.UNAVAILABLE, "cannot connect to the cluster"
+    code = Code.UNAVAILABLE
+    text = "cannot connect to the cluster"
 
 
 class WatchTimedOut(TimeoutError):
@@ -516,74 +570,86 @@ class WatchTimedOut(TimeoutError):
 class TimedOut(Ambiguous):
     """The member could not complete the request within its own time limit."""
 
-    code, text = Code.UNAVAILABLE, "etcdserver: request timed out"
+    code = Code.UNAVAILABLE
+    text = "etcdserver: request timed out"
 
 
 class TimedOutLeaderFailure(Ambiguous):
     """The request timed out at the member, possibly because the leader failed."""
 
-    code, text = Code.UNAVAILABLE, "etcdserver: request timed out, possibly due to previous leader failure"
+    code = Code.UNAVAILABLE
+    text = "etcdserver: request timed out, possibly due to previous leader failure"
 
 
 class Stopped(Ambiguous):
     """The member stopped before it could respond."""
 
-    code, text = Code.UNAVAILABLE, "etcdserver: server stopped"
+    code = Code.UNAVAILABLE
+    text = "etcdserver: server stopped"
 
 
 class ResponseLost(Ambiguous):
     """The write was applied, but its response was dropped. Raised instead of ReturnsTooMuch while the cluster has older
     members without that limit, and for a large response that does not fit into the connection's buffer."""
 
-    code, text = Code.INTERNAL, "kvorum: the write was applied, but its response is too large to send"
+    code = Code.INTERNAL
+    text = "kvorum: the write was applied, but its response is too large to send"
 
 
 class ResultNotKept(Ambiguous):
     """A write was sent again, and its session no longer has the first result."""
 
-    code, text = Code.ABORTED, "kvorum: the result of the write is no longer kept"
+    code = Code.ABORTED
+    text = "kvorum: the result of the write is no longer kept"
 
 
 class SessionNotFound(Refused):
     """The session has expired or was closed. Clients handle this by opening a new one."""
 
-    code, text = Code.NOT_FOUND, "kvorum: session not found"
+    code = Code.NOT_FOUND
+    text = "kvorum: session not found"
 
 
 class SessionsUnsupported(Refused):
     """A member runs a release without sessions. Clients then send each write once."""
 
-    code, text = Code.FAILED_PRECONDITION, "kvorum: sessions need a newer release on every member"
+    code = Code.FAILED_PRECONDITION
+    text = "kvorum: sessions need a newer release on every member"
 
 
 class ChangesDropped(Refused):
     """The cluster no longer has the changes after this position. A backup needs a new snapshot."""
 
-    code, text = Code.OUT_OF_RANGE, "kvorum: the changes after this position have been dropped"
+    code = Code.OUT_OF_RANGE
+    text = "kvorum: the changes after this position have been dropped"
 
 
 class HistoryChanged(Refused):
     """The position is from another cluster, or from before a restore or --force-new-cluster."""
 
-    code, text = Code.FAILED_PRECONDITION, "kvorum: the position belongs to another history"
+    code = Code.FAILED_PRECONDITION
+    text = "kvorum: the position belongs to another history"
 
 
 class ChangesUnsupported(Refused):
     """A member runs a release without the change feed."""
 
-    code, text = Code.FAILED_PRECONDITION, "kvorum: the change feed needs a newer release on every member"
+    code = Code.FAILED_PRECONDITION
+    text = "kvorum: the change feed needs a newer release on every member"
 
 
 class DeadlineExceeded(Ambiguous):
     """Raised by the client: the timeout passed after the request was sent."""
 
-    code, text = Code.DEADLINE_EXCEEDED, "context deadline exceeded"
+    code = Code.DEADLINE_EXCEEDED
+    text = "context deadline exceeded"
 
 
 class ConnectionLost(Ambiguous):
     """Raised by the client: the connection ended after the request was sent."""
 
-    code, text = Code.UNAVAILABLE, "connection lost before the answer came"
+    code = Code.UNAVAILABLE
+    text = "connection lost before the answer came"
 
 
 _DEFINITE: frozenset[int] = frozenset(

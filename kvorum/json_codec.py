@@ -303,7 +303,8 @@ class JsonSplitter:
 
     def __init__(self) -> None:
         self._bytes = bytearray()
-        self._at = self._depth = 0
+        self._at = 0
+        self._depth = 0
         self._quoted = False
 
     def __len__(self) -> int:
@@ -314,7 +315,8 @@ class JsonSplitter:
         """Add data and yield the objects that it completes. Raises BadJson for a value that is not an object or array;
         the splitter is then unusable."""
         self._bytes += data
-        held, begin = self._bytes, 0
+        held = self._bytes
+        begin = 0
         while self._at < len(held):
             if not self._depth:
                 begin = self._at = _SPACE.match(held, self._at).end()  # type: ignore[union-attr]  # always matches

@@ -133,7 +133,10 @@ class Keyring:
 
     def adopt(self, other: Keyring) -> None:
         """Continue with the keys of another client, even if their files are unusable now."""
-        self.given, self.found, self._files, self._used_file = other.given, other.found, other._files, other._used_file
+        self.given = other.given
+        self.found = other.found
+        self._files = other._files
+        self._used_file = other._used_file
 
     def reread(self) -> Curve | None:
         """The given keys, for a new connection. A file that is missing or half written keeps its last key."""
@@ -152,7 +155,8 @@ class Keyring:
 
     def node_key(self, path: str) -> Curve | None:
         """The node key in this file. None if it is unreadable, or belongs to another account than the last one."""
-        found, used = read_node_key(path), read_node_key(self._used_file)
+        found = read_node_key(path)
+        used = read_node_key(self._used_file)
         if found is None or (used is not None and used[1] != found[1]):
             return None
         self._used_file = path

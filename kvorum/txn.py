@@ -278,7 +278,8 @@ class Comparable:
 
     def _compare(self, result: pb.Compare.CompareResult, with_: Any) -> pb.Compare:
         compare = pb.Compare(key=self._key, range_end=self._range_end)
-        compare.target, compare.result = self._target, result
+        compare.target = self._target
+        compare.result = result
         field = self._compare_field
         setattr(compare, field, to_bytes(with_) if field == "value" else with_)
         return compare

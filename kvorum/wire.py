@@ -515,7 +515,8 @@ def decode(batch: bytes, records_max: int = 0, bytes_max: int = BATCH_BYTES_MAX)
     if records_max and size > records_max * HEADER.size:
         _count(batch, records_max)
     records = []
-    unpack, at = HEADER.unpack_from, 0
+    unpack = HEADER.unpack_from
+    at = 0
     try:
         while at < size:
             length, method, kind, status, id = unpack(batch, at)
@@ -532,7 +533,9 @@ def decode(batch: bytes, records_max: int = 0, bytes_max: int = BATCH_BYTES_MAX)
 
 def _count(batch: bytes, records_max: int) -> None:
     """Raises MalformedBatch if the batch has more than `records_max` records."""
-    at, left, last = 0, records_max, len(batch) - HEADER.size
+    at = 0
+    left = records_max
+    last = len(batch) - HEADER.size
     while at <= last:
         if not left:
             raise MalformedBatch(f"batch of over {records_max} records")

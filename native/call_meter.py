@@ -43,11 +43,13 @@ class CallMeter:
         self._rows = rows
         with ffi.from_buffer("double[]", rows, require_writable=True) as exported:
             cells = ffi.cast("double *", exported)
-        known, seed = sum(1 << method for method in wire.METHODS), int.from_bytes(os.urandom(8))
+        known = sum(1 << method for method in wire.METHODS)
+        seed = int.from_bytes(os.urandom(8))
         self._meter = ffi.new("struct call_meter *", (cells, list(bounds), known, seed, wire.BATCH_RECORDS_MAX))
         if tracker is not None:
             self._meter.tracker = tracker.pointer
-        self._address, self._tracker = address, tracker
+        self._address = address
+        self._tracker = tracker
         self._clients: dict[bytes, Any] = {}  # None for a process of this node, unless there is a tracker
         self._numbers: dict[bytes, int] = {}  # of the clients in the tracker
 
@@ -59,7 +61,8 @@ class CallMeter:
             _received(client, batch, len(batch), now)
 
     def _new_client(self, identity: bytes) -> Any:
-        address, number = self._address(identity), 0
+        address = self._address(identity)
+        number = 0
         if self._tracker is not None:
             number = self._numbers[identity] = self._tracker.open(identity, address)
         elif address == "":

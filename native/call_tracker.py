@@ -51,7 +51,8 @@ class CallTracker:
     """
 
     def __init__(self, slow_seconds: float, slow_methods: Iterable[int], key_user: Callable[[bytes], str]) -> None:
-        methods, seed = sum(1 << method for method in set(slow_methods)), int.from_bytes(os.urandom(8))
+        methods = sum(1 << method for method in set(slow_methods))
+        seed = int.from_bytes(os.urandom(8))
         self.pointer = ffi.new("struct call_tracker *", (seed, slow_seconds, methods))
         self._key_user = key_user
         self._clients: dict[int, Client] = {}
@@ -78,7 +79,8 @@ class CallTracker:
     def take_counts(self) -> tuple[list[tuple[Client, int, int, int]], int]:
         """The calls since the last time: the client, gateway connection, token slot and count of each source, and the
         number of calls of sources beyond SOURCES_MAX."""
-        tracker, clients = self.pointer, self._clients
+        tracker = self.pointer
+        clients = self._clients
         rows = _COUNT.iter_unpack(ffi.buffer(tracker.counts, tracker.source_count * _COUNT.size))
         counts = [(clients[number], connection, slot, calls) for number, connection, slot, calls in rows]
         uncounted = tracker.uncounted
@@ -89,7 +91,8 @@ class CallTracker:
 
     def take_slow(self) -> tuple[list[SlowCall], int]:
         """The first SLOW_MAX slow calls since the last time, and the number of further ones."""
-        count, self.pointer.slow_count = self.pointer.slow_count, 0
+        count = self.pointer.slow_count
+        self.pointer.slow_count = 0
         calls = [
             SlowCall(
                 self._clients[call.source.client],

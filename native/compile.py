@@ -409,7 +409,8 @@ def main(arguments: list[str]) -> int:
         if arguments == ["--quick"]:
             build = build.with_suffix(".quick")
             os.environ["CFLAGS"] = f"{os.environ.get('CFLAGS', '')} {QUICK_FLAGS}"
-        stamp, wanted = build / "inputs", f"{tools_checksum()} {sources}\n"
+        stamp = build / "inputs"
+        wanted = f"{tools_checksum()} {sources}\n"
         return 0 if stamp.is_file() and stamp.read_text() == wanted else make(build, wanted)
 
 

@@ -34,30 +34,66 @@ from typing import Any, NamedTuple
 
 from native._edge import ffi, lib
 
-UNARY, PIPE, STREAM, GRANTED = lib.EDGE_UNARY, lib.EDGE_PIPE, lib.EDGE_STREAM, lib.EDGE_GRANTED
+UNARY = lib.EDGE_UNARY
+PIPE = lib.EDGE_PIPE
+STREAM = lib.EDGE_STREAM
+GRANTED = lib.EDGE_GRANTED
 CALLS = lib.EDGE_CALLS
-SERVE, HOLD, REFUSE, SHUT = lib.EDGE_SERVE, lib.EDGE_HOLD, lib.EDGE_REFUSE, lib.EDGE_SHUT
+SERVE = lib.EDGE_SERVE
+HOLD = lib.EDGE_HOLD
+REFUSE = lib.EDGE_REFUSE
+SHUT = lib.EDGE_SHUT
 
-OPENED, CLOSED, CALL, BEGUN = lib.EDGE_OPENED, lib.EDGE_CLOSED, lib.EDGE_CALL, lib.EDGE_BEGUN
-MESSAGE, HALF_CLOSED, CANCELLED, UNKNOWN = lib.EDGE_MESSAGE, lib.EDGE_HALF_CLOSED, lib.EDGE_CANCELLED, lib.EDGE_UNKNOWN
-BLOCKED, WRITABLE, BYTES, REQUEST = lib.EDGE_BLOCKED, lib.EDGE_WRITABLE, lib.EDGE_BYTES, lib.EDGE_REQUEST
-TRACED, UNREAD = lib.EDGE_TRACED, lib.EDGE_UNREAD
+OPENED = lib.EDGE_OPENED
+CLOSED = lib.EDGE_CLOSED
+CALL = lib.EDGE_CALL
+BEGUN = lib.EDGE_BEGUN
+MESSAGE = lib.EDGE_MESSAGE
+HALF_CLOSED = lib.EDGE_HALF_CLOSED
+CANCELLED = lib.EDGE_CANCELLED
+UNKNOWN = lib.EDGE_UNKNOWN
+BLOCKED = lib.EDGE_BLOCKED
+WRITABLE = lib.EDGE_WRITABLE
+BYTES = lib.EDGE_BYTES
+REQUEST = lib.EDGE_REQUEST
+TRACED = lib.EDGE_TRACED
+UNREAD = lib.EDGE_UNREAD
 
-HTTP1, HTTP2 = lib.EDGE_HTTP1, lib.EDGE_HTTP2
-HAS_LEADER, TOKEN, AUTHORIZATION = lib.EDGE_HAS_LEADER, lib.EDGE_TOKEN, lib.EDGE_AUTHORIZATION
-BAD_VERSION, PROXIED = lib.EDGE_BAD_VERSION, lib.EDGE_PROXIED
-PLAIN, TLS, TLS_USER = lib.EDGE_PLAIN, lib.EDGE_TLS, lib.EDGE_TLS_USER
-BY_PEER, BY_US, BAD_PROTOCOL = lib.EDGE_BY_PEER, lib.EDGE_BY_US, lib.EDGE_BAD_PROTOCOL
-TOO_MUCH, TOO_LATE = lib.EDGE_TOO_MUCH, lib.EDGE_TOO_LATE
+HTTP1 = lib.EDGE_HTTP1
+HTTP2 = lib.EDGE_HTTP2
+HAS_LEADER = lib.EDGE_HAS_LEADER
+TOKEN = lib.EDGE_TOKEN
+AUTHORIZATION = lib.EDGE_AUTHORIZATION
+BAD_VERSION = lib.EDGE_BAD_VERSION
+PROXIED = lib.EDGE_PROXIED
+PLAIN = lib.EDGE_PLAIN
+TLS = lib.EDGE_TLS
+TLS_USER = lib.EDGE_TLS_USER
+BY_PEER = lib.EDGE_BY_PEER
+BY_US = lib.EDGE_BY_US
+BAD_PROTOCOL = lib.EDGE_BAD_PROTOCOL
+TOO_MUCH = lib.EDGE_TOO_MUCH
+TOO_LATE = lib.EDGE_TOO_LATE
 
-REPLY, SEND, END, HEADERS = lib.EDGE_REPLY, lib.EDGE_SEND, lib.EDGE_END, lib.EDGE_HEADERS
-DROP, PART = lib.EDGE_DROP, lib.EDGE_PART
-GRANT, WRITE, CLOSE = lib.EDGE_GRANT, lib.EDGE_WRITE, lib.EDGE_CLOSE
-PAUSE, RESUME, IDLE = lib.EDGE_PAUSE, lib.EDGE_RESUME, lib.EDGE_IDLE
-RESPONSE, RESPONSE_BEGUN = lib.EDGE_RESPONSE, lib.EDGE_RESPONSE_BEGUN
+REPLY = lib.EDGE_REPLY
+SEND = lib.EDGE_SEND
+END = lib.EDGE_END
+HEADERS = lib.EDGE_HEADERS
+DROP = lib.EDGE_DROP
+PART = lib.EDGE_PART
+GRANT = lib.EDGE_GRANT
+WRITE = lib.EDGE_WRITE
+CLOSE = lib.EDGE_CLOSE
+PAUSE = lib.EDGE_PAUSE
+RESUME = lib.EDGE_RESUME
+IDLE = lib.EDGE_IDLE
+RESPONSE = lib.EDGE_RESPONSE
+RESPONSE_BEGUN = lib.EDGE_RESPONSE_BEGUN
 IDENTIFY = lib.EDGE_IDENTIFY
 WAITS = lib.EDGE_WAITS
-PROVES, MUTATES, RETRIED = lib.EDGE_PROVES, lib.EDGE_MUTATES, lib.EDGE_RETRIED
+PROVES = lib.EDGE_PROVES
+MUTATES = lib.EDGE_MUTATES
+RETRIED = lib.EDGE_RETRIED
 
 USER_BYTES_MAX: int = lib.EDGE_USER_BYTES_MAX
 BULK_BYTES: int = lib.EDGE_BULK_BYTES
@@ -149,7 +185,8 @@ def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, i
     text has at most `room` bytes, and is empty if the first record is unusual or too large."""
     if not 0 <= at <= end <= len(data):
         raise ValueError("edge: the records are not within the data")
-    text, place = bytearray(room), ffi.new("size_t *", at)
+    text = bytearray(room)
+    place = ffi.new("size_t *", at)
     size = lib.edge_json_key_values(data, place, end, ffi.from_buffer(text), room)
     return bytes(memoryview(text)[:size]), place[0]
 
@@ -279,7 +316,8 @@ class Edge:
         """
         if len(calls) != len(ends):
             raise ValueError("edge: there must be as many ends as calls")
-        ids, places = ffi.from_buffer("uint64_t[]", calls), ffi.from_buffer("uint32_t[]", ends)
+        ids = ffi.from_buffer("uint64_t[]", calls)
+        places = ffi.from_buffer("uint32_t[]", ends)
         sizes = len(calls), suffixes, len(suffixes)
         found: int = lib.edge_fan_out(self._edge, payload, len(payload), ids, places, *sizes)
         if found < 0:
@@ -326,7 +364,8 @@ class Edge:
     def version_stats(self) -> list[tuple[str, list[int]]]:
         """Each client-api-version, and how many calls of each method, by number, began with it. The first is "unknown",
         for calls without a version; the second is "other", for versions that didn't fit into the table."""
-        text, length = ffi.new("char[]", _VERSION_TEXT_BYTES), ffi.new("uint32_t *")
+        text = ffi.new("char[]", _VERSION_TEXT_BYTES)
+        length = ffi.new("uint32_t *")
         started = ffi.new("uint64_t[]", _METHODS_MAX)
         found: list[tuple[str, list[int]]] = []
         while not lib.edge_version_stats(self._edge, len(found), text, length, started):

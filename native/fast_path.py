@@ -37,7 +37,11 @@ class FastPathResult:
     """The total size of the keys and values."""
 
     def __init__(self, puts: int, rows: bytes, ends: list[int], cost: int, put_bytes: int) -> None:
-        self.puts, self.rows, self.ends, self.cost, self.put_bytes = puts, rows, ends, cost, put_bytes
+        self.puts = puts
+        self.rows = rows
+        self.ends = ends
+        self.cost = cost
+        self.put_bytes = put_bytes
 
 
 class FastPath:
@@ -70,7 +74,8 @@ class FastPath:
           main: the revision of the first put.
           budget: stop after the put that brings the total cost to this value.
         """
-        scanner, done = self.scanner, self._done
+        scanner = self.scanner
+        done = self._done
         _apply(self._cache, batch, scanner.out, at, min(scanner.count, until), main, budget, self._buffers, done)
         puts: int = done.puts
         if not puts:

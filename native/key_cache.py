@@ -12,7 +12,11 @@ class KeyMeta:
     does not exist."""
 
     def __init__(self, version: int, create: int, mod: int, lease: int, size: int) -> None:
-        self.version, self.create, self.mod, self.lease, self.size = version, create, mod, lease, size
+        self.version = version
+        self.create = create
+        self.mod = mod
+        self.lease = lease
+        self.size = size
 
 
 class KeyCache:

@@ -259,7 +259,8 @@ class Poller:
     def detach(self, source: int, name: bytes) -> tuple[int, bytes] | None:
         """Take a connection out of a Router, after its first message. Returns its descriptor, which the caller must
         close, and its state, which is secret. None if it cannot be detached (see zmtp_detach)."""
-        state, size = ffi.new("unsigned char[]", STATE_BYTES), ffi.new("size_t *")
+        state = ffi.new("unsigned char[]", STATE_BYTES)
+        size = ffi.new("size_t *")
         fd: int = lib.poller_detach(self._poller, source, name, len(name), state, size)
         return None if fd < 0 else (fd, ffi.buffer(state, size[0])[:])
 

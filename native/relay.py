@@ -47,5 +47,6 @@ class Relay:
 
     def newly_forwarded(self) -> int:
         """The number of calls forwarded to apply since this method was last called."""
-        before, self._counted = self._counted, self._relay.calls
+        before = self._counted
+        self._counted = self._relay.calls
         return int(self._counted - before)

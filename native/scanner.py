@@ -24,7 +24,8 @@ class Scanner:
     """
 
     def __init__(self, payload_max: int = NO_LIMIT, records_max: int = NO_LIMIT) -> None:
-        self._payload_max, self._capacity_max = payload_max, records_max * offsets.RECORD_NUMBERS
+        self._payload_max = payload_max
+        self._capacity_max = records_max * offsets.RECORD_NUMBERS
         self._capacity = 4096
         self.out = ffi.new("uint64_t[]", self._capacity)
         self._others = ffi.new("uint64_t *")

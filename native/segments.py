@@ -57,7 +57,9 @@ class Damaged(Exception):
 
     def __init__(self, path: Path, offset: int, what: str, advice: str = ADVICE) -> None:
         super().__init__(f"{path}, offset {offset}: {what}. {advice}")
-        self.path, self.offset, self.what = path, offset, what
+        self.path = path
+        self.offset = offset
+        self.what = what
 
 
 class OtherFormat(Damaged):
@@ -154,7 +156,8 @@ def spare_name(number: int) -> str:
 
 
 def listing(directory: Path) -> Listing:
-    segments, spares = [], []
+    segments = []
+    spares = []
     for name in os.listdir(directory):
         if found := _SEGMENT.fullmatch(name):
             segments.append(int(found[1], 16))
@@ -271,7 +274,8 @@ class _Reader:
             return header
         path = directory / segment_name(header.sequence)
         have = self.read(path, limit or header.capacity)
-        raw, scan = ffi.new("struct wal_header *"), ffi.new("struct wal_scan *")
+        raw = ffi.new("struct wal_header *")
+        scan = ffi.new("struct wal_scan *")
         bytes_ = ffi.from_buffer(self._buffer)
         if lib.wal_header_read(bytes_, have, raw) != lib.WAL_HEADER_OK:
             return Damaged(path, 0, "the header changed while it was being read")
@@ -319,7 +323,8 @@ def _segment(path: Path, header: Header, scan: Any) -> Segment:
     offsets: array[int] = array("I")
     if scan.place_count:
         offsets.frombytes(ffi.buffer(scan.places, scan.place_count * offsets.itemsize))
-    runs, at = [], 0
+    runs = []
+    at = 0
     for i in range(scan.run_count):
         run = scan.runs[i]
         runs.append(Run(run.first, run.prev_term, run.term, offsets[at : at + run.count], bool(run.anew)))

@@ -63,7 +63,8 @@ class TlsSocket(socket.socket):
 
     def __init__(self, server: TlsServer, tls: Any, fd: int) -> None:
         super().__init__(fileno=fd)
-        self._server, self._tls = server, tls
+        self._server = server
+        self._tls = tls
         self._established = False
         self.settimeout(0)
 
@@ -90,7 +91,9 @@ class TlsSocket(socket.socket):
         return bytes(buffer[: self._run(lib.TLS_READ, ffi.from_buffer(buffer), size, self._deadline())])
 
     def sendall(self, data: Any, flags: int = 0, /) -> None:
-        buffer, sent, deadline = ffi.from_buffer(data), 0, self._deadline()
+        buffer = ffi.from_buffer(data)
+        sent = 0
+        deadline = self._deadline()
         while sent < len(buffer):
             sent += self._run(lib.TLS_WRITE, buffer + sent, len(buffer) - sent, deadline)
 

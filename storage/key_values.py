@@ -25,7 +25,8 @@ def _number(kv: bytes, at: int) -> tuple[int, int]:
     """The varint after the tag at `at`, and the offset after it."""
     at += 1
     byte = kv[at]
-    number, shift = byte & 127, 7
+    number = byte & 127
+    shift = 7
     while byte > 127:
         at += 1
         byte = kv[at]

@@ -37,7 +37,10 @@ class Proposal:
     batch: bytes
 
     def __init__(self, origin: int, epoch: int, number: int, batch: bytes) -> None:
-        self.origin, self.epoch, self.number, self.batch = origin, epoch, number, batch
+        self.origin = origin
+        self.epoch = epoch
+        self.number = number
+        self.batch = batch
 
 
 def pack_proposal(origin: int, epoch: int, number: int, *batches: bytes) -> bytes:

@@ -97,7 +97,8 @@ def event_key(event: bytes) -> bytes:
     while event[at] & 0x80:
         at += 1
     at += 2  # after the tag of the key
-    size, shift = event[at], 7
+    size = event[at]
+    shift = 7
     if size > 127:
         size &= 127
         while True:
@@ -133,7 +134,8 @@ def is_range_tombstone(event: bytes) -> bool:
     return event[0] == _EVENT_TYPE_TAG and event[1] == _RANGE_TOMBSTONE
 
 
-PUT, DELETE = pb.Event.PUT, pb.Event.DELETE
+PUT = pb.Event.PUT
+DELETE = pb.Event.DELETE
 
 
 def parse_event(event: bytes) -> pb.Event:

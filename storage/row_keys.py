@@ -82,7 +82,9 @@ _INVERTED = struct.Struct(">qI")
 """Packs ~main, which has the bytes of _MAIN_MAX - main but is a small number."""
 _pack_revision: Final = struct.Struct(">cQI").pack
 _ID: Final = struct.Struct(">Q")
-_MAIN, _SUB, _LEASE = struct.Struct(">Q"), struct.Struct(">I"), struct.Struct("<q")
+_MAIN = struct.Struct(">Q")
+_SUB = struct.Struct(">I")
+_LEASE = struct.Struct("<q")
 POSITION_SIZE: Final = _POSITION.size
 
 pack_position = _POSITION.pack
@@ -150,7 +152,8 @@ def lease_in_history(head: bytes) -> int:
 
 def size_in_history(head: bytes) -> int:
     """How much a change adds to State.size, computed from the value of its `h` row."""
-    size, shift = CHANGE_BYTES, 0
+    size = CHANGE_BYTES
+    shift = 0
     for byte in head[1:]:
         size += (byte & 127) << shift
         shift += 7
@@ -202,7 +205,8 @@ def visits_row(visits: list[Visit]) -> tuple[bytes, bytes]:
 def visits_in(row: bytes) -> list[Visit]:
     """The changes in a `c` row's value. Old rows have no ages."""
     count = int.from_bytes(row[:4], "little")
-    at, changes = 4 * (count + 1), []
+    at = 4 * (count + 1)
+    changes = []
     for size in struct.unpack_from(f"<{count}I", row, 4):
         changes.append(row[at : at + size])
         at += size

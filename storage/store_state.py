@@ -39,8 +39,12 @@ class State:
         size: int = 0,
         format: int = FORMAT,
     ) -> None:
-        self.applied, self.term, self.revision, self.compacted = applied, term, revision, compacted
-        self.size, self.format = size, format
+        self.applied = applied
+        self.term = term
+        self.revision = revision
+        self.compacted = compacted
+        self.size = size
+        self.format = format
 
 
 _STATE: Final = struct.Struct("<BQQQqQ")

@@ -42,22 +42,29 @@ class _Counts:
     """By user, or by address."""
 
     def __init__(self) -> None:
-        self.calls, self.microseconds = Busiest(), Busiest()
+        self.calls = Busiest()
+        self.microseconds = Busiest()
 
 
 class _Window:
     def __init__(self, began: float) -> None:
-        self.began, self.calls = began, 0
-        self.users, self.addresses = _Counts(), _Counts()
+        self.began = began
+        self.calls = 0
+        self.users = _Counts()
+        self.addresses = _Counts()
 
 
 class Activity:
     def __init__(self, session: Session, calls: Calls, logins: Logins) -> None:
-        self._keyspace, self._clock, self._logins = session.keyspace, session.clock, logins
-        self._origins, self._replies = calls.origins, calls.replies
+        self._keyspace = session.keyspace
+        self._clock = session.clock
+        self._logins = logins
+        self._origins = calls.origins
+        self._replies = calls.replies
         self._slow_log = SlowLog(session.clock)
         self._counted_at = now = session.clock()
-        self._earlier, self._current = _Window(now), _Window(now)
+        self._earlier = _Window(now)
+        self._current = _Window(now)
         self._clients = calls.clients
         self._uncollected: Iterator[clients.Client] | None = None
         calls.clients.on_forget.append(self._collect)
@@ -84,7 +91,8 @@ class Activity:
 
     def callers(self, caller: Caller, payload: bytes) -> None:
         """Respond with the busiest users and addresses."""
-        earlier, current = self._earlier, self._current
+        earlier = self._earlier
+        current = self._current
         response = pb.CallersResponse(
             seconds=self._counted_at - earlier.began,
             calls=earlier.calls + current.calls,
@@ -116,7 +124,8 @@ class Activity:
 
     def _collect(self, client: clients.Client) -> None:
         """Move the time that the client has used into the current window."""
-        microseconds, client.share.seconds = round(client.share.seconds * 1e6), 0.0
+        microseconds = round(client.share.seconds * 1e6)
+        client.share.seconds = 0.0
         if not microseconds or not (client.address or client.connection):  # the second is a process of this node
             return
         address = client.address or self._origins.last_address(client.identity, client.connection)
@@ -140,7 +149,8 @@ class Activity:
 
 
 def _busiest(earlier: _Counts, current: _Counts) -> list[pb.CallerCount]:
-    calls, used = Counter(earlier.calls.counts), Counter(earlier.microseconds.counts)
+    calls = Counter(earlier.calls.counts)
+    used = Counter(earlier.microseconds.counts)
     calls.update(current.calls.counts)
     used.update(current.microseconds.counts)
     return [

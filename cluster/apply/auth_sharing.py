@@ -26,8 +26,12 @@ class AuthSharing:
         publish_secret: Callable[[bytes], None],
         clock: Callable[[], float],
     ) -> None:
-        self._keyspace, self._raft, self._logins = keyspace, raft, logins
-        self._to_watch, self._publish_secret, self._clock = to_watch, publish_secret, clock
+        self._keyspace = keyspace
+        self._raft = raft
+        self._logins = logins
+        self._to_watch = to_watch
+        self._publish_secret = publish_secret
+        self._clock = clock
         self._published = b""
         self._identifying: list[tuple[Identify, float]] = []  # with their deadlines
 
@@ -39,7 +43,9 @@ class AuthSharing:
         """Resolve tokens. A token waits if its entry is not applied here yet, or if the turn has reached its limit of
         signature checks. A token that is still unresolved after DEFER_SECONDS is treated as invalid."""
         if self._identifying:
-            now, queued, self._identifying = self._clock(), self._identifying, []
+            now = self._clock()
+            queued = self._identifying
+            self._identifying = []
             for item, until in queued:
                 if now < until and (self._logins.exhausted or self._logins.pending_index(item.token)):
                     self._identifying.append((item, until))
@@ -49,7 +55,8 @@ class AuthSharing:
 
     def tick(self) -> None:
         """Publish the cluster's secret within this node. If auth is on and there is none, the leader proposes one."""
-        raft, secret = self._raft, self._keyspace.auth.secret
+        raft = self._raft
+        secret = self._keyspace.auth.secret
         if secret != self._published:
             self._publish_secret(secret)
             self._published = secret

@@ -36,9 +36,14 @@ _READER: Final = "backup"
 
 class ChangeFeedCalls:
     def __init__(self, session: Session, reader: Reader, replies: Replies, origins: Origins) -> None:
-        self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
-        self._timeout_ticks, self._reader, self._replies = session.timeout_ticks, reader, replies
-        self._node, self._origins = session.node, origins
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._clock = session.clock
+        self._timeout_ticks = session.timeout_ticks
+        self._reader = reader
+        self._replies = replies
+        self._node = session.node
+        self._origins = origins
         self._waiting: list[tuple[Caller, bytes, int]] = []
         self._followers: dict[tuple[bytes, int], tuple[float, int]] = {}  # the last call's time, the next revision
         self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
@@ -64,11 +69,14 @@ class ChangeFeedCalls:
                 raise errors.TooManyRequests
             self._waiting.append((caller, payload, self._raft.ticks))
             return None
-        feed, now = self._keyspace.change_feed(), self._clock()
+        feed = self._keyspace.change_feed()
+        now = self._clock()
         if request.HasField("position"):
-            response, fetched = feed.after(request.position, request.max_bytes), request.position.revision
+            response = feed.after(request.position, request.max_bytes)
+            fetched = request.position.revision
         else:
-            response, fetched = feed.current(), self._keyspace.revision
+            response = feed.current()
+            fetched = self._keyspace.revision
         response.snapshot_id = self._node.snapshot_id
         arrived_ms = self._raft.now_ms() - int((now - caller.arrived) * 1000)
         response.complete_ms = min(response.position.time_ms, arrived_ms) if response.more else arrived_ms
@@ -86,7 +94,8 @@ class ChangeFeedCalls:
 
     def _begin_history(self) -> None:
         """Serve the waiting calls once there is a history. In a cluster without writes, an empty entry begins it."""
-        raft, waiting = self._raft, self._waiting
+        raft = self._raft
+        waiting = self._waiting
         self._waiting = []
         for caller, payload, since in waiting:
             if self._available or raft.features.others_level() < JOURNAL:
@@ -99,7 +108,8 @@ class ChangeFeedCalls:
             raft.proposals.add([], [], raft.ticks)
 
     def _limit_sweep(self, now: float) -> None:
-        keyspace, compactions = self._keyspace, self._compactions
+        keyspace = self._keyspace
+        compactions = self._compactions
         if keyspace.compacted > (compactions[-1][1] if compactions else self._overdue):
             compactions.append((now, keyspace.compacted))
         while compactions and now - compactions[0][0] >= HOLD_SECONDS:
@@ -121,12 +131,14 @@ class ChangeFeedCalls:
 
     def _times(self, revisions: list[int], time_ms: int) -> Steps[bytes]:
         keyspace = self._keyspace
-        newest, times = keyspace.revision, keyspace.times
+        newest = keyspace.revision
+        times = keyspace.times
         response = pb.RevisionTimeResponse(now_ms=self._raft.now_ms())
         if time_ms:
             found = times.revision_at(time_ms, newest, response.now_ms)
             if found.first == found.last:
-                response.revision, response.overruled = found.first, found.overruled
+                response.revision = found.first
+                response.overruled = found.overruled
             else:
                 response.earliest_revision, response.latest_revision = found.first, found.last
         for at, revision in enumerate(revisions):

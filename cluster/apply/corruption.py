@@ -101,8 +101,12 @@ class CorruptionCheck:
         initial: bool,
         clock: Callable[[], float],
     ) -> None:
-        self._keyspace, self._raft, self._health = keyspace, raft, health
-        self._seconds, self._initial, self._clock = seconds, initial, clock
+        self._keyspace = keyspace
+        self._raft = raft
+        self._health = health
+        self._seconds = seconds
+        self._initial = initial
+        self._clock = clock
         self._next_at = clock() + seconds
         self._revision = self._entry = 0  # of the current check
         self._reports: dict[int, pb.HashCheck] = {}
@@ -116,7 +120,8 @@ class CorruptionCheck:
         return self._steps is not None
 
     def tick(self, *, recovering: bool) -> None:
-        raft, now = self._raft, self._clock()
+        raft = self._raft
+        now = self._clock()
         self._note_sweeps()
         due = False
         if self.busy:  # a new check would abort this one, so a large store might never be checked
@@ -125,7 +130,8 @@ class CorruptionCheck:
             self._next_at = now + self._seconds
             due = raft.status.leader == raft.member_id
         if self._initial and not recovering and raft.status.leader:
-            self._initial, due = False, True
+            self._initial = False
+            due = True
         if due:
             raft.propose(Method.HASH_CHECK, pb.HashCheck())
 
@@ -194,7 +200,8 @@ class CorruptionCheck:
 
     def _compare(self) -> None:
         """End the current check: compare the reports, and raise alarms."""
-        reports, self._reports = self._reports, {}
+        reports = self._reports
+        self._reports = {}
         self._note_sweeps()
         all_versions = self._clock() >= self._earlier_versions_from
         hashes = {
@@ -203,7 +210,8 @@ class CorruptionCheck:
             if report.entry or all_versions
         }
         configuration = self._keyspace.membership.configuration
-        voters, learners = len(configuration.voters), set(members(configuration)) - set(configuration.voters)
+        voters = len(configuration.voters)
+        learners = set(members(configuration)) - set(configuration.voters)
         wrong = sorted({*corrupt(hashes, voters, learners), *corrupt_state(reports, voters, learners)})
         for member in wrong:
             which = f"member {member:x} differs from the majority" if member else "there is no majority"

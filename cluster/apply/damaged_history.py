@@ -23,8 +23,11 @@ class DamagedHistory:
     def __init__(
         self, feed: WatchFeed, health: StoreHealth, send: Callable[[Message], None], election_ticks: int
     ) -> None:
-        self._feed, self._health, self._send = feed, health, send
-        self._wait_ticks, self._waited = WAIT_ELECTIONS * election_ticks, 0
+        self._feed = feed
+        self._health = health
+        self._send = send
+        self._wait_ticks = WAIT_ELECTIONS * election_ticks
+        self._waited = 0
         self._held: dict[type, Message] = {}  # the watch process has one request of each type in flight
         self._failed_revision: RevisionRequest | None = None
 

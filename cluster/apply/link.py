@@ -27,9 +27,11 @@ WATCH_BACKLOG_BYTES = 512 << 10
 
 
 def _count_records(batch: bytes) -> int:
-    at = count = 0
+    at = 0
+    count = 0
     while at < len(batch):
-        at, count = at + wire.HEADER.size + wire.HEADER.unpack_from(batch, at)[0], count + 1
+        at = at + wire.HEADER.size + wire.HEADER.unpack_from(batch, at)[0]
+        count = count + 1
     return count
 
 
@@ -77,7 +79,8 @@ class ApplyLink:
         while queued > WATCH_BACKLOG_BYTES and self._watch_reads:
             arrived = self._sockets.serve(self._watch, RETRY_MS)
             self._from_watch += arrived
-            before, queued = queued, poller.queued_bytes(self._watch, self._watch_identity)
+            before = queued
+            queued = poller.queued_bytes(self._watch, self._watch_identity)
             self._watch_reads = queued < before or bool(arrived)
 
     def receive(self) -> Iterator[Tick | ClientFrame | Message]:
@@ -86,9 +89,11 @@ class ApplyLink:
             message = message_of(frames, 0)
             raft_ticked |= isinstance(message, Status)
             yield message
-        from_watch, self._from_watch = self._from_watch + self._sockets.receive(self._watch), []
+        from_watch = self._from_watch + self._sockets.receive(self._watch)
+        self._from_watch = []
         for frames in from_watch:
-            self._watch_identity, self._watch_reads = frames[0], True
+            self._watch_identity = frames[0]
+            self._watch_reads = True
             yield message_of(frames, 1)
         size = 0
         for client in self._sockets.receive_clients(self._clients):

@@ -87,7 +87,8 @@ def _audit_log(config: NodeConfig, metrics: ApplyMetrics) -> tuple[AuditFile | N
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("apply")
-    config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    config = NodeConfig.load(argv[0])
+    epoch = int(argv[1])
     memory_limit.fit(config)
     log.inherit(f"{config.name}/apply")
     metrics = ApplyMetrics()
@@ -209,7 +210,8 @@ def _serve(
         return process.fatal(exit_for_setting(unusable), f"--auth-token: {unusable}")
     audit_file, audit = _audit_log(config, metrics)
     exporter = Exporter(config.store_dir, link.wake_on)
-    measurements, member_list = Measurements(config, keyspace), MemberListFile(config.run_dir)
+    measurements = Measurements(config, keyspace)
+    member_list = MemberListFile(config.run_dir)
     options = _options(
         config, epoch, metrics, engine, keyspace, link, reserve, exporter, jwt, audit, repair.health, measurements
     )
@@ -217,8 +219,11 @@ def _serve(
     format_log = FormatLog(config.compatible_with)
     format_log.observe(keyspace.state.format)
     process.freeze_heap()
-    heap, check_at, tick = Heap(), 0, -1
-    opened_at, failed_compactions = keyspace.applied[0], log.RateLimited()
+    heap = Heap()
+    check_at = 0
+    tick = -1
+    opened_at = keyspace.applied[0]
+    failed_compactions = log.RateLimited()
     try:
         while not applyd.shutdown.finished:
             if (process.stopping or applyd.space.defragmenter.needs_reopen) and not applyd.shutdown.begun:

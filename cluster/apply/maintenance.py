@@ -53,10 +53,18 @@ class Maintenance:
         share_trouble: Callable[[int], None],
         promotes_itself: bool,
     ) -> None:
-        self._keyspace, self._node, self._raft = session.keyspace, session.node, session.raft
-        self._reader, self._replies, self._catch_up = reads.reader, calls.replies, catch_up
-        self._quota, self._reclaimer, self._root = space.quota, space.reclaimer, root
-        self._request_bytes_max, self._measure, self._recovery = request_bytes_max, measure, reads.recovery
+        self._keyspace = session.keyspace
+        self._node = session.node
+        self._raft = session.raft
+        self._reader = reads.reader
+        self._replies = calls.replies
+        self._catch_up = catch_up
+        self._quota = space.quota
+        self._reclaimer = space.reclaimer
+        self._root = root
+        self._request_bytes_max = request_bytes_max
+        self._measure = measure
+        self._recovery = reads.recovery
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
@@ -91,7 +99,10 @@ class Maintenance:
     def status(self, caller: Caller, payload: bytes) -> None:
         """etcd's Maintenance.Status. It includes metrics on request, for `kvorumctl top`."""
         request = parsed(pb.StatusRequest, payload)
-        keyspace, node, raft, mark = self._keyspace, self._node, self._raft.status, self._raft.high_water
+        keyspace = self._keyspace
+        node = self._node
+        raft = self._raft.status
+        mark = self._raft.high_water
         is_learner = self._raft.is_learner
         if is_learner is None:
             raise errors.Unavailable("kvorum: this member has not heard from its cluster yet")
@@ -119,7 +130,8 @@ class Maintenance:
             cluster_version=self.cluster_version if request.cluster else "",
         )
         if request.cluster:
-            reply.not_ready, reply.redirects = self.readiness.problem, availability.redirects
+            reply.not_ready = self.readiness.problem
+            reply.redirects = availability.redirects
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)
@@ -153,7 +165,8 @@ class Maintenance:
     # ---- leadership
 
     def move_leader(self, caller: Caller, payload: bytes) -> None:
-        raft, target = self._raft, parsed(pb.MoveLeaderRequest, payload).targetID
+        raft = self._raft
+        target = parsed(pb.MoveLeaderRequest, payload).targetID
         if raft.status.leader != raft.member_id:
             raise errors.NotLeader
         if target not in self._keyspace.membership.configuration.voters:
@@ -190,7 +203,8 @@ class Maintenance:
     def _members_changed(self) -> None:
         self._informed_session = 0
         self.is_published = self._node.publication in self._members
-        before, self.cluster_version = self.cluster_version, lowest_version(self._keyspace.membership, self._members)
+        before = self.cluster_version
+        self.cluster_version = lowest_version(self._keyspace.membership, self._members)
         if before not in ("", self.cluster_version):
             log.info(f"the cluster's version is {self.cluster_version} now, the lowest of its members; it was {before}")
 

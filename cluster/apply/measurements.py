@@ -41,8 +41,10 @@ _PEER_LAG = "kvorum_raft_peer_lag_seconds"
 
 class Measurements:
     def __init__(self, config: NodeConfig, keyspace: Keyspace) -> None:
-        self._config, self._keyspace = config, keyspace
-        self._setup, self._strain = SetupFacts(config), Strain()
+        self._config = config
+        self._keyspace = keyspace
+        self._setup = SetupFacts(config)
+        self._strain = Strain()
 
     def tick(self) -> None:
         now = time.monotonic()

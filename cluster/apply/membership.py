@@ -70,8 +70,13 @@ class MembershipChanges:
     """
 
     def __init__(self, session: Session, reader: Reader, replies: Replies, *, strict: bool, learners_max: int) -> None:
-        self._keyspace, self._raft, self._reader, self._replies = session.keyspace, session.raft, reader, replies
-        self._strict, self._learners_max, self._rng = strict, learners_max, session.rng
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._reader = reader
+        self._replies = replies
+        self._strict = strict
+        self._learners_max = learners_max
+        self._rng = session.rng
         self._own = session.node.publication
         self._number = 0
         self._in_flight: _InFlight | None = None
@@ -95,7 +100,9 @@ class MembershipChanges:
         if self._in_flight is not None:
             self._waiting.append((caller, payload, arrived))
             return
-        raft, before, published = self._raft, self._keyspace.membership, [*self._keyspace.members, self._own]
+        raft = self._raft
+        before = self._keyspace.membership
+        published = [*self._keyspace.members, self._own]
         started = {each.member.ID for each in published if each.member.name}
         plan = self._plan(before, started, parse(caller.method, payload))
         self._number += 1

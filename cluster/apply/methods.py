@@ -46,7 +46,10 @@ def method_table(
     activity: Activity,
 ) -> Routes:
     """The route of every method that a client may call."""
-    guard, passwords, reader, ranges = auth.guard, auth.passwords, reads.reader, reads.ranges
+    guard = auth.guard
+    passwords = auth.passwords
+    reader = reads.reader
+    ranges = reads.ranges
     browser = Browser(reads.keyspace, guard.readable)
     store: Routes = {
         method: Route(reads_data=row.reads_data) for method, row in STORE_METHODS.items() if method in wire.METHODS

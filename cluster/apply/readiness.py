@@ -67,9 +67,15 @@ class Readiness:
         share_trouble: Callable[[int], None],
         promotes_itself: bool,
     ) -> None:
-        self._raft, self._metrics, self._reads = session.raft, session.metrics, reads
-        self._space, self._catch_up, self._health = space, catch_up, catch_up.health
-        self._root, self._is_published, self._share_trouble = root, is_published, share_trouble
+        self._raft = session.raft
+        self._metrics = session.metrics
+        self._reads = reads
+        self._space = space
+        self._catch_up = catch_up
+        self._health = catch_up.health
+        self._root = root
+        self._is_published = is_published
+        self._share_trouble = share_trouble
         self._promotes_itself = promotes_itself
         self._waiting_ticks_max = RECOVERY_ELECTIONS * self._raft.election_ticks + session.timeout_ticks
         self._current_at = 0  # the tick of the last read index that counted
@@ -97,11 +103,14 @@ class Readiness:
 
     def update(self) -> None:
         """Call it at every tick, and when a read index has been applied."""
-        raft, reads, availability = self._raft, self._reads, self.availability
+        raft = self._raft
+        reads = self._reads
+        availability = self.availability
         if availability.is_out_of_touch and raft.ticks - self._current_at >= out_of_touch_ticks(raft.election_ticks):
             reads.wants_index = True
         if reads.wants_index and reads.applied_request_at >= raft.ticks - raft.election_ticks:
-            reads.wants_index, self._current_at = False, raft.ticks
+            reads.wants_index = False
+            self._current_at = raft.ticks
         trouble, problem = self._trouble()
         if self._waits:
             trouble, reason = self._waiting_trouble()
@@ -127,15 +136,18 @@ class Readiness:
         if raft.status.admission == AWAITS_NEW_ID:
             return WAITING_LONG, NEEDS_NEW_ID
         if raft.is_admitted:  # raft's age does not count: a restarted process may only be replaying the addition
-            ticks, reason = raft.ticks, NO_DATA
+            ticks = raft.ticks
+            reason = NO_DATA
         else:
-            ticks, reason = max(raft.ticks, raft.status.age), NOT_ADMITTED
+            ticks = max(raft.ticks, raft.status.age)
+            reason = NOT_ADMITTED
         is_long = self.turns_away or ticks >= self._waiting_ticks_max
         return WAITING_LONG if is_long else WAITING, reason
 
     def _trouble(self) -> tuple[int, str]:
         """Apply's trouble, and why the member is not ready."""
-        status, space = self._raft.status, self._space
+        status = self._raft.status
+        space = self._space
         if space.flushes.is_overdue or (status.trouble == DISK_FULL and space.quota.disk_full):
             return DISK_FULL, NO_SPACE
         if self._health.damage:

@@ -28,7 +28,9 @@ class StoreWrites:
     """
 
     def __init__(self, metrics: ApplyMetrics, slow_seconds: float) -> None:
-        self._metrics, self._slow_seconds, self._slow = metrics, slow_seconds, log.RateLimited()
+        self._metrics = metrics
+        self._slow_seconds = slow_seconds
+        self._slow = log.RateLimited()
 
     def written(self, rows: int, seconds: float) -> None:
         self._metrics.backend_commit_seconds.observe(seconds)
@@ -50,16 +52,25 @@ class Reporter:
         ranges: RangeStreams,
         open_reads: Callable[[], int],
     ) -> None:
-        self._metrics, self._keyspace, self._raft, self._flushes = metrics, keyspace, raft, flushes
-        self._maintenance, self._ranges, self._open_reads = maintenance, ranges, open_reads
-        self._alarms, self._membership, self._version = keyspace.alarms.with_local, keyspace.membership, ""
+        self._metrics = metrics
+        self._keyspace = keyspace
+        self._raft = raft
+        self._flushes = flushes
+        self._maintenance = maintenance
+        self._ranges = ranges
+        self._open_reads = open_reads
+        self._alarms = keyspace.alarms.with_local
+        self._membership = keyspace.membership
+        self._version = ""
         self._put_seconds = metrics.apply_seconds["Put", True]
-        self._swept, self._swept_changes = keyspace.swept, keyspace.swept_changes
+        self._swept = keyspace.swept
+        self._swept_changes = keyspace.swept_changes
         self._compaction_began: float | None = None
 
     def on_commit(self, commit: Commit, messages: int, seconds: float) -> None:
         """Count a commit that applied the entries of `messages` raft messages in `seconds`."""
-        metrics, operations = self._metrics, commit.operations
+        metrics = self._metrics
+        operations = commit.operations
         metrics.batch_entries.observe(messages)
         if operations.puts:
             metrics.puts.add(operations.puts)
@@ -110,14 +121,16 @@ class Reporter:
 
     def swept(self, began: float, ended: float) -> None:
         """Record a sweep step that ran between these times."""
-        metrics, keyspace = self._metrics, self._keyspace
+        metrics = self._metrics
+        keyspace = self._keyspace
         self._report_keys()
         finished = keyspace.swept != self._swept
         if not (finished or keyspace.sweeping):
             return
         metrics.compaction_step_ms.observe(1000 * (ended - began))
         metrics.compacted_changes.add(keyspace.swept_changes - self._swept_changes)
-        self._swept, self._swept_changes = keyspace.swept, keyspace.swept_changes
+        self._swept = keyspace.swept
+        self._swept_changes = keyspace.swept_changes
         first = began if self._compaction_began is None else self._compaction_began
         self._compaction_began = None if finished else first
         if finished:
@@ -127,7 +140,8 @@ class Reporter:
     def tick(self) -> None:
         """Set the gauges. The expensive ones are set every SLOW_TICKS, or when alarms, members or the version
         change."""
-        metrics, keyspace = self._metrics, self._keyspace
+        metrics = self._metrics
+        keyspace = self._keyspace
         metrics.proposals_applied.set(keyspace.applied[0])
         metrics.proposals_pending.set(self._raft.proposals.requests)
         metrics.revision.set(keyspace.revision)
@@ -135,11 +149,14 @@ class Reporter:
         metrics.published.set(self._maintenance.is_published)
         metrics.auth_revision.set(keyspace.auth.revision)
         metrics.open_reads.set(self._open_reads())
-        alarms, version = keyspace.alarms.with_local, self._maintenance.cluster_version
+        alarms = keyspace.alarms.with_local
+        version = self._maintenance.cluster_version
         same = alarms == self._alarms and version == self._version and keyspace.membership is self._membership
         if same and self._raft.ticks % SLOW_TICKS != 1:
             return
-        self._alarms, self._membership, self._version = alarms, keyspace.membership, version
+        self._alarms = alarms
+        self._membership = keyspace.membership
+        self._version = version
         size, in_use = self._maintenance.sizes.measure()
         metrics.db_size_bytes.set(size)
         metrics.db_size_bytes_of_old_name.set(size)

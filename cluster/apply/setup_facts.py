@@ -42,7 +42,8 @@ class SetupFacts:
     @cached_property
     def _settings(self) -> list[tuple[str, float]]:
         """A setting that has no effect is left out, so it is not compared."""
-        config, jwt = self._config, self._jwt
+        config = self._config
+        jwt = self._jwt
         numbers = {
             "heartbeat-interval": config.heartbeat_ms,
             "election-timeout": config.election_ms,

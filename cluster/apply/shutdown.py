@@ -28,13 +28,18 @@ QUIET_TICKS = 2
 
 class Shutdown:
     def __init__(self, keyspace: Keyspace, raft: RaftClient, has_requests: Callable[[], bool], outbox: Outbox) -> None:
-        self._keyspace, self._raft, self._has_requests, self._outbox = keyspace, raft, has_requests, outbox
+        self._keyspace = keyspace
+        self._raft = raft
+        self._has_requests = has_requests
+        self._outbox = outbox
         self.begun = False
         self._began = self._last_request = 0  # ticks
 
     def begin(self) -> None:
         raft = self._raft
-        self.begun, self._began, self._last_request = True, raft.ticks, raft.ticks
+        self.begun = True
+        self._began = raft.ticks
+        self._last_request = raft.ticks
         if raft.session:
             raft.send(Stopping(raft.session))
 

@@ -50,13 +50,15 @@ class _Excess(NamedTuple):
 
 def quantile(share: float, histogram: Counts) -> float | None:
     """The estimate of Prometheus' histogram_quantile. None without observations."""
-    rank, lower = share * sum(histogram.counts), 0.0
+    rank = share * sum(histogram.counts)
+    lower = 0.0
     if rank <= 0:
         return None
     for bound, count in zip(histogram.bounds, histogram.counts, strict=False):
         if rank <= count:
             return lower + (bound - lower) * rank / count
-        rank, lower = rank - count, bound
+        rank = rank - count
+        lower = bound
     return lower
 
 
@@ -72,12 +74,14 @@ class Strain:
     def sample(self, now: float, totals: Mapping[str, Counts]) -> None:
         """End an interval. `totals` has the metrics of LIMITS by name, as far as they are available."""
         for cause, limit in LIMITS.items():
-            value, excess = self._measure(limit, now, totals), self._excess.pop(cause, _Excess(0, 0.0, now))
+            value = self._measure(limit, now, totals)
+            excess = self._excess.pop(cause, _Excess(0, 0.0, now))
             if value is None and now - excess.at < MEMORY_SECONDS:
                 self._excess[cause] = excess
             elif value is not None and value > limit.value:
                 self._excess[cause] = _Excess(excess.intervals + 1, value, now)
-        self._before, self._sampled_at = totals, now
+        self._before = totals
+        self._sampled_at = now
 
     def _measure(self, limit: Limit, now: float, totals: Mapping[str, Counts]) -> float | None:
         before, after = self._before.get(limit.metric), totals.get(limit.metric)

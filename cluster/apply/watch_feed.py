@@ -138,7 +138,8 @@ class WatchFeed:
         if self._recovering:
             self._recovering = False
             if self._deferred is not None:
-                deferred, self._deferred = self._deferred, None
+                deferred = self._deferred
+                self._deferred = None
                 self._attach(deferred, term)
 
     def suspend(self) -> None:

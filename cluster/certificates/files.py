@@ -14,7 +14,8 @@ def write(path: str, data: bytes, mode: int, *, replace: bool = True, owner: tup
     target = os.path.realpath(path)
     with contextlib.suppress(FileNotFoundError):
         old = os.stat(target)
-        mode, owner = stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid)
+        mode = stat.S_IMODE(old.st_mode)
+        owner = (old.st_uid, old.st_gid)
     try:
         _write(target, data, mode, replace, owner)
     except OSError as error:

@@ -17,7 +17,9 @@ from cluster.certificates import reading
 from cluster.certificates.reading import CertificateError, extension
 
 DAY = 86400
-CA_DAYS, DAYS, DAYS_MAX = 3650, 365, 36500
+CA_DAYS = 3650
+DAYS = 365
+DAYS_MAX = 36500
 BACKDATED_SECONDS = DAY
 """Certificates are valid from this long ago, for machines whose clock is behind or in the wrong time zone."""
 NAME_BYTES_MAX = 64
@@ -36,7 +38,8 @@ class Pair:
 
 def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
     """A self-signed CA. Raises CertificateError."""
-    pem, subject = _new_key(), _subject(name)
+    pem = _new_key()
+    subject = _subject(name)
     key = _key(pem)
     builder = _builder(subject, key.public_key(), now, _end(now, days), is_ca=True).issuer_name(subject)
     return Pair(_sign(builder, key), pem)
@@ -74,7 +77,8 @@ def extend(ca: Pair, chain: bytes, *, now: float, days: int = DAYS) -> bytes:
 def make_self_signed(hosts: Iterable[str], *, now: float, days: int) -> Pair:
     """A server's certificate for auto-TLS: it protects against eavesdropping, but proves no identity. `hosts` need not
     be valid host names, because the name of a socket file is among them. Raises CertificateError."""
-    pem, subject = _new_key(), x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvorum")])
+    pem = _new_key()
+    subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "kvorum")])
     key = _key(pem)
     builder = (
         x509.CertificateBuilder()
@@ -95,7 +99,8 @@ def make_self_signed(hosts: Iterable[str], *, now: float, days: int) -> Pair:
 def extend_self_signed(pair: Pair, *, now: float, days: int) -> bytes:
     """The same self-signed certificate with a new end. Its beginning does not move forward, so it is also valid if
     `now` is wrongly in the future. Raises CertificateError."""
-    old, key = reading.certificates(pair.certificate)[0], _key(pair.key)
+    old = reading.certificates(pair.certificate)[0]
+    key = _key(pair.key)
     if not old.is_self_signed():
         raise CertificateError(f"it was issued by {old.issuer}")
     builder = (
@@ -120,7 +125,8 @@ def _again(ca: Pair, old: reading.Certificate, now: float, days: int, key: Publi
 
 def signers(ca: Pair) -> list[reading.Certificate]:
     """The certificate of the CA's key, and those above it. The file may hold others too. Raises CertificateError."""
-    listed, key = reading.certificates(ca.certificate), _key(ca.key)
+    listed = reading.certificates(ca.certificate)
+    key = _key(ca.key)
     own = [one for one in listed if one.has_key(key)]
     if not own:
         raise CertificateError("the CA's key does not belong to the CA's certificate")
@@ -140,8 +146,10 @@ def _issue(
     days: int,
     key: PublicKey,
 ) -> bytes:
-    above, ca_key = signers(ca), _key(ca.key)
-    issuer, first_to_end = above[0].parsed, min(above, key=lambda one: one.ends)
+    above = signers(ca)
+    ca_key = _key(ca.key)
+    issuer = above[0].parsed
+    first_to_end = min(above, key=lambda one: one.ends)
     if first_to_end.ends <= now:
         raise CertificateError(f"the CA {first_to_end.subject} expired on {_time(first_to_end.ends):%Y-%m-%d}")
     builder = _builder(subject, key, now, min(_end(now, days), first_to_end.ends), is_ca=False)

@@ -89,7 +89,8 @@ def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
 
 def _described(parsed: x509.Certificate) -> Certificate:
     names = extension(parsed, x509.SubjectAlternativeName) or ()
-    constraints, usages = extension(parsed, x509.BasicConstraints), extension(parsed, x509.ExtendedKeyUsage)
+    constraints = extension(parsed, x509.BasicConstraints)
+    usages = extension(parsed, x509.ExtendedKeyUsage)
     any_usage = usages is None or ExtendedKeyUsageOID.ANY_EXTENDED_KEY_USAGE in usages
     common_names = parsed.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return Certificate(

@@ -29,7 +29,8 @@ from kvorum.overview.quorum import Answer, Verdict, can_stop, is_unadmitted
 from kvorum.overview.survey import Seen, Survey, Surveyor
 from kvorum.wire import Method
 
-CALL_SECONDS, METRICS_SECONDS = 2.0, 10.0
+CALL_SECONDS = 2.0
+METRICS_SECONDS = 10.0
 CONTACT_SECONDS = 6.0
 """Every running member sends a message to every other within this time (cluster/replica/links/raft_link.py)."""
 TURN_LEASE = int.from_bytes(b"kv-stop!")
@@ -79,7 +80,8 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
         if verdict.answer is Answer.ONLY_VOTER or (verdict.answer is Answer.YES and not member.votes):
             return _conclude(verdict, command)
         if member.is_turn_taken():
-            verdict, busy_at = Verdict(Answer.NO, "The member cannot stop: another is restarting."), time.monotonic()
+            verdict = Verdict(Answer.NO, "The member cannot stop: another is restarting.")
+            busy_at = time.monotonic()
         elif verdict.answer is Answer.YES:
             expiry = time.monotonic() + TURN_SECONDS
             if failure := member.take_turn():
@@ -112,9 +114,11 @@ class _Member:
         self.data_dir = data_dir
         self.votes = True  # according to the last verdict
         node = RunningNode(data_dir)
-        self._id, self._url = node.settings["member_id"], node.settings["listen_native"]
+        self._id = node.settings["member_id"]
+        self._url = node.settings["listen_native"]
         self._metrics_socket = metrics_socket_path(node.run_dir)
-        self._curve, self._caller = node.curve, node.caller
+        self._curve = node.curve
+        self._caller = node.caller
 
     def ask(self, endpoint: str, method: Method, request: bytes) -> bytes:
         failure, body = self._caller.call(method, request, time.monotonic() + CALL_SECONDS, endpoint)
@@ -137,7 +141,8 @@ class _Member:
         closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
         if not closed:
             return set()
-        before, deadline = self._received(), time.monotonic() + CONTACT_SECONDS
+        before = self._received()
+        deadline = time.monotonic() + CONTACT_SECONDS
         while True:
             time.sleep(0.5)
             heard = {id for id, count in self._received().items() if id in closed and count > before.get(id, 0)}

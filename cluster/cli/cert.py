@@ -60,7 +60,8 @@ def _issue(given: argparse.Namespace) -> None:
 
 
 def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
-    certificate, key = f"{stem}.pem", f"{stem}.key"
+    certificate = f"{stem}.pem"
+    key = f"{stem}.key"
     for path in (certificate, key):
         if os.path.lexists(path):
             raise CertificateError(f"{path} exists, and is never overwritten: give another name, or remove it first")
@@ -76,10 +77,12 @@ def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
 
 def _renew(given: argparse.Namespace) -> None:
     """All files are checked before the first is written."""
-    ca, now = _ca(given), time.time()
+    ca = _ca(given)
+    now = time.time()
     renewed: list[tuple[str, bytes, bytes]] = []
     for path in dict.fromkeys(map(_certificate_path, given.file)):
-        chain, key = _read(path), _key_path(path)
+        chain = _read(path)
+        key = _key_path(path)
         with _about(path):
             old = reading.certificates(chain)[0]
             if old.is_ca and old.subject == old.issuer:
@@ -157,7 +160,8 @@ def _validity(certificate: Certificate, now: float) -> str:
 
 
 def _trust(given: argparse.Namespace) -> None:
-    path, added = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
+    path = _certificate_path(given.bundle)
+    added = _certificates(_certificate_path(given.ca))
     if leaf := next((one for one in added if not one.is_ca), None):
         raise CertificateError(f"{given.ca}: {_shown(leaf.subject)} is not a CA")
     present = _certificates(path)
@@ -167,7 +171,8 @@ def _trust(given: argparse.Namespace) -> None:
 
 
 def _distrust(given: argparse.Namespace) -> None:
-    path, removed = _certificate_path(given.bundle), _certificates(_certificate_path(given.ca))
+    path = _certificate_path(given.bundle)
+    removed = _certificates(_certificate_path(given.ca))
     before = _certificates(path)
     kept = [one for one in before if one not in removed]
     if not kept:

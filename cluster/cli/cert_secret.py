@@ -22,7 +22,8 @@ CA_DAYS = 30 * 365
 
 
 def create(given: argparse.Namespace) -> None:
-    now, hosts = time.time(), [host for text in given.host for host in text.split(",")]
+    now = time.time()
+    hosts = [host for text in given.host for host in text.split(",")]
     ca = issuing.make_ca(f"kvorum {secrets.token_hex(4)}", now, max(CA_DAYS, given.days))
     pair = issuing.issue(ca, "kvorum", hosts, now=now, days=given.days)
     files = {"tls.crt": pair.certificate, "tls.key": pair.key, "ca.crt": ca.certificate, "ca.key": ca.key}

@@ -197,7 +197,8 @@ class _Check:
         return None
 
     def tls(self) -> None:
-        config, peers = self._config, self._config.peer_tls
+        config = self._config
+        peers = self._config.peer_tls
         if config.tls and self._loads(config.tls):
             chain = Path(config.tls.certificate).read_bytes()
             for host in _hosts(config.advertise_client_urls):
@@ -249,7 +250,8 @@ class _Check:
         return not tls.make_years
 
     def _examine(self, tls: Tls | PeerTls) -> None:
-        now, chain = time.time(), reading.certificates(Path(tls.certificate).read_bytes())
+        now = time.time()
+        chain = reading.certificates(Path(tls.certificate).read_bytes())
         trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
         path = reading.path(chain, trusted, now)
         is_for_peers = isinstance(tls, PeerTls)
@@ -325,7 +327,8 @@ def _rights_of(user: pwd.struct_passwd | None) -> Iterator[None]:
     if user is None:
         yield
         return
-    group, groups = os.getegid(), os.getgroups()
+    group = os.getegid()
+    groups = os.getgroups()
     os.initgroups(user.pw_name, user.pw_gid)
     os.setegid(user.pw_gid)
     os.seteuid(user.pw_uid)

@@ -35,7 +35,8 @@ SALVAGE = "`kvorum export --salvage` saves what is readable, and lists what is l
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal."""
-    where, target = Path(data_dir), Path(output)
+    where = Path(data_dir)
+    target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
     if reason := obstacle(where, wal, target):
         return refused(reason)

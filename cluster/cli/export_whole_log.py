@@ -30,7 +30,8 @@ from storage.store_state import UnknownFormat
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal."""
-    where, target = Path(data_dir), Path(output)
+    where = Path(data_dir)
+    target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
     try:
         if reason := export.obstacle(where, wal, target) or _wal_obstacle(where, wal):
@@ -62,7 +63,8 @@ def _export(data_dir: Path, log: ReadableLog, scratch: Path, target: Path) -> in
         return _damaged(f"the WAL of {data_dir} is damaged")
     if not log.last:
         return export.refused(f"the member of {data_dir} has no data: it has never reached a quorum")
-    own, stretch = data_dir / "store", log.stretches[-1]
+    own = data_dir / "store"
+    stretch = log.stretches[-1]
     for store in (own, forced(own), auxiliary(own, "ready"), damage.aside(own)):
         whole_log.copy_store(store, scratch / store.name, os.symlink)
         with closing(RocksEngine(scratch / store.name)) as engine:

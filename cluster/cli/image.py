@@ -75,7 +75,8 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
       plain: the settings without Bitnami's files, with which the image of 0.4.0 has stored its data.
       variable: ETCD_DATA_DIR. Bitnami's image overrides it, so the data can be on the volume nevertheless.
     """
-    volume, name = str(VOLUME / "etcd/data"), plain.get("name", "default")
+    volume = str(VOLUME / "etcd/data")
+    name = plain.get("name", "default")
     wanted = values.get("data-dir") or (volume if is_dir(VOLUME) else "")
     if variable and wanted == variable and not _has_data(wanted) and _has_data(volume):
         raise ConfigError(f"{volume} has data, but ETCD_DATA_DIR={wanted} has none. Remove that variable")

@@ -36,9 +36,12 @@ class Control:
         *,
         reads_commands: bool,
     ) -> None:
-        self._manager, self._ports, self._grace_seconds = manager, health_ports, grace_seconds
+        self._manager = manager
+        self._ports = health_ports
+        self._grace_seconds = grace_seconds
         self._reads_commands = reads_commands
-        self._awaited, self._report = list(health_ports), announcement
+        self._awaited = list(health_ports)
+        self._report = announcement
         self._input = b""
         self._has_ended = False
 
@@ -74,7 +77,8 @@ class Control:
             if self._awaited:
                 return
         print(self._report, flush=True)
-        self._awaited, self._report = [], ""
+        self._awaited = []
+        self._report = ""
 
     def _perform(self, words: list[str]) -> str:
         """Returns what to print when the awaited nodes are ready."""

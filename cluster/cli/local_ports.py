@@ -18,7 +18,8 @@ from kvorum._shared.filesystem import exists
 
 PORTS_APART = 20
 PORTS_USED = 6
-FIRST, END = 10_000, 32_760
+FIRST = 10_000
+END = 32_760
 ATTEMPTS = 200
 FILE = "base-port"
 """In the cluster's directory. The members' data has their peer URLs, so a later start needs the same ports."""

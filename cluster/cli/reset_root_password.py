@@ -42,12 +42,15 @@ def main(data_dir: str, config_file: str, password_file: str, *, prompt: bool) -
         _require_authentication(node)
         own_file = node.settings.get("root_password_file", "")
         if prompt:
-            password, source = _prompted(), "the one that you typed"
+            password = _prompted()
+            source = "the one that you typed"
         elif password_file == "-":
-            password, source = root_password.read_from(sys.stdin.buffer, "standard input"), "the one on standard input"
+            password = root_password.read_from(sys.stdin.buffer, "standard input")
+            source = "the one on standard input"
         else:
             path = password_file or _readable_again(own_file)
-            password, source = root_password.read(path, "the password file"), f"the one in {path}"
+            password = root_password.read(path, "the password file")
+            source = f"the one in {path}"
         _change(node, password.decode())
     except _Failure as failure:
         print(f"kvorum: {failure}", file=sys.stderr)

@@ -38,7 +38,8 @@ def find_data_dir(config_file: str) -> str:
     if not config_file and (running := glob.glob(UNIT_NODES)):
         return str(saved_settings(os.path.dirname(running[0]))["data_dir"])
     values = gather({"config-file": config_file or UNIT_CONFIG}, os.environ, lambda _: None)
-    given, name = values.get("data-dir", ""), values.get("name") or "default"
+    given = values.get("data-dir", "")
+    name = values.get("name") or "default"
     for home in (None, Path(UNIT_DIRECTORY)):
         directory = places.existing(given, name, home)
         if directory is not None and files.has_member(directory):

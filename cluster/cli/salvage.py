@@ -33,7 +33,8 @@ from storage.store_state import UnknownFormat
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
     """Returns the exit code, which is 0 if a snapshot was written. An empty `wal_dir` means DATA-DIR/wal."""
-    where, target = Path(data_dir), Path(output)
+    where = Path(data_dir)
+    target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
     try:
         if obstacle := export.obstacle(where, wal, target) or export.wal_obstacle(where, wal, is_given=bool(wal_dir)):

@@ -33,7 +33,8 @@ def main(act: str, directory: str) -> int:
     if obstacle := format_obstacle(Path(directory), path):
         print(f"kvorum: {obstacle}", file=sys.stderr)
         return Exit.USAGE
-    sound = nothing = True
+    sound = True
+    nothing = True
     try:
         lines = _verify(path) if act == "verify" else _dump(path)
         for line, ok in lines:

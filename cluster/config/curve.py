@@ -56,7 +56,8 @@ class KeyFile(NamedTuple):
 
 def resolve(get: Get) -> Curve | None:
     """The CURVE settings; None if CURVE is disabled. Raises ConfigError."""
-    secret_key, allowed_keys = get("native-curve-secret-key"), get("native-curve-allowed-keys")
+    secret_key = get("native-curve-secret-key")
+    allowed_keys = get("native-curve-allowed-keys")
     if bool(secret_key) != bool(allowed_keys):
         raise ConfigError("--native-curve-secret-key and --native-curve-allowed-keys go together: one is missing")
     return Curve(os.path.abspath(secret_key), os.path.abspath(allowed_keys)) if secret_key else None
@@ -114,7 +115,8 @@ class ClusterKeys:
 
     def refresh(self) -> None:
         # The next key is read first. In the other order, a rename between the two reads would hide it from both.
-        upcoming, failure = self.pairs[1:], ""
+        upcoming = self.pairs[1:]
+        failure = ""
         self.failure_errno = None
         try:
             upcoming = (read_pair(self._path + NEXT),)

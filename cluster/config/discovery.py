@@ -27,7 +27,8 @@ def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dic
 
     "data-dir" must name the directory that the node will use (cluster/startup/configuration.py).
     """
-    domain, suffix = values.get("discovery-srv", ""), values.get("discovery-srv-name", "")
+    domain = values.get("discovery-srv", "")
+    suffix = values.get("discovery-srv-name", "")
     has_data = data_names.names_its_members(values["data-dir"])
     if not has_data and (values.get("discovery-endpoints") or values.get("discovery-token")):
         raise ConfigError(f"--discovery-endpoints and --discovery-token are not supported: {NO_DISCOVERY}")

@@ -19,7 +19,9 @@ _FLAG = re.compile(r"--?([a-z][a-z0-9.-]*)(?:=(.*))?", re.DOTALL)
 
 def for_argparse(words: Sequence[str]) -> list[str]:
     """The arguments of `kvorum node`. Words that are not flags stay as they are, for argparse to report."""
-    rest, found, gates = list(reversed(words)), list[str](), list[str]()
+    rest = list(reversed(words))
+    found = list[str]()
+    gates = list[str]()
     while rest:
         word = rest.pop()
         flag = _FLAG.fullmatch(word)

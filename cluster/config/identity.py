@@ -24,16 +24,19 @@ def first_members(config: NodeConfig) -> Membership:
 class Node:
     def __init__(self, config: NodeConfig) -> None:
         self.name = config.name
-        self.member_id, self.snapshot_id = config.member_id, config.snapshot_id
+        self.member_id = config.member_id
+        self.snapshot_id = config.snapshot_id
         self.instance_id = secrets.token_hex(8)
-        self.version, self.etcd_version = version.KVORUM, version.ETCD
+        self.version = version.KVORUM
+        self.etcd_version = version.ETCD
         self._fixed = (
             tags.RESPONSE_HEADER_CLUSTER_ID
             + varint(config.cluster_id)
             + tags.RESPONSE_HEADER_MEMBER_ID
             + varint(config.member_id)
         )
-        self._term, self._tail = -1, b""
+        self._term = -1
+        self._tail = b""
         self.endpoint = pb.Endpoint(
             member_id=config.member_id, name=config.name, native=config.advertise_native, watch=config.advertise_watch
         )

@@ -119,7 +119,8 @@ def same_addresses(ours: Sequence[str], theirs: Sequence[str]) -> bool:
     """Whether both name the same peer addresses, as written or after name resolution. Raises Unresolved."""
     if len(ours) != len(theirs):
         return False
-    left, right = set(ours) - set(theirs), set(theirs) - set(ours)
+    left = set(ours) - set(theirs)
+    right = set(theirs) - set(ours)
     return all(any(_same_address(one, other) for other in right) for one in left) and all(
         any(_same_address(one, other) for one in left) for other in right
     )

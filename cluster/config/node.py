@@ -415,7 +415,8 @@ def _corrupt_check_seconds(get: Get) -> int:
 
 
 def _bcrypt_cost(get: Get, warn: Warn) -> int:
-    cost, default = number("bcrypt-cost", get), int(BY_NAME["bcrypt-cost"].default)
+    cost = number("bcrypt-cost", get)
+    default = int(BY_NAME["bcrypt-cost"].default)
     if 4 <= cost <= 31:
         return cost
     warn(f"--bcrypt-cost {cost} is not from 4 to 31: {default} is used, as with etcd")

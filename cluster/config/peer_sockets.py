@@ -12,7 +12,8 @@ from collections.abc import Mapping
 from cluster.config.settings import BY_NAME
 from cluster.config.values import Warn
 
-_LISTEN, _CLUSTER = "listen-peer-urls", "initial-cluster"
+_LISTEN = "listen-peer-urls"
+_CLUSTER = "initial-cluster"
 _SETTINGS = (_LISTEN, "initial-advertise-peer-urls", _CLUSTER)
 _NO_PORT = "http://localhost:0"
 """Placeholder for the listener of a member without a peer port, and is advertised unless the settings have another

@@ -51,7 +51,8 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
         os.path.abspath(get(f"peer-{name}")) if get(f"peer-{name}") else ""
         for name in ("cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "crl-file")
     )
-    hosts, name = tls.hosts("peer-cert-allowed-hostname", get), _common_names(get("peer-cert-allowed-cn"))
+    hosts = tls.hosts("peer-cert-allowed-hostname", get)
+    name = _common_names(get("peer-cert-allowed-cn"))
     if bool(certificate) != bool(key):
         raise ConfigError("--peer-cert-file and --peer-key-file go together: one of them is missing")
     if bool(client_certificate) != bool(client_key):
@@ -62,7 +63,10 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
     checks = [f"peer-{setting}" for setting, value in (given | {"client-cert-auth": mutual}).items() if value]
     if automatic:  # etcd, too, drops these settings: no CA has signed the members' certificates
         tls.ignore(checks, "with --peer-auto-tls, members are NOT authenticated; use --peer-cert-file for that", warn)
-        ca = crl = hosts = name = ""
+        ca = ""
+        crl = ""
+        hosts = ""
+        name = ""
     elif mutual and listens and not ca:
         ca = tls.system_ca_file("peer-client-cert-auth", "peer-trusted-ca-file", warn)
     elif not ca:

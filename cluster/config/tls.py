@@ -97,7 +97,8 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
     Raises ConfigError.
     """
     certificate, key, ca, crl = (os.path.abspath(get(name)) if get(name) else "" for name in _FILES)
-    automatic, mutual = boolean("auto-tls", get), boolean("client-cert-auth", get)
+    automatic = boolean("auto-tls", get)
+    mutual = boolean("client-cert-auth", get)
     ciphers, version_min, version_max = versions(get, used=bool(wanted))
     if broken := [name for name in texts(get("cipher-suites")) if name in _BROKEN_SUITES]:
         warn(f"--cipher-suites: {', '.join(broken)} will not be offered, because RC4 and 3DES are insecure")
@@ -124,7 +125,8 @@ def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
             unused.append("client-cert-auth")
         ignore(unused, "without --trusted-ca-file, EVERY client can connect, and presents no certificate", warn)
         return Tls(certificate, key, "", "", "", ciphers, version_min, version_max, make_years)
-    names, common_names = hosts("client-cert-allowed-hostname", get), get("client-cert-allowed-cn")
+    names = hosts("client-cert-allowed-hostname", get)
+    common_names = get("client-cert-allowed-cn")
     tls = Tls(certificate, key, ca, crl, names, ciphers, version_min, version_max, make_years, mutual, common_names)
     if all(url.lower().startswith(("https:", "unixs:")) for url in texts(get("listen-client-http-urls"))):
         unused = [name for name in _JSON_FILES if get(name)]

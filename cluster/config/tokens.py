@@ -52,7 +52,8 @@ def parse(text: str, warn: Warn = lambda text: None) -> Jwt | None:
     if not kind:
         warn("--auth-token is empty: nobody can log in with a password")
         return NO_TOKENS
-    method, private = options.get("sign-method", ""), options.get("priv-key", "")
+    method = options.get("sign-method", "")
+    private = options.get("priv-key", "")
     if method not in METHODS:
         raise ConfigError(f"--auth-token: sign-method {method!r} is not one of {', '.join(METHODS)}")
     if not private and (method.startswith("HS") or not options.get("pub-key")):

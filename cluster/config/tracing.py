@@ -26,5 +26,6 @@ def resolve(get: Get, warn: Warn) -> Tracing | None:
     if not host or "/" in host or not (port.isascii() and port.isdecimal() and 1 <= int(port) <= 65535):
         warn(f"--distributed-tracing-address {address!r}: expected HOST:PORT; no call is traced")
         return None
-    service, instance = get("distributed-tracing-service-name"), get("distributed-tracing-instance-id")
+    service = get("distributed-tracing-service-name")
+    instance = get("distributed-tracing-instance-id")
     return Tracing(address, service, instance, per_million)

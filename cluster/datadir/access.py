@@ -16,7 +16,8 @@ def explain(error: Exception) -> str:
     """What to append to the message for `error`: if access was denied, the file, its owner and the remedy."""
     if not isinstance(error, PermissionError) or not error.filename:
         return ""
-    denied, uid = Path(os.path.abspath(os.fsdecode(error.filename))), os.geteuid()
+    denied = Path(os.path.abspath(os.fsdecode(error.filename)))
+    uid = os.geteuid()
     for path in (denied, *denied.parents):
         try:
             status = path.stat()
@@ -73,5 +74,6 @@ def _is_mount_point(path: Path) -> bool:
 
 
 def _volume_of(path: Path) -> Path | None:
-    real, points = Path(os.path.realpath(path)), set(_mount_points()) - {container.ETCD_HOME}
+    real = Path(os.path.realpath(path))
+    points = set(_mount_points()) - {container.ETCD_HOME}
     return next((candidate for candidate in (real, *real.parents) if candidate in points), None)

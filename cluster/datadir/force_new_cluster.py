@@ -116,7 +116,8 @@ def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
 def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: RocksEngine) -> int:
     """Make this member the only one, or log why it can't be. Returns the exit code. It may close the engine."""
     keyspace = Keyspace(engine, first_members(config))
-    own, applied = config.member_id, keyspace.applied[0]
+    own = config.member_id
+    applied = keyspace.applied[0]
     if not found.prev[0] <= applied <= found.last_index:
         kept = damage.aside(Path(config.store_dir))
         remedy = f". Its earlier store is in {kept}: put that in its place{access.where_to_act(kept)}. Then try again"
@@ -147,7 +148,8 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     hard_state, entry = forced_entry(first_members(config).members[own], memberships, found, time_ms)
     if peers and config.force_new_cluster_bump_revision:
         engine.close()
-        store, bump = Path(config.store_dir), config.force_new_cluster_bump_revision
+        store = Path(config.store_dir)
+        bump = config.force_new_cluster_bump_revision
         revision = revision_bump.prepare(store, _entries_after(wal, applied), entry, bump)
         revision_bump.commit(wal, found.hard_state, hard_state)
         revision_bump.finish(store, (entry.index, entry.term))

@@ -125,7 +125,8 @@ def observe_node(config: NodeConfig) -> Observation:
 
 
 def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
-    data, wal = Path(seen.data_dir), Path(seen.wal_dir)
+    data = Path(seen.data_dir)
+    wal = Path(seen.wal_dir)
     stage, identity = recorded_identity(seen.data_dir)
     seen = seen._replace(
         stage=stage,

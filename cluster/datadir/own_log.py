@@ -32,7 +32,9 @@ class OwnLog:
     """
 
     def __init__(self, directory: str, log_id: int, *, is_new: bool, may_apply: bool = False) -> None:
-        self._directory, self._log_id, self._is_new = directory, log_id, is_new
+        self._directory = directory
+        self._log_id = log_id
+        self._is_new = is_new
         refused_id, reason = self._read(REFUSED)
         self.is_refused = refused_id is not None and (is_new or refused_id == log_id)
         if self.is_refused and not may_apply:

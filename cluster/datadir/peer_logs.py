@@ -68,5 +68,6 @@ class PeerLogs:
                 log.warn(f"member {peer:x} must wait: the disk is too full to record the id of its log in {path}")
             self._no_space = True
             return None
-        self._ids, self._no_space = ids, False
+        self._ids = ids
+        self._no_space = False
         return log_id

@@ -51,12 +51,14 @@ def prepare(store: Path, unapplied: Iterable[Entry], forced: Entry, bump: int) -
     with closing(RocksEngine(copy)) as engine:
         keyspace = Keyspace(engine)
         whole_log.apply(keyspace, chain(unapplied, [forced]))  # the forced entry ends the change feed's history
-        revision, members = keyspace.revision + bump, membership.pack(keyspace.membership)
+        revision = keyspace.revision + bump
+        members = membership.pack(keyspace.membership)
         if revision > REVISION_MAX:
             raise TooLarge(f"revision {revision} exceeds the range of etcd's API")
         hit("bump.applied")
         lease_ids.replace_all(engine, os.urandom(16))
-        state, batch = replace(Keyspace(engine).state, revision=revision, compacted=revision), Batch()
+        state = replace(Keyspace(engine).state, revision=revision, compacted=revision)
+        batch = Batch()
         batch.put(row_keys.STATE, store_state.pack_state(state))
         engine.write(batch)
         engine.flush()

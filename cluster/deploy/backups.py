@@ -12,7 +12,9 @@ from cluster.deploy.facts import AGENT_UNIT, BACKUP_TIMER, ETC
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Disable, File, Serve, Step, Write
 
-DAILY, AGENT, CTL = f"{ETC}/backup.env", f"{ETC}/continuous-backup.env", f"{ETC}/kvorumctl.env"
+DAILY = f"{ETC}/backup.env"
+AGENT = f"{ETC}/continuous-backup.env"
+CTL = f"{ETC}/kvorumctl.env"
 _FIRST_SNAPSHOT = ("systemctl", "start", "kvorum-backup.service")
 _ARCHIVE_ACCESS = f"/etc/systemd/system/{AGENT_UNIT}.d/deploy.conf"
 
@@ -70,7 +72,8 @@ def _access(site: Site, machine: Machine) -> dict[str, str]:
 def _unit(
     machine: Machine, name: str, path: str, values: Mapping[str, str] | None, what: str, check: tuple[str, ...]
 ) -> Iterator[Step]:
-    present, unit = machine.facts.files.get(path, ""), machine.facts.unit(name)
+    present = machine.facts.files.get(path, "")
+    unit = machine.facts.unit(name)
     if values is None:
         if present.startswith(settings.HEADER) and (unit.enabled or unit.running):
             yield Disable(machine.alias, f"turn off {what}", name)

@@ -15,10 +15,12 @@ from cluster.deploy.upgrades import numbers
 from kvorum.overview import thresholds
 
 GIB = 1 << 30
-FREE_BYTES_MIN, FULL_BYTES = GIB, 64 << 20
+FREE_BYTES_MIN = GIB
+FULL_BYTES = 64 << 20
 PROGRAM_BYTES = 600 << 20
 """A release is unpacked, and then copied."""
-FSYNC_SECONDS_GOOD, FSYNC_SECONDS_MAX = 0.01, 0.5
+FSYNC_SECONDS_GOOD = 0.01
+FSYNC_SECONDS_MAX = 0.5
 CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
 """The controller's clock dates the certificates."""
 _PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
@@ -35,7 +37,8 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
         raise Refusal(f"the playbook cannot install kvorum {inventory.package.version}: use dpkg on each host")
     problems = []
     for host in inventory.hosts:
-        found, package = facts[host.alias], inventory.package
+        found = facts[host.alias]
+        package = inventory.package
         if found.unreachable:
             continue
         if unsuitable := _unsuitable(found, package):
@@ -94,7 +97,9 @@ def _refuse(problems: list[str]) -> None:
 
 
 def _setting_problems(machine: Machine) -> Iterator[str]:
-    host, wanted, alias = machine.host, machine.settings, machine.alias
+    host = machine.host
+    wanted = machine.settings
+    alias = machine.alias
     plain = {name for name in wanted if name in BY_NAME and BY_NAME[name].metavar in _PLAIN_VALUES}
     if machine.is_changed:
         try:
@@ -132,7 +137,8 @@ def _unencrypted(machine: Machine) -> Iterator[str]:
 
 
 def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
-    system, alias = machine.facts.system, machine.alias
+    system = machine.facts.system
+    alias = machine.alias
     urls = (
         url
         for name in machine.settings

@@ -24,7 +24,8 @@ from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
 
 
 def credentials(site: Site) -> Iterator[Keep]:
-    inventory, keyring = site.inventory, site.keyring
+    inventory = site.inventory
+    keyring = site.keyring
     tls = Domain(site, CLIENTS_CA)
     keys = CurveKeys(site)
     wanted = {"root", *inventory.users}
@@ -89,7 +90,8 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     if set(trusted) != set(present):
         yield "ca.pem", joined(trusted)
 
-    chain, key = keyring.get(f"clients/{name}/client.pem"), keyring.get(f"clients/{name}/client.key")
+    chain = keyring.get(f"clients/{name}/client.pem")
+    key = keyring.get(f"clients/{name}/client.key")
     is_usable = is_pair(chain, key)
     if not any(one.path("trusted-ca-file") for one in tls.machines):
         return
@@ -120,7 +122,8 @@ def endpoints(keyring: Keyring) -> list[str]:
 
 
 def _environment(site: Site, name: str) -> str:
-    keyring, members = site.keyring, voters(site)
+    keyring = site.keyring
+    members = voters(site)
     values = {"KVORUMCTL_ENDPOINTS": ",".join(one.endpoint for one in members)}
     values["ETCDCTL_ENDPOINTS"] = ",".join(one.client_url for one in members)
     files = {

@@ -17,7 +17,8 @@ def decode(kind: type[T], value: object) -> T:
 
 
 def _decode(kind: Any, value: object, where: str) -> Any:
-    origin, parts = typing.get_origin(kind), typing.get_args(kind)
+    origin = typing.get_origin(kind)
+    parts = typing.get_args(kind)
     if kind is Any:
         return value
     if origin is types.UnionType:  # only X | None

@@ -47,7 +47,8 @@ def resume(inventory: Inventory, recovery: Recovery, *, again: bool = False, che
 
 def switch(inventory: Inventory, keyring: Keyring) -> str:
     """Puts the prepared data in place."""
-    prepared, last = keyring.prepared, keyring.recovery
+    prepared = keyring.prepared
+    last = keyring.recovery
     is_repetition = bool(prepared.backup) and prepared.backup == last.backup and prepared.has_data_of(last)
     return resume(inventory, prepared, again=is_repetition)
 

@@ -29,7 +29,8 @@ def check(site: Site) -> None:
 
 
 def record(site: Site) -> Iterator[Keep]:
-    lines, fingerprint = _lines(site.keyring), _fingerprint(site.keyring)
+    lines = _lines(site.keyring)
+    fingerprint = _fingerprint(site.keyring)
     if not lines or not lines[-1].endswith(fingerprint):
         text = "".join(f"{line}\n" for line in (*lines, f"{len(lines) + 1} {fingerprint}"))
         says = f"note version {len(lines) + 1} of {site.keyring.directory}; its older copies stop working"
@@ -62,7 +63,8 @@ def _fingerprint(keyring: Keyring) -> str:
 
 def _check_identity(site: Site) -> None:
     """The hosts have one cluster, and the secrets directory is that cluster's."""
-    own, directory = site.keyring.record, site.keyring.directory
+    own = site.keyring.record
+    directory = site.keyring.directory
     usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
     clusters = {one.alias: one.facts.data.cluster for one in usable if one.facts.data and one.facts.data.cluster}
     for one in usable:  # a restore can have changed the cluster's ID

@@ -17,7 +17,8 @@ from cluster.deploy.keyring import CURVE, stem
 from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import File, private
 
-SECRET_KEY, ALLOWED_KEYS = "native-curve-secret-key", "native-curve-allowed-keys"
+SECRET_KEY = "native-curve-secret-key"
+ALLOWED_KEYS = "native-curve-allowed-keys"
 NEXT = ".next"
 MEMBER_KEY = f"{ETC}/member.key_secret"
 _OF_MEMBER = "deploy-member-"
@@ -89,7 +90,9 @@ class CurveKeys:
         """The files that it should have. Those that are missing here stay as they are."""
         if machine not in self.machines:
             return
-        site, files, directory = self.site, machine.facts.files, machine.path(ALLOWED_KEYS)
+        site = self.site
+        files = machine.facts.files
+        directory = machine.path(ALLOWED_KEYS)
         present, following = self._secret_keys(machine)
         yield private(machine.path(SECRET_KEY), present)
         yield private(machine.path(SECRET_KEY) + NEXT, following)

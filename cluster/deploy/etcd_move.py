@@ -34,7 +34,8 @@ def has_stopped(facts: Mapping[str, Facts]) -> bool:
 
 def check(site: Site) -> None:
     """Every member of etcd must be one that the playbook can stop. Raises Refusal."""
-    inventory, found = site.inventory, members(site.facts)
+    inventory = site.inventory
+    found = members(site.facts)
     if site.keyring.record.cluster or (site.holders and not site.keyring.has_unfinished_restore):
         raise Refusal(
             "a move from etcd founds a cluster, but this inventory has one. To replace its data, use RESTORE with a "
@@ -43,7 +44,8 @@ def check(site: Site) -> None:
     if site.holders and (begun := site.keyring.recovery.request) != inventory.recovery:
         raise Refusal(f"kvorum may have served already. Continue with:\n{commands.line(inventory, begun)}")
     assert site.run.source
-    expected, unit = site.run.source.etcd_members, inventory.from_unit
+    expected = site.run.source.etcd_members
+    unit = inventory.from_unit
     for alias, etcd in found.items():
         if etcd.member not in expected:
             raise Refusal(f"{unit} on {alias} is not a member of the etcd at FROM_ETCD: check that and FROM_UNIT")
@@ -58,7 +60,8 @@ def check(site: Site) -> None:
 
 def stop(site: Site) -> list[Step]:
     """No step is left once the source is the final state."""
-    inventory, run = site.inventory, site.run
+    inventory = site.inventory
+    run = site.run
     running = [alias for alias, etcd in members(site.facts).items() if etcd.running]
     assert running or run.is_rehearsal or (run.source and run.source.is_final)
     return [StopEtcd(alias, f"stop and disable {inventory.from_unit}", inventory.from_unit) for alias in running]

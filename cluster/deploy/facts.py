@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-ETC, HOME = "/etc/kvorum", "/var/lib/kvorum"
+ETC = "/etc/kvorum"
+HOME = "/var/lib/kvorum"
 CONFIG = f"{ETC}/kvorum.toml"
 MARK = f"{ETC}/deployment"
 """Holds the ID of the secrets directory that manages this host."""
@@ -14,7 +15,9 @@ PREPARED = f"{HOME}/.restore/prepared"
 """Names the recovery and the backup whose data is ready beside this host's data directory."""
 BACKUPS = f"{HOME}/backups"
 MOUNTS = "/etc/systemd/system/kvorum.service.d/mounts.conf"
-MEMBER_UNIT, BACKUP_TIMER, AGENT_UNIT = "kvorum.service", "kvorum-backup.timer", "kvorum-continuous-backup.service"
+MEMBER_UNIT = "kvorum.service"
+BACKUP_TIMER = "kvorum-backup.timer"
+AGENT_UNIT = "kvorum-continuous-backup.service"
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,8 @@ PREVIOUS = "previous"
 """The value of PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
 """In the value of PACKAGE, it stands between a file and the checksum that the package must have."""
-PEER_CA, CLIENTS_CA = "peer-ca", "clients-ca"
+PEER_CA = "peer-ca"
+CLIENTS_CA = "clients-ca"
 PROMETHEUS = "prometheus"
 """The name of the monitoring host's client certificate."""
 
@@ -245,7 +246,8 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
 def _check_recovery(cluster: _Variables) -> None:
     """An option that would be ignored is a mistake."""
     ways = [name for name in ("RESTORE", "SURVIVOR", "FROM_ETCD") if cluster.words(f"kvorum_{name.lower()}")]
-    unit, undo = cluster.text("kvorum_from_unit"), cluster.truth("kvorum_undo", False)
+    unit = cluster.text("kvorum_from_unit")
+    undo = cluster.truth("kvorum_undo", False)
     if len(ways) > 1:
         raise Refusal(f"{' and '.join(ways)} are different ways to recover: give one of them")
     if (unit or undo) and ways != ["FROM_ETCD"]:
@@ -319,10 +321,12 @@ def _common(hosts: Iterable[_Variables]) -> dict[str, Any]:
 
 
 def _host(variables: _Variables, read: Callable[[str], str]) -> Host:
-    alias, name = variables.alias, variables.text("kvorum_name")
+    alias = variables.alias
+    name = variables.text("kvorum_name")
     if not _NAME.fullmatch(name or alias):
         raise Refusal(f"{alias}: a member's name has letters, digits and _.:@- only; set kvorum_name")
-    address, names = variables.text("kvorum_address"), variables.words("kvorum_certificate_names")
+    address = variables.text("kvorum_address")
+    names = variables.words("kvorum_certificate_names")
     try:
         address, names = address and reading.normal_host(address), tuple(map(reading.normal_host, names))
     except reading.CertificateError as error:
@@ -427,7 +431,9 @@ class _Variables:
     """In an INI file and on the command line every value may be a string."""
 
     def __init__(self, alias: str, values: Mapping[str, Any], source: str) -> None:
-        self.alias, self.values, self._directory = alias, values, source.rpartition("/")[0]
+        self.alias = alias
+        self.values = values
+        self._directory = source.rpartition("/")[0]
         for name in sorted(values.keys() - {*OF_CLUSTER, *OF_HOST, "ansible_host"}):
             close = difflib.get_close_matches(name.lower(), (*OF_CLUSTER, *OF_HOST), 1, 0.75)
             advice = f"; did you mean {close[0]}?" if close else ""

@@ -26,7 +26,9 @@ from dataclasses import dataclass, field
 from cluster.deploy import codec
 from cluster.deploy.steps import Refusal
 
-RECORD, RECOVERY, BACKUP_KEY = "cluster.json", "recovery.json", "backup.key"
+RECORD = "cluster.json"
+RECOVERY = "recovery.json"
+BACKUP_KEY = "backup.key"
 PREPARATION = "prepared.json"
 CURVE = "cluster"
 
@@ -126,7 +128,8 @@ class Recovery:
 
     def has_data_of(self, other: Recovery) -> bool:
         """A point means something only within one archive."""
-        ours, theirs = self.source, other.source
+        ours = self.source
+        theirs = other.source
         if ours is None or theirs is None:
             return False
         if not ours.point:
@@ -138,7 +141,8 @@ class Recovery:
 class Keyring:
     def __init__(self, directory: str, files: Mapping[str, str]) -> None:
         """Raises Refusal."""
-        self.directory, self.files = directory, files
+        self.directory = directory
+        self.files = files
         self.record, self.recovery = self._decoded(Record, RECORD), self._decoded(Recovery, RECOVERY)
         asked_for = self._decoded(Recovery, PREPARATION)
         self.prepared = asked_for if asked_for.id != self.recovery.id else Recovery()

@@ -36,7 +36,8 @@ from cluster.deploy.trust import Domain
 
 def check(site: Site) -> None:
     """Raises Refusal if the inventory asks for something that needs the operator's word, or is unsafe."""
-    record, remove = site.keyring.record, site.inventory.remove
+    record = site.keyring.record
+    remove = site.inventory.remove
     _note_ignored_backup(site)
     if site.view is None:
         is_founding = not record.cluster and (bool(record.id) or not site.holders)
@@ -157,7 +158,8 @@ def _configure(machine: Machine, text: str) -> Step:
 
 
 def complete_founding(site: Site) -> Iterator[Step]:
-    keyring, caller = site.keyring, site.caller
+    keyring = site.keyring
+    caller = site.caller
     if not site.view or not caller or not caller.facts.data:
         return
     if not site.view.auth and _needs_auth(site):
@@ -274,7 +276,8 @@ def set_aside(machine: Machine) -> Step:
 
 
 def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
-    member, data = machine.member, machine.facts.data
+    member = machine.member
+    data = machine.facts.data
     if member and data:
         yield Promote(caller, f"promote {machine.name} when it has caught up", member.id)
     elif data or (machine.facts.stray_wal and not member):

@@ -14,7 +14,8 @@ from typing import Any
 
 import yaml
 
-INSTALLER, PACKAGES = "apt-get", ("prometheus",)
+INSTALLER = "apt-get"
+PACKAGES = ("prometheus",)
 READS = "/etc/prometheus/prometheus.yml"
 CHECK = ("promtool", "check", "config", READS)
 PROMETHEUS, GRAFANA = "prometheus", "grafana-server"
@@ -84,7 +85,8 @@ def _prometheus(cluster: Monitored, settings: str) -> list[File]:
     # The rules and dashboards take every job with "kvorum" in its name for members, and etcd's every one with "etcd".
     job = f"kvorum-etcd-{cluster.name}"
     backup_job = "continuous-backup-" + cluster.name.replace("kvorum", "Kvorum").replace("etcd", "Etcd")
-    own, rules = f"{DIRECTORY}/clusters/{cluster.name}", f"{DIRECTORY}/rules.yml"
+    own = f"{DIRECTORY}/clusters/{cluster.name}"
+    rules = f"{DIRECTORY}/rules.yml"
     members = [{"targets": [address], "labels": {"member": name}} for name, address in sorted(cluster.members.items())]
     agents = [{"targets": [one], "labels": {"cluster_job": job}} for one in sorted(cluster.backup_agents.values())]
     found = [File(rules, cluster.rules.encode()), _json(f"{own}/members.json", members)]

@@ -28,7 +28,8 @@ def random_text() -> str:
 def establish(site: Site) -> Iterator[Keep]:
     """Complete the secrets directory, and check that it fits the members. Raises Refusal."""
     keyring = site.keyring
-    domains, keys = [Domain(site, ca) for ca in (PEER_CA, CLIENTS_CA)], CurveKeys(site)
+    domains = [Domain(site, ca) for ca in (PEER_CA, CLIENTS_CA)]
+    keys = CurveKeys(site)
     _check(site, domains, keys)
     if not keyring.record.id:
         cluster = next((one.facts.data.cluster for one in site.holders if one.facts.data), "")
@@ -81,8 +82,11 @@ def requested(site: Site) -> Iterator[Keep]:
     """Record the rotations that the operator asks for. One that is under way is not begun again. Raises Refusal."""
     if site.run.is_granted:
         return
-    inventory, keyring = site.inventory, site.keyring
-    peers, clients, keys = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
+    inventory = site.inventory
+    keyring = site.keyring
+    peers = Domain(site, PEER_CA)
+    clients = Domain(site, CLIENTS_CA)
+    keys = CurveKeys(site)
     if inventory.rotate and site.unreachable:  # it may not have finished the last rotation
         raise Refusal(f"a rotation cannot begin while {site.unreachable[0].alias} is unreachable")
     newest = {secret: max(keyring.generations(secret), default=0) for secret in (CLIENTS_CA, CURVE)}

@@ -52,7 +52,8 @@ def of(site: Site) -> Phase:
 
 def _asks_for_new_recovery(site: Site) -> bool:
     """Otherwise the run asks for none, or means the one in recovery.json."""
-    request, recorded = site.inventory.recovery, site.keyring.recovery
+    request = site.inventory.recovery
+    recorded = site.keyring.recovery
     if not request:
         return False
     if site.run.chosen:  # the first round has decided for the whole run
@@ -62,7 +63,8 @@ def _asks_for_new_recovery(site: Site) -> bool:
 
 def _begins_again(site: Site) -> bool:
     """Whether the command of the recorded recovery, given once more, means a new one."""
-    inventory, recorded = site.inventory, site.keyring.recovery
+    inventory = site.inventory
+    recorded = site.keyring.recovery
     if inventory.survivor:  # the survivor's cluster has lost its majority too
         return site.is_cluster_replaced and not site.view
     has_other_hosts = recorded.founders != members.founders(site)  # an unfinished restore cannot continue with them

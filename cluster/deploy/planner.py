@@ -128,7 +128,8 @@ def _check(site: Site, phase: Phase) -> None:
 
 
 def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Shipped) -> Plan:
-    inventory, facts = site.inventory, site.facts
+    inventory = site.inventory
+    facts = site.facts
     if inventory.prepare and phase is Phase.PREPARING and not restoring.unprepared(site, site.keyring.prepared):
         return Plan((), following, tuple(site.notes))  # only the switch is left
     stages: tuple[Callable[[Site], Iterable[Step]], ...] = (

@@ -17,7 +17,9 @@ class Prediction:
     """The hosts and the secrets directory, if every step succeeds."""
 
     def __init__(self, facts: dict[str, Facts], secrets: dict[str, str], package: Package) -> None:
-        self.facts, self.secrets, self.package = dict(facts), dict(secrets), package
+        self.facts = dict(facts)
+        self.secrets = dict(secrets)
+        self.package = package
         self.view = next((one.view for one in facts.values() if one.view and one.view.members), None)
         """The cluster; None until it is founded, or if no member serves."""
         self._cluster = next((one.data.cluster for one in facts.values() if one.data and one.view), "new")
@@ -81,7 +83,8 @@ class Prediction:
             case steps.Remove():
                 return replace(view, members=tuple(one for one in view.members if one.id != step.member))
             case steps.SetUser():
-                users, roles = {step.name: (step.name,)}, {step.name: step.permissions}
+                users = {step.name: (step.name,)}
+                roles = {step.name: step.permissions}
                 return replace(view, users=view.users | users, roles=view.roles | roles)
             case steps.EnableAuth():
                 return replace(view, auth=True)
@@ -137,7 +140,8 @@ class Prediction:
     def _switch(self, step: steps.Switch) -> None:
         """The first one replaces the cluster."""
         config = settings.parse(step.config)
-        recovery, name = self.facts[step.host].files[PREPARED][:6], settings.text_of(config["name"])
+        recovery = self.facts[step.host].files[PREPARED][:6]
+        name = settings.text_of(config["name"])
         founders = [entry.partition("=")[::2] for entry in settings.listed(config, "initial-cluster")]
         members = tuple(Member(f"{recovery}-{its}", its, (url,)) for its, url in founders)
         if self.view is None or self.view.members != members:
@@ -149,7 +153,8 @@ class Prediction:
         self.facts[step.host] = replace(self.facts[step.host], data=data, stray_wal="")
 
     def _force(self, step: steps.Force) -> None:
-        data, config = self.facts[step.host].data, settings.parse(step.config)
+        data = self.facts[step.host].data
+        config = settings.parse(step.config)
         assert data is not None
         urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
         self._cluster, self.view = data.cluster, self._with((Member(data.member, data.name, urls),))

@@ -69,7 +69,8 @@ def _prepare(site: Site) -> Iterator[Step]:
 
     A move restores twice: it prepares the trial, stops etcd, takes the final state, and prepares that.
     """
-    keyring, wanted = site.keyring, site.keyring.prepared
+    keyring = site.keyring
+    wanted = site.keyring.prepared
     is_move = bool(site.inventory.from_etcd)
     if is_move and (final := etcd_move.with_final_state(site, wanted)) != wanted:
         says = f"take etcd's final state, revision {final.revision}"
@@ -108,7 +109,8 @@ def finish(site: Site) -> Iterator[Keep]:
 
 def is_foreign(site: Site) -> bool:
     """Whether RESTORE names data that is known to be another cluster's."""
-    source, own = site.run.source, site.keyring.record.cluster
+    source = site.run.source
+    own = site.keyring.record.cluster
     if not (site.inventory.restore and source and own):
         return False
     return bool(source.etcd_members) or source.cluster not in ("", own.lstrip("0"))
@@ -116,7 +118,8 @@ def is_foreign(site: Site) -> bool:
 
 def _archives_to_guard(site: Site) -> tuple[str, ...]:
     """The cluster keeps its ID, so its backup agents would store foreign data as its newest state."""
-    inventory, guarded = site.inventory, site.keyring.recovery.guarded_archives
+    inventory = site.inventory
+    guarded = site.keyring.recovery.guarded_archives
     if inventory.survivor:  # its data stays what it was
         return guarded
     if site.run.consent == CONFIRMED:

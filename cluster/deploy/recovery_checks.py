@@ -48,7 +48,8 @@ def check_round(site: Site, phase: Phase) -> None:
 
 def _is_displaced(site: Site, phase: Phase) -> bool:
     """Whether the secrets directory has ceased to record the recovery that this run has chosen and shown."""
-    chosen, keyring = site.run.chosen, site.keyring
+    chosen = site.run.chosen
+    keyring = site.keyring
     recorded = keyring.prepared if phase is Phase.PREPARING else keyring.recovery
     return bool(chosen) and chosen != recorded.id
 
@@ -132,7 +133,8 @@ def _is_drill(site: Site, buckets: list[str]) -> bool:
 
 def confirm(site: Site) -> None:
     """Describe a new recovery. Raises Unconfirmed if it replaces something, and the operator has not been asked."""
-    inventory, lines = site.inventory, list(_description(site))
+    inventory = site.inventory
+    lines = list(_description(site))
     has_data = any(one.facts.data for one in site.machines) or bool(inventory.from_etcd)
     is_risky = has_data or recovery.is_foreign(site) or bool(_majority_elsewhere(site))
     if is_risky and not (site.run.consent or inventory.prepare or site.run.is_rehearsal):
@@ -153,7 +155,8 @@ def confirm_resumption(site: Site) -> None:
 
 
 def _description(site: Site) -> Iterator[str]:
-    inventory, source = site.inventory, site.run.source
+    inventory = site.inventory
+    source = site.run.source
     if inventory.from_etcd:
         assert source
         hosts = etcd_move.members(site.facts)
@@ -189,7 +192,8 @@ def _present_data(site: Site) -> Iterator[str]:
 
 
 def _backup(site: Site, source: Source) -> Iterator[str]:
-    backup, reached = site.inventory.restore, max(site.revision, source.highest)
+    backup = site.inventory.restore
+    reached = max(site.revision, source.highest)
     state = _state(source.cluster, source.revision, source.time, source.keys)
     archives = set(site.keyring.recovery.guarded_archives)
     if recovery.is_foreign(site):

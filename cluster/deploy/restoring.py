@@ -20,7 +20,9 @@ BUMP = 10**9
 
 def planned(site: Site, wanted: Recovery) -> Recovery:
     """Complete a new recovery, or continue the one that is prepared if that has the same result."""
-    source, record, prepared = site.run.source, site.keyring.record, site.keyring.prepared
+    source = site.run.source
+    record = site.keyring.record
+    prepared = site.keyring.prepared
     assert source
     wanted = replace(wanted, source=source, founders=members.founders(site))
     if site.inventory.from_etcd:  # nothing is lost, so revisions continue
@@ -90,7 +92,8 @@ def unprepared(site: Site, recovery: Recovery) -> list[Machine]:
 
 
 def prepare(site: Site, recovery: Recovery, machines: list[Machine]) -> Iterator[Step]:
-    backup, source = site.inventory.restore, recovery.source
+    backup = site.inventory.restore
+    source = recovery.source
     assert source
     for one in machines:
         yield Prepare(

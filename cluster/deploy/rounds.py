@@ -115,7 +115,8 @@ def respond(request: Request) -> Response:
     response = Response(request.progress)
     try:
         inventory = _inventory(request, response)
-        response.package, response.secrets = inventory.package, inventory.secrets
+        response.package = inventory.package
+        response.secrets = inventory.secrets
         if request.facts:
             _plan_or_fall_back(request, inventory, response)
         response.hosts = _contexts(inventory, response.progress)
@@ -228,7 +229,8 @@ def _newest_in_buckets(inventory: Inventory, response: Response) -> Source | Non
 
 def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) -> Source | None:
     """What an earlier run of the same command has found, if this run must mean the same point of the archive."""
-    recorded, prepared = keyring.recovery, keyring.prepared
+    recorded = keyring.recovery
+    prepared = keyring.prepared
     has_moment = inventory.restore is not None and bool(inventory.restore.moment)
     is_complete = all(
         request.facts[host.alias].files.get(PREPARED, "").startswith(prepared.id) for host in inventory.hosts

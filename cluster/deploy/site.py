@@ -32,7 +32,9 @@ class Machine:
 
     def __init__(self, host: Host, facts: Facts, model: Settings | None, is_former: bool) -> None:
         """`model` has the settings of an existing member, if there is one. Raises Refusal."""
-        self.host, self.alias, self.is_former = host, host.alias, is_former
+        self.host = host
+        self.alias = host.alias
+        self.is_former = is_former
         self.facts = replace(facts, view=None, alone=None, denied=False) if is_former else facts
         self.member: Member | None = None
         text = facts.files.get(CONFIG, "")
@@ -67,7 +69,8 @@ class Machine:
     def _addresses(self) -> tuple[str, str]:
         """The address to listen on, and the host for URLs. That is the address too, so that members do not depend on
         DNS, unless the inventory or the operator's certificates ask for a name."""
-        host, system = self.host, self.facts.system
+        host = self.host
+        system = self.facts.system
         found = [one for name in host.names for one in system.resolved.get(name, ()) if one in system.addresses]
         if host.address and not found and settings.as_address(host.address):
             raise Refusal(f"{self.alias}: kvorum_address is {host.address}, but it has {', '.join(system.addresses)}")
@@ -151,7 +154,8 @@ class Machine:
     @property
     def is_lost(self) -> bool:
         """Whether it is a member that cannot return, because its data is gone or unusable."""
-        data, unit = self.facts.data, self.facts.unit()
+        data = self.facts.data
+        unit = self.facts.unit()
         if self.member is None or self.serves:
             return False
         if data is None:

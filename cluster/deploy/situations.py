@@ -16,7 +16,8 @@ class Lost(Refusal):
     """The cluster cannot return by itself. Whoever may read its buckets can make the remedy exact, with `text`."""
 
     def __init__(self, cause: str, site: Site) -> None:
-        self.cause, self.site = cause, site
+        self.cause = cause
+        self.site = site
         super().__init__(self.text(None))
 
     def text(self, archived: Source | None) -> str:
@@ -25,7 +26,8 @@ class Lost(Refusal):
 
 def check(site: Site) -> None:
     """Raises Refusal."""
-    record, directory = site.keyring.record, site.keyring.directory
+    record = site.keyring.record
+    directory = site.keyring.directory
     if site.view or not record.cluster:
         return
     hosts = "".join(f"{host.alias} is unreachable: {site.facts[host.alias].unreachable}\n" for host in site.unreachable)
@@ -52,7 +54,8 @@ def check(site: Site) -> None:
 
 def way_back(site: Site, archived: Source | None = None) -> str:
     """What to run if the cluster cannot return. `archived` is how far its buckets reach."""
-    best, restore = newest(site), _restore(site, archived)
+    best = newest(site)
+    restore = _restore(site, archived)
     advice = "Add CHECK=yes to see what would be lost (docs/repair/recovery.md)"
     if best is None:
         return f"To restore a backup, list the hosts that you have now, and run:\n{restore}\n{advice}"

@@ -117,7 +117,8 @@ class _Meter:
     """Adds up a Footprint."""
 
     def __init__(self, copied_bytes: int = 0) -> None:
-        self._compressed = self._uncompressed = copied_bytes
+        self._compressed = copied_bytes
+        self._uncompressed = copied_bytes
 
     def add(self, piece: Database | pb.Change) -> None:
         if isinstance(piece, Database):

@@ -60,7 +60,8 @@ def check_request(site: Site) -> None:
 
 
 def describe(site: Site) -> Iterator[str]:
-    survivor, archived = named(site), site.run.source
+    survivor = named(site)
+    archived = site.run.source
     yield (
         f"{survivor.alias} continues alone from {_logged(survivor)}, and the other hosts join it. Writes that only the "
         "lost members had are lost"
@@ -84,7 +85,8 @@ def _logged(machine: Machine) -> str:
 
 def steps(site: Site) -> Iterator[Step]:
     """The others stop first, because a node refuses to continue alone while another member runs."""
-    survivor, recovery = named(site), site.keyring.recovery
+    survivor = named(site)
+    recovery = site.keyring.recovery
     others = [one for one in site.holders if one is not survivor]
     if running := [one for one in others if one.facts.unit().running or one.facts.unit().enabled]:
         yield from (Disable(one.alias, f"stop {one.name}", MEMBER_UNIT) for one in running)

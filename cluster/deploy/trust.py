@@ -86,7 +86,8 @@ class Authority:
 
     def issue(self, site: Site, name: str, hosts: Iterable[str], old: str, key: str) -> tuple[str, str]:
         """A certificate and its key. Without a `name` it is like `old`. `key` is kept if it belongs to `old`."""
-        ca, days = issuing.Pair(as_bytes(self.pem), as_bytes(self.key)), site.inventory.certificate_days
+        ca = issuing.Pair(as_bytes(self.pem), as_bytes(self.key))
+        days = site.inventory.certificate_days
         kept = as_bytes(key) if is_pair(old, key) else None
         try:
             if name:
@@ -141,7 +142,9 @@ class Domain:
     """The certificates that depend on one CA: those of the peers, or those of the client port and its clients."""
 
     def __init__(self, site: Site, ca: str) -> None:
-        self.site, self.ca, self.setting = site, ca, _BUNDLES[ca]
+        self.site = site
+        self.ca = ca
+        self.setting = _BUNDLES[ca]
         self.machines = [one for one in site.machines if one.path(f"{_PREFIXES[ca][0]}cert-file")]
         self.holders = [one for one in site.holders if one in self.machines]
         self.supplied = next((host.supplied[ca].ca for host in site.inventory.hosts if ca in host.supplied), "")
@@ -195,7 +198,8 @@ class Domain:
                 yield File(path, bundle)
         for prefix in self._prefixes(machine):
             if pair := self._certificate(machine, prefix):
-                chain, key = machine.path(f"{prefix}cert-file"), machine.path(f"{prefix}key-file")
+                chain = machine.path(f"{prefix}cert-file")
+                key = machine.path(f"{prefix}key-file")
                 if chain == key:
                     yield private(key, pair[0] + pair[1])
                 else:
@@ -260,7 +264,8 @@ class Domain:
 
     def _supplied_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
         site = self.site
-        where, host = installed.where, installed.host
+        where = installed.where
+        host = installed.host
         own = machine.host.supplied[self.ca]
         leaf = parsed(own.certificate)[0]
         if not leaf.starts <= site.now < leaf.ends or not reading.covers(leaf.pem, host):
@@ -290,7 +295,8 @@ class Domain:
     def _renewed_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
         """A certificate from the same CA, if the installed one lacks a name or expires soon."""
         site = self.site
-        chain, key = installed.chain, installed.key
+        chain = installed.chain
+        key = installed.key
         leaf = parsed(chain)[0]
         signer = self._signer_of([chain])
         missing = [name for name in machine.host.certificate_names if name not in leaf.hosts]
@@ -322,7 +328,8 @@ class Domain:
 
     def _hosts(self, machine: Machine, advertised: str) -> list[str]:
         """Peers check the address that a connection comes from, which can be any of the host's."""
-        host, addresses = machine.host, machine.facts.system.addresses
+        host = machine.host
+        addresses = machine.facts.system.addresses
         names = []
         for name in (advertised, *addresses, host.alias, host.target, *host.certificate_names):
             with contextlib.suppress(CertificateError):  # an alias need not be a host name

@@ -14,7 +14,8 @@ from cluster.deploy.steps import File, InstallFromDebian, Refusal, Serve, Step, 
 Shipped = tuple[str, dict[str, str]]
 """The alerts, and the dashboards by file name."""
 
-PROMETHEUS_UNIT, GRAFANA_UNIT = f"{monitoring.PROMETHEUS}.service", f"{monitoring.GRAFANA}.service"
+PROMETHEUS_UNIT = f"{monitoring.PROMETHEUS}.service"
+GRAFANA_UNIT = f"{monitoring.GRAFANA}.service"
 READS = (
     *(monitoring.READS, f"{monitoring.DIRECTORY}/*", f"{monitoring.DIRECTORY}/clusters/*/*"),
     *(f"{monitoring.DASHBOARDS}/*", "/etc/grafana/provisioning/*/kvorum*.yaml"),

@@ -21,7 +21,9 @@ STEP_BYTES = 256 << 10
 
 class _Backlog:
     def __init__(self) -> None:
-        self.in_edge = self.as_json = self.reported = 0
+        self.in_edge = 0
+        self.as_json = 0
+        self.reported = 0
         self.withheld = 0  # or WITHHELD
 
 
@@ -35,9 +37,11 @@ class Backlogs:
 
     def set_in_edge(self, id: int, report: int) -> None:
         """`report` is a size, possibly with WITHHELD."""
-        backlog, withheld = self._of(id), report & WITHHELD
+        backlog = self._of(id)
+        withheld = report & WITHHELD
         is_urgent = withheld != backlog.withheld
-        backlog.in_edge, backlog.withheld = report - withheld, withheld
+        backlog.in_edge = report - withheld
+        backlog.withheld = withheld
         self._report(id, backlog, is_urgent)
 
     def add_json(self, id: int, size: int) -> None:

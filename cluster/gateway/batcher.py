@@ -57,7 +57,9 @@ class Batcher:
         in_flight = max(0, pending - self.held)
         if self._round_end and self.sent - in_flight >= self._round_end:
             self._slow = now - self._round_began >= SLOW_SECONDS_EACH * max(self._peak, HOLD_CALLS_MIN)
-            self._previous_peak, self._peak, self._round_end = self._peak, 0, 0
+            self._previous_peak = self._peak
+            self._peak = 0
+            self._round_end = 0
         self._peak = max(self._peak, in_flight + self.held)
         peak = self._recent_peak
         return self.held > 0 and (
@@ -68,7 +70,8 @@ class Batcher:
         """Remove and return the held calls, and count them as sent."""
         self.sent += self.held
         if self.held and not self._round_end:
-            self._round_end, self._round_began = self.sent, self._first_at
+            self._round_end = self.sent
+            self._round_began = self._first_at
         return self._remove()
 
     def drop(self) -> None:
@@ -88,5 +91,7 @@ class Batcher:
         return self._first_at + min(HOLD_SECONDS_MAX, HOLD_SECONDS_EACH * self._recent_peak)
 
     def _remove(self) -> list[bytes]:
-        records, self._records, self.held = self._records, [], 0
+        records = self._records
+        self._records = []
+        self.held = 0
         return records

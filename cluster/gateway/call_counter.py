@@ -34,7 +34,8 @@ class CallCounter:
     """Totals of all calls since the process started."""
 
     def __init__(self, front: Front, json: JsonCalls) -> None:
-        self._front, self._json = front, json
+        self._front = front
+        self._json = json
         self._methods = [(one.number, one.path) for one in methods()]
         self._seen: object = None
 

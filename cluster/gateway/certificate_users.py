@@ -28,7 +28,9 @@ class CertificateUsers:
     def __init__(
         self, secret: bytes, pin: Callable[[bytes], int], to_edge: Callable[[int, int, bytes, int], None]
     ) -> None:
-        self._secret, self._pin, self._to_edge = secret, pin, to_edge
+        self._secret = secret
+        self._pin = pin
+        self._to_edge = to_edge
         self._tokens: dict[int, bytes] = {}  # by connection
         self._identified: set[int] = set()  # connections with a slot
 

@@ -40,7 +40,9 @@ class Clients:
         if self._opened or self._closed:
             records[:0] = self._opened.values()
             records += [*self._closed, *map(_closed, self._transient)]
-            self._opened, self._closed, self._transient = {}, [], []
+            self._opened = {}
+            self._closed = []
+            self._transient = []
 
     def drop_transient(self) -> None:
         """Drop the connections that closed before they were announced. Call only when no record is queued for the
@@ -50,7 +52,9 @@ class Clients:
 
     def forget(self) -> None:
         """The process has exited: queue all open connections to be announced again."""
-        self._opened, self._closed, self._transient = dict(self._announcements), [], []
+        self._opened = dict(self._announcements)
+        self._closed = []
+        self._transient = []
 
 
 def _closed(connection: int) -> bytes:

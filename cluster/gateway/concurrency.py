@@ -165,7 +165,8 @@ def observe(request: pb.LeaderRequest) -> Steps[None]:
     while True:
         found: pb.RangeResponse = yield _read(_oldest(prefix))
         if found.kvs:
-            header, kv = found.header, found.kvs[0]
+            header = found.header
+            kv = found.kvs[0]
         else:
             first = yield from _wait_for_put(prefix, found.header.revision + 1)
             if first is None:
@@ -217,8 +218,10 @@ def _join(name: bytes, lease: int, value: bytes | None) -> Steps[_Entry]:
     key = _key(prefix, lease)
     create = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
     update = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease, ignore_value=value is None))
-    oldest, own = pb.RequestOp(request_range=_oldest(prefix)), pb.RequestOp(request_range=pb.RangeRequest(key=key))
-    oldest.request_range.keys_only = own.request_range.keys_only = True
+    oldest = pb.RequestOp(request_range=_oldest(prefix))
+    own = pb.RequestOp(request_range=pb.RangeRequest(key=key))
+    oldest.request_range.keys_only = True
+    own.request_range.keys_only = True
     request = pb.TxnRequest(compare=[_created_at(key, 0)], success=[create, oldest], failure=[update, oldest, own])
     done: pb.TxnResponse = yield ApplyCall(Method.TXN, request)
     created = done.header.revision if done.succeeded else done.responses[2].response_range.kvs[0].create_revision

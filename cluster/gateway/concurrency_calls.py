@@ -49,7 +49,9 @@ class _Operation:
     __slots__ = ("blocked", "cancelled", "id", "notified", "paused", "queued", "read", "steps", "token", "watch")
 
     def __init__(self, id: int, steps: Steps[None], token: bytes) -> None:
-        self.id, self.steps, self.token = id, steps, token
+        self.id = id
+        self.steps = steps
+        self.token = token
         self.watch = 0
         self.read = 0  # the id of a pending call to apply that is not `needed`
         self.blocked = False  # the client is not reading
@@ -63,7 +65,9 @@ class ConcurrencyCalls:
     """The lock and election calls in flight. Methods ignore unknown call ids."""
 
     def __init__(self, internal: InternalCalls, responses: Responses, later: Later) -> None:
-        self._internal, self._responses, self._later = internal, responses, later
+        self._internal = internal
+        self._responses = responses
+        self._later = later
         self._operations: dict[int, _Operation] = {}
         self._cleaning_up = 0
 
@@ -214,7 +218,8 @@ class ConcurrencyCalls:
 
     def _unwatch(self, operation: _Operation) -> None:
         if operation.watch:
-            id, operation.watch = operation.watch, 0
+            id = operation.watch
+            operation.watch = 0
             self._internal.unwatch(id)
 
     # ---- results

@@ -51,7 +51,9 @@ class Dispatcher:
         clock: Callable[[], float],
         node_token: bytes = b"",
     ) -> None:
-        self._outgoing, self.jobs, self.metrics = outgoing, jobs, metrics
+        self._outgoing = outgoing
+        self.jobs = jobs
+        self.metrics = metrics
         self.leader = HasLeader()
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
@@ -273,7 +275,8 @@ class Dispatcher:
         if process == "watch":
             self.watches.on_lost()
         else:
-            failed, self._ranges = self._ranges, {}
+            failed = self._ranges
+            self._ranges = {}
             self.certificates.forget()
             self.backlogs.report_again()
             for id in failed:
@@ -294,7 +297,8 @@ class Dispatcher:
         known = self.leader.known = response.leader != 0
         self.has_apply = body != CONNECTION_LOST.text.encode()
         self.cluster_version = response.cluster_version or self.cluster_version
-        callbacks, self._leader_callbacks = self._leader_callbacks, []
+        callbacks = self._leader_callbacks
+        self._leader_callbacks = []
         for callback in callbacks:
             callback(known)
 

@@ -45,7 +45,9 @@ class GatewayLink:
     def __init__(self, node: NodeConfig, front: Edge, hold_calls_min: int) -> None:
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
-        self._node, self._front, self._hold_calls_min = node, front, hold_calls_min
+        self._node = node
+        self._front = front
+        self._hold_calls_min = hold_calls_min
         self._shared_status = SharedStatus(node.run_dir)
         self._edge = own.add(front.fileno())
         self._apply, self._watch = self._connect("calls"), self._connect("streams")
@@ -87,8 +89,10 @@ class GatewayLink:
         behind the writer."""
         for _ in range(self._ticker.overdue()):
             yield Tick()
-        responses, events = self._relay.pending_frames(self._apply), self._relay.pending_frames(self._watch)
-        apply_lost, watch_lost = self._sockets.disconnected(self._apply), self._sockets.disconnected(self._watch)
+        responses = self._relay.pending_frames(self._apply)
+        events = self._relay.pending_frames(self._watch)
+        apply_lost = self._sockets.disconnected(self._apply)
+        watch_lost = self._sockets.disconnected(self._watch)
         events += [frame for (frame,) in self._take(self._watch, everything=watch_lost)]
         if len(events) > 1 and sum([len(frame) for frame in events]) <= JOINED_FRAME_BYTES:
             events = [b"".join(events)]

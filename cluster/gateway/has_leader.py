@@ -28,5 +28,6 @@ class HasLeader:
 
     def pop_all(self) -> list[int]:
         """Unregister and return all streams."""
-        ended, self._streams = list(self._streams), {}
+        ended = list(self._streams)
+        self._streams = {}
         return ended

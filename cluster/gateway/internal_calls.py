@@ -46,7 +46,9 @@ class InternalCalls:
     """
 
     def __init__(self, outgoing: Outgoing, on_abandoned: Callable[[], object], node: bytes = b"") -> None:
-        self._outgoing, self._on_abandoned, self.node = outgoing, on_abandoned, node
+        self._outgoing = outgoing
+        self._on_abandoned = on_abandoned
+        self.node = node
         self.tokens = {
             "apply": Tokens(lambda record: outgoing.to_apply.append(record)),
             "watch": Tokens(lambda record: outgoing.to_watch.append(record)),
@@ -132,7 +134,8 @@ class InternalCalls:
 
     def _on_part(self, record: wire.Record) -> None:
         """The format is that of EDGE_PART (native/src/edge/edge.h)."""
-        id, part = record.id, record.payload
+        id = record.id
+        part = record.payload
         if record.status:
             self._parts[id], part = _Parts(int.from_bytes(part[:4], "little")), part[4:]
             if id in self._on_size:
@@ -167,9 +170,13 @@ class InternalCalls:
         """Fail all internal calls or watches in `process`, which has exited."""
         self.tokens[process].forget()
         if process == "watch":
-            failed, self._watches = self._watches, {}
+            failed = self._watches
+            self._watches = {}
         else:
-            failed, self._calls, self._on_size, self._parts = self._calls, {}, {}, {}
+            failed = self._calls
+            self._calls = {}
+            self._on_size = {}
+            self._parts = {}
         for callback in failed.values():
             callback(CONNECTION_LOST.code, CONNECTION_LOST.text.encode())
 
@@ -184,7 +191,8 @@ def internal_records(frame: bytes) -> Iterator[wire.Record]:
 def record_headers(frame: bytes) -> Iterator[tuple[int, int, int, int, int, int]]:
     """Yield each record's method, kind, status, id, and payload start and end. Frames from this node's processes have
     no size limit: a response that exceeds the batch size is sent in a frame of its own."""
-    at, size = 0, len(frame)
+    at = 0
+    size = len(frame)
     while at < size:
         length, method, kind, status, id = wire.HEADER.unpack_from(frame, at)
         at += wire.HEADER.size + length

@@ -31,7 +31,8 @@ class Job:
 
     def end(self) -> None:
         """It runs no further step."""
-        self.share.step = self._step = None
+        self.share.step = None
+        self._step = None
 
     def _run(self) -> bool:
         if self._since is not None:
@@ -42,7 +43,8 @@ class Job:
 
 class _Actions:
     def __init__(self, jobs: Jobs, connection: int, on_empty: Callable[[int], object]) -> None:
-        self._connection, self._on_empty = connection, on_empty
+        self._connection = connection
+        self._on_empty = on_empty
         self.queue: deque[Callable[[], object]] = deque()
         self.job = jobs.new(connection, self._step)
 
@@ -61,7 +63,8 @@ class Jobs:
     """
 
     def __init__(self, scheduler: Scheduler, on_waited: Callable[[float], object]) -> None:
-        self.scheduler, self.on_waited = scheduler, on_waited
+        self.scheduler = scheduler
+        self.on_waited = on_waited
         self.now = 0.0
         """When this turn began."""
         self.polls = 0

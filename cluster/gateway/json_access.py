@@ -94,7 +94,8 @@ def _accepts_own_certificate(tls: Tls, *, skips_search: bool = False) -> bool:
 
     def connect() -> None:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
         with far, contextlib.suppress(OSError):  # the server's handshake then fails too
             far.settimeout(HANDSHAKE_SECONDS_MAX)
             context.load_cert_chain(tls.certificate, tls.key)

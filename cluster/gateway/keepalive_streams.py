@@ -25,7 +25,9 @@ class KeepAliveStreams:
     def __init__(
         self, outgoing: Outgoing, internal: InternalCalls, responses: Responses, certificates: CertificateUsers
     ) -> None:
-        self._outgoing, self._internal, self._responses = outgoing, internal, responses
+        self._outgoing = outgoing
+        self._internal = internal
+        self._responses = responses
         self._certificates = certificates
         self._direct: dict[int, None] = {}
         self._handled: dict[int, int] = {}  # number of pending calls, by stream

@@ -42,14 +42,17 @@ class _Queue:
     """The frames that a process has not accepted yet, and the tick since which it has accepted none."""
 
     def __init__(self, send: Callable[[bytes], bool], clients: Clients) -> None:
-        self._send, self.clients = send, clients
+        self._send = send
+        self.clients = clients
         self.frames: deque[bytes] = deque()
-        self.size = self.since = 0
+        self.size = 0
+        self.since = 0
 
     def flush(self, records: list[bytes], tick: int) -> None:
         frames = self.frames
         while frames and self._send(frames[0]):
-            self.size, self.since = self.size - len(frames.popleft()), tick
+            self.size = self.size - len(frames.popleft())
+            self.since = tick
         if records:
             self.clients.join(records)
         while records:
@@ -156,7 +159,8 @@ class Outgoing:
 
 def _pop_frame(records: list[bytes]) -> bytes:
     """Remove as many records as fit into a batch, and join them."""
-    size = count = 0
+    size = 0
+    count = 0
     for record in records:
         size += len(record)
         if count == FRAME_ITEMS_MAX or (count and size > wire.BATCH_BYTES_MAX):

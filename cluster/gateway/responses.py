@@ -26,7 +26,8 @@ text. A large response is announced before: with edge.PART, and its size in plac
 
 class Responses:
     def __init__(self, leader: HasLeader, json_calls: JsonCalls) -> None:
-        self._leader, self._json_calls = leader, json_calls
+        self._leader = leader
+        self._json_calls = json_calls
         self._handlers: dict[int, Handler] = {}
         self._records: list[bytes] = []
 
@@ -66,7 +67,8 @@ class Responses:
 
     def drain(self) -> bytes:
         """Remove and return the records that are queued for the edge."""
-        records, self._records = self._records, []
+        records = self._records
+        self._records = []
         return b"".join(records)
 
     # ---- JSON calls

@@ -48,7 +48,8 @@ class SnapshotStreams:
     """The Snapshot calls in flight. Methods ignore unknown call ids."""
 
     def __init__(self, internal: InternalCalls, responses: Responses) -> None:
-        self._internal, self._responses = internal, responses
+        self._internal = internal
+        self._responses = responses
         self._calls: dict[int, _Call] = {}
 
     def __len__(self) -> int:

@@ -77,4 +77,5 @@ def _log_to(log: RateLimited) -> None:
             log.warn(f"tracing: {record.getMessage()}")
 
     logger = logging.getLogger("opentelemetry")
-    logger.handlers, logger.propagate = [LogAdapter(logging.WARNING)], False
+    logger.handlers = [LogAdapter(logging.WARNING)]
+    logger.propagate = False

@@ -38,8 +38,10 @@ class _Shared:
     """One response for many streams, from consecutive shared records with the same watchers."""
 
     def __init__(self, front: Front, responses: Responses) -> None:
-        self._front, self._responses = front, responses
-        self._watchers = self._header = b""
+        self._front = front
+        self._responses = responses
+        self._watchers = b""
+        self._header = b""
         self._events: list[bytes] = []
         self._size = 0
 
@@ -59,7 +61,9 @@ class _Shared:
         """Send the response, appending each stream's watch_id. Protobuf allows fields in any order."""
         if not self._events:
             return
-        suffixes, ends, calls = bytearray(), array("I"), array("Q")
+        suffixes = bytearray()
+        ends = array("I")
+        calls = array("Q")
         payload = b"".join([self._header, *self._events])
         for id, watch_id in struct.iter_unpack("<Qq", self._watchers):
             suffix = int_field(tags.WATCH_RESPONSE_WATCH_ID, watch_id)
@@ -71,7 +75,8 @@ class _Shared:
                 ends.append(len(suffixes))
         if calls:
             self._front.fan_out(payload, calls, bytes(suffixes), ends)
-        self._events, self._size = [], 0
+        self._events = []
+        self._size = 0
 
 
 def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> None:

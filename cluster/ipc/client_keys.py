@@ -44,9 +44,11 @@ class ClientKeys:
     """
 
     def __init__(self, config: Curve, publisher: Publisher | None = None) -> None:
-        self._secret_key, self._publisher = config.secret_key, publisher
+        self._secret_key = config.secret_key
+        self._publisher = publisher
         self.own = curve.ClusterKeys(config.secret_key)
-        self._directory, self.is_node_key = config.allowed_keys, config.is_node_key
+        self._directory = config.allowed_keys
+        self.is_node_key = config.is_node_key
         self._known: dict[str, tuple[_Stamp, curve.KeyFile]] = {}  # by path
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
@@ -63,7 +65,8 @@ class ClientKeys:
         if now < self._check_at:
             return False
         self._check_at = now + CHECK_SECONDS
-        users, pairs = self.users, self.own.pairs
+        users = self.users
+        pairs = self.own.pairs
         self.own.refresh()
         if self.own.pairs != pairs:
             accepted = " and ".join([z85.encode(pair.public).decode() for pair in self.own.pairs])
@@ -102,7 +105,8 @@ class ClientKeys:
 
     def _read(self, found: dict[str, _Stamp]) -> dict[bytes, str]:
         """Read the key files. An unusable one is retried even if unchanged: descriptors might have run out."""
-        known, unusable = {}, {}
+        known = {}
+        unusable = {}
         for path, stamp in sorted(found.items()):
             before = self._known.get(path)
             try:
@@ -111,7 +115,8 @@ class ClientKeys:
                 unusable[path] = str(error)
                 if unusable[path] != self._unusable.get(path):
                     log.warn(f"{error}; this client key is not accepted")
-        self._known, self._unusable = known, unusable
+        self._known = known
+        self._unusable = unusable
         return {key.public: key.user for _, key in known.values()}
 
 
@@ -119,7 +124,9 @@ class GuardedPort:
     """One of kvorum's own sockets, on which clients need an allowed key. A client without CURVE gets `advice`."""
 
     def __init__(self, poller: Poller, socket: int, keys: ClientKeys, advice: bytes) -> None:
-        self._poller, self._socket, self._keys = poller, socket, keys
+        self._poller = poller
+        self._socket = socket
+        self._keys = keys
         self._removed: dict[bytes, str] = {}
         self._install()
         poller.advise(socket, advice, counted=not keys.is_node_key)  # every client finds a node key through the advice
@@ -151,7 +158,8 @@ class SubscriberKeys:
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], keys: ClientKeys, metrics: WatchMetrics) -> None:
         self._zap = sockets.zap_handler(context)
-        self._keys, self._metrics = keys, metrics
+        self._keys = keys
+        self._metrics = metrics
         self._reasons = sockets.Refusals()
         self.fd = int(self._zap.FD)
         self.tick(0)  # the descriptor reports requests only after a first attempt to read

@@ -119,7 +119,8 @@ def lists_members(config: NodeConfig, response: JoinResponse) -> bool:
 def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
     """The ID and the response of each member with this cluster's ID and snapshot ID at these addresses. It ends when
     each address has responded or refused the connection, or after `presence_seconds`."""
-    poller, deadline = Poller(), time.monotonic() + config.peer_network.presence_seconds
+    poller = Poller()
+    deadline = time.monotonic() + config.peer_network.presence_seconds
     dealers = [_dealer(address, config) for address in addresses[:ADDRESSES_MAX]]
     pending = {poller.add(dealer._replace(notify_closed_port=True)) for dealer in dealers}
     try:
@@ -222,7 +223,8 @@ def _dealer(address: str, config: NodeConfig) -> Dealer:
 
 def _responses(addresses: Sequence[str], config: NodeConfig) -> Iterator[JoinResponse | None]:
     """Query these members repeatedly. Yields their responses, and None after each round."""
-    poller, refusals = Poller(), sockets.Refusals()
+    poller = Poller()
+    refusals = sockets.Refusals()
     open = {poller.add(_dealer(address, config)): address for address in addresses[:ADDRESSES_MAX]}
     every = sum(1 << socket for socket in open)
     while True:

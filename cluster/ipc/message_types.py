@@ -112,7 +112,9 @@ class Propose:
     data: bytes
 
     def __init__(self, session: int, number: int, data: bytes) -> None:
-        self.session, self.number, self.data = session, number, data
+        self.session = session
+        self.number = number
+        self.data = data
 
 
 class ReadIndex(NamedTuple):
@@ -237,7 +239,8 @@ class Committed:
     entries: list[Entry]
 
     def __init__(self, session: int, entries: list[Entry]) -> None:
-        self.session, self.entries = session, entries
+        self.session = session
+        self.entries = entries
 
 
 NEVER_IN_TOUCH = 1 << 31
@@ -501,7 +504,10 @@ class Changes:
     changes: list[Change]
 
     def __init__(self, session: int, sequence: int, revision: int, changes: list[Change]) -> None:
-        self.session, self.sequence, self.revision, self.changes = session, sequence, revision, changes
+        self.session = session
+        self.sequence = sequence
+        self.revision = revision
+        self.changes = changes
 
 
 class Rules(NamedTuple):

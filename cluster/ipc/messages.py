@@ -53,7 +53,10 @@ _PLAIN_BY_TYPE: Final = {cls: (bytes([tag]), layout) for tag, (cls, layout) in _
 _PROPOSE: Final = 2
 _COMMITTED: Final = 12
 _CHANGES: Final = 32
-_REJECTED, _HISTORY, _REVISION, _UPCOMING = 16, 34, 35, 47
+_REJECTED = 16
+_HISTORY = 34
+_REVISION = 35
+_UPCOMING = 47
 _TWO = struct.Struct("<QQ")
 _WITH_BODY: dict[int, tuple[type, struct.Struct]] = {
     1: (types.Attach, struct.Struct("<QQQQ")),
@@ -172,7 +175,9 @@ def _pack_changes(changes: list[Change]) -> bytes:
 
 
 def _unpack_changes(body: bytes) -> list[Change]:
-    changes, at, size = [], 0, len(body)
+    changes = []
+    at = 0
+    size = len(body)
     while at < size:
         revision, event, prev = _CHANGE.unpack_from(body, at)
         middle = at + _CHANGE_BYTES + event

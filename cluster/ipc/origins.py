@@ -60,7 +60,8 @@ class Origins:
         elif connection >> 32 in clients:
             self._closed[identity, connection >> 32] = clients.pop(connection >> 32)
             if len(self._closed) >= CLOSED_MAX:
-                self._closed_earlier, self._closed = self._closed, {}
+                self._closed_earlier = self._closed
+                self._closed = {}
         return True
 
     def of(self, identity: bytes, id: int) -> Origin | None:
@@ -86,7 +87,8 @@ class Origins:
 
     def last_address(self, identity: bytes, connection: int) -> str:
         """The address of a gateway's client, also if it has disconnected recently; "" if it is unknown."""
-        clients, key = self._clients.get(identity), (identity, connection)
+        clients = self._clients.get(identity)
+        key = (identity, connection)
         return (clients and clients.get(connection)) or self._closed.get(key) or self._closed_earlier.get(key, "")
 
     def accepts_parts(self, identity: bytes, id: int) -> bool:
@@ -97,6 +99,7 @@ class Origins:
         """Forget the gateways that have disconnected."""
         self._ticks += 1
         if self._ticks % PURGE_TICKS == 0:
-            self._closed_earlier, self._closed = self._closed, {}
+            self._closed_earlier = self._closed
+            self._closed = {}
             for identity in [identity for identity in self._clients if self._address(identity) is None]:
                 del self._clients[identity]

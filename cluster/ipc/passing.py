@@ -74,7 +74,10 @@ class Passer:
     """Sends connections of the Router `port` to the Adopter at `path`."""
 
     def __init__(self, poller: Poller, port: int, path: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._poller, self._port, self._path, self._clock = poller, port, path, clock
+        self._poller = poller
+        self._port = port
+        self._path = path
+        self._clock = clock
         self._link: socket.socket | None = None
         self._waiting: deque[tuple[float, int]] = deque()  # the deadline and descriptor of each, the oldest first
         self._waiting_max = min(WAITING_MAX, sockets.client_connection_limit() // 4)
@@ -135,7 +138,8 @@ class Passer:
         """Close the link. `is_ready` opens another."""
         if self._link is not None:
             self._link.close()
-        self._link, self._overdue = None, 0
+        self._link = None
+        self._overdue = 0
         while self._waiting:
             os.close(self._waiting.popleft()[1])
 
@@ -152,7 +156,9 @@ class Adopter:
     """
 
     def __init__(self, poller: Poller, port: int, path: str, wake_on: Callable[[int, bool], None]) -> None:
-        self._poller, self._port, self._wake_on = poller, port, wake_on
+        self._poller = poller
+        self._port = port
+        self._wake_on = wake_on
         self._listener = sockets.passing_listener(path)
         self._link: socket.socket | None = None
         self._owed = 0  # receipts

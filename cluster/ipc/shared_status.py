@@ -19,7 +19,8 @@ class SharedStatus:
         self._raft = shared_cell(run_dir, "raft-status", len(Status._fields)).cast("B")
         self._apply = shared_cell(run_dir, "apply-trouble")
         self._watch = shared_cell(run_dir, "watch-ticks")
-        self._packed, self._status = bytes(len(self._raft)), Status(0, 0, 0, 0)
+        self._packed = bytes(len(self._raft))
+        self._status = Status(0, 0, 0, 0)
 
     def set_status(self, status: Status) -> None:
         """Only raft calls it."""

@@ -170,7 +170,8 @@ class Refusals:
     refusals."""
 
     def __init__(self, counter: Counter | None = None) -> None:
-        self._counter, self._counted = counter, 0
+        self._counter = counter
+        self._counted = 0
         self._log = log.Hourly()
 
     def count(self, total: int) -> None:
@@ -188,7 +189,8 @@ def client_listener(
 ) -> Router:
     """A socket that queues at most `send` messages for each client, and accepts messages of up to `bytes_max`. With
     `curve`, the cluster's keys, remote clients need a key too. Raises OSError if an address is taken."""
-    secret, limit = curve.secret if curve else b"", client_connection_limit()
+    secret = curve.secret if curve else b""
+    limit = client_connection_limit()
     fds = [_listening(url) for url in urls]
     return Router(
         fds, message_max=bytes_max, queue_max=send, connections_max=limit, curve=secret, pongs_while_busy=True

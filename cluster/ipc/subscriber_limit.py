@@ -38,7 +38,8 @@ class SubscriberLimit:
         self.fd = int(self._monitor.FD)
         """Readable when `tick` might have work. Call it soon: libzmq blocks while the monitor's queue is full."""
         self._port = int(socket.getsockopt_string(zmq.LAST_ENDPOINT).rpartition(":")[2])
-        self._limit, self._refused = limit, refused
+        self._limit = limit
+        self._refused = refused
         self._unauthenticated: dict[int, None] = {}  # the oldest first
         self._authenticated: dict[int, None] = {}
         self._warnings = log.RateLimited(60.0)

@@ -56,7 +56,9 @@ class Subscribers:
     """
 
     def __init__(self, socket: zmq.Socket[bytes], refused: Counter, granted: Callable[[int], None]) -> None:
-        self._socket, self._refused, self._granted = socket, refused, granted
+        self._socket = socket
+        self._refused = refused
+        self._granted = granted
         self._counts: dict[bytes, int] = {}  # subscribers of each topic that has any
         self._refusals = log.RateLimited(60.0)
 
@@ -71,7 +73,8 @@ class Subscribers:
                 request = self._socket.recv(zmq.NOBLOCK, copy=False)
             except zmq.Again:
                 return [*map(Exposed, sorted(exposed)), *found]
-            kind, topic = request.bytes[:1], request.bytes[1:]
+            kind = request.bytes[:1]
+            topic = request.bytes[1:]
             if kind not in (b"\0", b"\1"):
                 in_step = False
             elif kind == b"\1":

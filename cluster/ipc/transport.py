@@ -41,7 +41,8 @@ class ClientFrame:
     frame: bytes
 
     def __init__(self, identity: bytes, frame: bytes) -> None:
-        self.identity, self.frame = identity, frame
+        self.identity = identity
+        self.frame = frame
 
 
 class Ticker:
@@ -72,7 +73,8 @@ class Ticker:
         if now < self._next:
             return False
         self.late = now > self._next + self._seconds
-        self._last, self._next = now, max(self._next + self._seconds, now)
+        self._last = now
+        self._next = max(self._next + self._seconds, now)
         return True
 
     def follow(self) -> bool:
@@ -95,7 +97,9 @@ class Sockets:
     def __init__(self, ticker: Ticker) -> None:
         self._ticker = ticker
         self.poller = Poller()
-        self._wait, self._take, self._send = self.poller.wait, self.poller.take, self.poller.send
+        self._wait = self.poller.wait
+        self._take = self.poller.take
+        self._send = self.poller.send
         self._polled = 0  # a bit for each socket that wakes the process
         self._readable = 0
         self._fds: dict[int, int] = {}

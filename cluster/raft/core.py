@@ -379,7 +379,8 @@ class Raft(ReadIndexes):
         elif self._reads.waiting:
             request = self._reads.forward(self._ticks + self.config.election_ticks)
             self._send(Message(MessageType.READ_INDEX, self.leader, self.id, self.term, context=request))
-        out, self._out = self._out, Ready()
+        out = self._out
+        self._out = Ready()
         self.writes.prepare(self.term, self.vote, out)
         return out
 

@@ -60,11 +60,13 @@ class Elections:
         self.role = Role.FOLLOWER
         self.leader = 0
         """The leader of this term; 0 if it is unknown."""
-        self.term, self.vote = hard_state.term, hard_state.vote
+        self.term = hard_state.term
+        self.vote = hard_state.vote
         if log.last_term > self.term:
             # A crash tore a write: entries of a new term are on disk, but not the hard state. So this member has not
             # sent anything in that term.
-            self.term, self.vote = log.last_term, 0
+            self.term = log.last_term
+            self.vote = 0
         self._rng = rng
         self._elapsed = 0
         self._timeout = 0
@@ -126,7 +128,8 @@ class Elections:
         """Forget the leader and the votes, at the beginning of a term or a role."""
         assert term >= self.term, (term, self.term)
         if term > self.term:
-            self.term, self.vote = term, 0
+            self.term = term
+            self.vote = 0
         self.leader = 0
         self._elapsed = 0
         ticks = self.config.election_ticks

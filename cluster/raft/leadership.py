@@ -90,7 +90,8 @@ class Leadership:
     def _set_members(self, members: Sequence[int]) -> None:
         """The leader probes a new member starting at the end of the log. The member counts as active, because it has
         had no time to respond yet."""
-        known, next = self._progress, self._log.last_index + 1
+        known = self._progress
+        next = self._log.last_index + 1
         self._progress = {
             id: known.get(id)
             or Progress(

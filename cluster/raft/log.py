@@ -260,9 +260,13 @@ class Log:
         """Restart the log after `index`@`term`, which is committed and which this log doesn't contain."""
         assert index > self.committed, (index, self.committed)
         self._prev_index, self._prev_term = index, term
-        self._run_first, self._run_term = [], []
-        self.last_index = self.stable_index = self.committed = index
-        self._tail, self._tail_bytes = [], 0
+        self._run_first = []
+        self._run_term = []
+        self.last_index = index
+        self.stable_index = index
+        self.committed = index
+        self._tail = []
+        self._tail_bytes = 0
         self._unsaved = self._tail_first = index + 1
         self.configurations = Configurations(index, configuration)
 

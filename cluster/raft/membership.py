@@ -166,7 +166,8 @@ def leave_joint(configuration: Configuration) -> Configuration:
 
 def _apply(configuration: Configuration, changes: Sequence[Change]) -> Configuration:
     """Make the changes in order. The last change of a member wins."""
-    voters, learners = {*configuration.voters}, {*configuration.learners}
+    voters = {*configuration.voters}
+    learners = {*configuration.learners}
     learners_next = {*configuration.learners_next}
     for kind, id in changes:
         if not 0 < id < 1 << 64:

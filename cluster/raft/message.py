@@ -124,10 +124,20 @@ class Message:
         entries: tuple[Entry, ...] = (),
         data: bytes = b"",
     ) -> None:
-        self.type, self.to, self.sender, self.term = type, to, sender, term
-        self.index, self.log_term, self.commit, self.hint = index, log_term, commit, hint
-        self.context, self.reject, self.force, self.reason = context, reject, force, reason
-        self.entries, self.data = entries, data
+        self.type = type
+        self.to = to
+        self.sender = sender
+        self.term = term
+        self.index = index
+        self.log_term = log_term
+        self.commit = commit
+        self.hint = hint
+        self.context = context
+        self.reject = reject
+        self.force = force
+        self.reason = reason
+        self.entries = entries
+        self.data = data
 
 
 class MalformedMessage(ValueError):
@@ -148,10 +158,14 @@ class _Layout:
     """The head of one type. `fields` and `flags` have a bit for each one that the type has."""
 
     def __init__(self, type: MessageType, fields: int, flags: int = 0) -> None:
-        self.type, self.fields, self.flags = type, fields, flags
+        self.type = type
+        self.fields = fields
+        self.flags = flags
         self.is_heartbeat = type in (MessageType.HEARTBEAT, MessageType.HEARTBEAT_REPLY)
         head = struct.Struct("<BBBBQQQ" + "Q" * fields.bit_count())
-        self.size, self.pack, self.unpack = head.size, head.pack, head.unpack_from
+        self.size = head.size
+        self.pack = head.pack
+        self.unpack = head.unpack_from
 
 
 _LAYOUTS: Final[dict[int, _Layout]] = {
@@ -218,14 +232,20 @@ def decode(head: bytes, body: bytes = b"") -> Message:
 
 
 def _decode(head: bytes, data: bytes) -> Message:
-    version, number, flags, reason = head[0], head[1], head[2], head[3]
+    version = head[0]
+    number = head[1]
+    flags = head[2]
+    reason = head[3]
     if version != VERSION:
         raise MalformedMessage(f"unknown version {version}")
     layout = _LAYOUTS.get(number)
     if layout is None:
         raise MalformedMessage(f"unknown type {number}")
     numbers: list[int] = list(layout.unpack(head))
-    type, to, sender, term = layout.type, numbers[4], numbers[5], numbers[6]
+    type = layout.type
+    to = numbers[4]
+    sender = numbers[5]
+    term = numbers[6]
     if flags & ~layout.flags:
         raise MalformedMessage(f"{type.name} with flags {flags:#x}")
     if (reason != 0) != (type is MessageType.PROPOSE_REPLY) or reason >= len(_REASONS):
@@ -245,7 +265,8 @@ def _decode(head: bytes, data: bytes) -> Message:
     at = layout.size
     entries: tuple[Entry, ...] = ()
     if type is MessageType.APPEND:
-        entries, data = tuple(entry.unpack(head, at, data)), b""
+        entries = tuple(entry.unpack(head, at, data))
+        data = b""
         _check_entries(entries, term, index, log_term)
     elif at != len(head):
         raise MalformedMessage(f"the head of {type.name} takes {at} bytes and has {len(head)}")

@@ -153,7 +153,8 @@ class Progress:
     def become_probe(self, next: int) -> None:
         self.state = ProgressState.PROBE
         self.next = next
-        self.paused = self.large_probe_sent = False
+        self.paused = False
+        self.large_probe_sent = False
         self.append_due = False
         self.sent_commit = min(self.sent_commit, self.match)
         self.inflight.clear()

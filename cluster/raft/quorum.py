@@ -56,7 +56,8 @@ class Voters:
 
     def vote_result(self, votes: Mapping[int, bool]) -> VoteResult:
         """WON: a majority has voted yes. LOST: no majority can vote yes any more."""
-        granted = refused = 0
+        granted = 0
+        refused = 0
         for id in self.incoming:
             vote = votes.get(id)
             if vote is not None:

@@ -111,9 +111,12 @@ class Writes:
     def prepare(self, term: int, vote: int, out: Ready) -> None:
         """Put the next write into `out`, with the held messages. If there is nothing to write, the messages wait for
         the newest write in flight, or are sent at once."""
-        log, written, snapshot = self._log, self._hard_state, self._snapshot
+        log = self._log
+        written = self._hard_state
+        snapshot = self._snapshot
         entries = log.next_unsaved_entries()
-        held, self.held = self.held, []
+        held = self.held
+        self.held = []
         if not (entries or snapshot or self._must_write_commit()) and (term, vote) == (written.term, written.vote):
             if self.in_flight:
                 self.in_flight[-1].messages += held

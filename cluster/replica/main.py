@@ -164,7 +164,8 @@ def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("raft")
-    node, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    node = NodeConfig.load(argv[0])
+    epoch = int(argv[1])
     memory_limit.fit(node)
     logger.inherit(f"{node.name}/raft")
     metrics = RaftMetrics()

@@ -47,7 +47,8 @@ def read_membership(base: int, data: bytes) -> KnownMembership:
     urls, removed = (
         {one.ID: ",".join(one.peerURLs) for one in members} for members in (membership.members, membership.removed)
     )
-    voters, learners = frozenset(configuration.voters), frozenset(configuration.learners)
+    voters = frozenset(configuration.voters)
+    learners = frozenset(configuration.learners)
     forced_ms = {one.ID: one.time_ms for one in membership.forced if one.ID in removed}
     return KnownMembership(base, data, voters, learners, urls, removed, forced_ms)
 

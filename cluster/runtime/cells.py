@@ -21,7 +21,8 @@ class Counter:
     __slots__ = ("_at", "_cells")
 
     def __init__(self, cells: Cells, at: int) -> None:
-        self._cells, self._at = cells, at
+        self._cells = cells
+        self._at = at
 
     @property
     def value(self) -> float:
@@ -41,7 +42,8 @@ class Gauge:
     __slots__ = ("_at", "_cells")
 
     def __init__(self, cells: Cells, at: int) -> None:
-        self._cells, self._at = cells, at
+        self._cells = cells
+        self._at = at
 
     @property
     def value(self) -> float:
@@ -66,7 +68,9 @@ class Histogram:
     __slots__ = ("_at", "_bounds", "_cells", "_least")
 
     def __init__(self, cells: Cells, at: int, bounds: tuple[float, ...]) -> None:
-        self._cells, self._at, self._bounds = cells, at, bounds
+        self._cells = cells
+        self._at = at
+        self._bounds = bounds
         self._least = float(bounds[0])
 
     def observe(self, value: float) -> None:

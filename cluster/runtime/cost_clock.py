@@ -20,18 +20,22 @@ class CostClock:
 
     def __init__(self) -> None:
         self._cpu_wait = CpuWait(only=threading.get_native_id())
-        self._switches = self._blocks = 0
-        self._cpu_wait_seconds = self._disk_seconds = 0.0
+        self._switches = 0
+        self._blocks = 0
+        self._cpu_wait_seconds = 0.0
+        self._disk_seconds = 0.0
         self._asleep = time.monotonic() - time.thread_time()
 
     def seconds(self) -> float:
         """The cost so far. Only differences have a meaning."""
-        usage, worked = resource.getrusage(resource.RUSAGE_THREAD), time.thread_time()
+        usage = resource.getrusage(resource.RUSAGE_THREAD)
+        worked = time.thread_time()
         switches = usage.ru_nvcsw + usage.ru_nivcsw
         if switches != self._switches:  # otherwise the thread has not waited for anything
             self._switches, self._cpu_wait_seconds = switches, self._cpu_wait.seconds()
         asleep = time.monotonic() - worked - self._cpu_wait_seconds
         if usage.ru_inblock != self._blocks:
             self._disk_seconds += max(0.0, asleep - self._asleep)
-        self._blocks, self._asleep = usage.ru_inblock, asleep
+        self._blocks = usage.ru_inblock
+        self._asleep = asleep
         return worked + self._disk_seconds

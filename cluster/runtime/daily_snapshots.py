@@ -40,7 +40,8 @@ def read() -> dict[str, float]:
         succeeded_at, failed = daily_record.read(Path(state, RECORD))
     except OSError as error:  # the service runs as the same user, so it cannot write the record either
         log.debug(f"cannot read the record of the daily snapshots: {error}")
-        succeeded_at, failed = None, True
+        succeeded_at = None
+        failed = True
     return {
         "kvorum_daily_snapshot_age_seconds": max(time.time() - (succeeded_at or expected_since), 0.0),
         "kvorum_daily_snapshot_taken": float(succeeded_at is not None),

@@ -19,7 +19,8 @@ from typing import NamedTuple
 from cluster.runtime import atomic_file, log
 from kvorum._shared.filesystem import sync_dir
 
-_QUORUM, _SECOND_CLUSTER = "quorum.json", "second-cluster"
+_QUORUM = "quorum.json"
+_SECOND_CLUSTER = "second-cluster"
 WRITE_SECONDS = 0.5
 
 
@@ -52,7 +53,8 @@ def read(data_dir: str) -> LastQuorum:
 
 def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> None:
     """`before` is what the file holds, if that is known. Raises OSError."""
-    path, head = Path(data_dir, _QUORUM), f"[{quorum.time_ms:20}"
+    path = Path(data_dir, _QUORUM)
+    head = f"[{quorum.time_ms:20}"
     if quorum[1:] != before[1:]:
         text = f"{head}, {sorted(quorum.voters)}, {json.dumps([*quorum.urls.items()])}]\n"
         atomic_file.replace(str(path), text.encode(), mode=0o600, sync=True)
@@ -74,18 +76,22 @@ class Recorder:
     """Writes both files in a thread, because the raft process must not wait for a disk."""
 
     def __init__(self, data_dir: str, run_dir: str) -> None:
-        self._data_dir, self._run_dir = data_dir, run_dir
+        self._data_dir = data_dir
+        self._run_dir = run_dir
         self._newest: tuple[LastQuorum, list[str]] = UNKNOWN, []
         self._is_urgent = threading.Event()
         threading.Thread(target=self._run, daemon=True).start()
 
     def record(self, quorum: LastQuorum, heard: list[str]) -> None:
-        before, self._newest = self._newest[0], (quorum, heard)
+        before = self._newest[0]
+        self._newest = (quorum, heard)
         if quorum[1:] != before[1:]:
             self._is_urgent.set()
 
     def _run(self) -> None:
-        written, shown, failures = UNKNOWN, second_cluster(self._run_dir), log.RateLimited(3600.0, 1)
+        written = UNKNOWN
+        shown = second_cluster(self._run_dir)
+        failures = log.RateLimited(3600.0, 1)
         while True:
             self._is_urgent.wait(WRITE_SECONDS)
             self._is_urgent.clear()

@@ -52,7 +52,8 @@ class Output:
             return
         if self._dropped:
             lost = f"{self._dropped} lines were dropped before this one: {self._name} was full"
-            text, self._dropped = f"{text} (and {lost})", 0
+            text = f"{text} (and {lost})"
+            self._dropped = 0
         if _json:
             import json  # imported only for the JSON format
 
@@ -105,7 +106,8 @@ def settings(level: str, format: str, outputs: Sequence[str]) -> dict[str, str]:
 
 def inherit(name: str, environment: Mapping[str, str] = os.environ) -> None:
     """`setup` for a process that a node has started, with the node's settings."""
-    level, format = environment.get("KVORUM_LOG_LEVEL", "info"), environment.get("KVORUM_LOG_FORMAT", "console")
+    level = environment.get("KVORUM_LOG_LEVEL", "info")
+    format = environment.get("KVORUM_LOG_FORMAT", "console")
     setup(name, level, format, environment.get("KVORUM_LOG_OUTPUTS", "stderr").split(","))
 
 
@@ -135,9 +137,12 @@ class RateLimited:
     is logged reports how many were suppressed."""
 
     def __init__(self, seconds: float = 10.0, lines: int = 1, clock: Callable[[], float] = time.monotonic) -> None:
-        self._seconds, self._lines, self._clock = seconds, lines, clock
+        self._seconds = seconds
+        self._lines = lines
+        self._clock = clock
         self._since = float("-inf")
-        self._logged = self._suppressed = 0
+        self._logged = 0
+        self._suppressed = 0
 
     def warn(self, text: str) -> None:
         self._line(warn, text)
@@ -152,12 +157,14 @@ class RateLimited:
     def _line(self, emit: Callable[[str], None], text: str) -> bool:
         now = self._clock()
         if now >= self._since + self._seconds:
-            self._since, self._logged = now, 0
+            self._since = now
+            self._logged = 0
         if self._logged >= self._lines:
             self._suppressed += 1
             return False
         if self._suppressed:
-            text, self._suppressed = f"{text} (and {self._suppressed} similar messages were suppressed)", 0
+            text = f"{text} (and {self._suppressed} similar messages were suppressed)"
+            self._suppressed = 0
         self._logged += 1
         emit(text)
         return True

@@ -79,7 +79,8 @@ class MetricSet:
         kill the process (SIGBUS). So the blocks are reserved first, and without them the node runs without these
         metrics.
         """
-        self.path, size = path, self._size * 8
+        self.path = path
+        size = self._size * 8
         if path is None:
             self._bind(_cells(bytearray(size)))
             return
@@ -143,7 +144,8 @@ class MetricSet:
         return metric
 
     def _declare(self, name: str, kind: str, help: str, labels: Labels, bounds: tuple[float, ...], cells: int) -> int:
-        at, self._size = self._size, self._size + cells
+        at = self._size
+        self._size = self._size + cells
         self.series.append(SeriesSpec(name, kind, help, labels, bounds, at))
         return at
 
@@ -192,7 +194,8 @@ class Slots:
     SLOTS instances of each per-member metric, and cells with the member id of each slot."""
 
     def __init__(self, at: int) -> None:
-        self._cells, self._at = _cells(bytearray()), at
+        self._cells = _cells(bytearray())
+        self._at = at
         self._assigned: dict[int, int] = {}
 
     def bind(self, cells: Cells) -> None:

@@ -232,7 +232,8 @@ class ApplyMetrics(MemberMetricSet):
             "etcd_server_slow_read_indexes_total", "ReadIndex rounds, which confirm linearizable reads, that timed out."
         )
         self.range_streams = self.gauge("kvorum_apply_range_streams", "Open RangeStream calls.")
-        for_member, from_member = (("To", ""),), (("From", ""),)
+        for_member = (("To", ""),)
+        from_member = (("From", ""),)
         self.snapshots_sent = self.per_member(
             self.counter, "etcd_network_snapshot_send_success", "Snapshots sent successfully to a member.", for_member
         )

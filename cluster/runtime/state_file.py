@@ -12,8 +12,10 @@ class StateFile:
     """A file with one writer. Readers see the old or the new state. `what` names the state in a warning."""
 
     def __init__(self, run_dir: str, name: str, what: str) -> None:
-        self._path, self._temporary = os.path.join(run_dir, name), os.path.join(run_dir, f"new.{name}")
-        self._what, self._failures = what, log.RateLimited()
+        self._path = os.path.join(run_dir, name)
+        self._temporary = os.path.join(run_dir, f"new.{name}")
+        self._what = what
+        self._failures = log.RateLimited()
         self._written: object = None
 
     def write(self, state: object) -> None:

@@ -45,7 +45,9 @@ class Availability:
     def __init__(self, election_ticks: int) -> None:
         self._election_ticks = election_ticks
         self._status: Status | None = None
-        self._status_at = self._leader_at = self._in_touch_at = 0
+        self._status_at = 0
+        self._leader_at = 0
+        self._in_touch_at = 0
         self._stayed_at = 0  # the last tick without a certain reason to leave
         self.others_serve: bool | None = None
         """None until raft has had the time to find out."""
@@ -95,7 +97,8 @@ class Availability:
 
     def _on_status(self, now: int, status: Status) -> None:
         """A restarted raft process knows nothing of earlier contacts, so what was known before still counts."""
-        self._status, self._status_at = status, now
+        self._status = status
+        self._status_at = now
         self._leader_at = max(self._leader_at, now - status.leaderless)
         self._in_touch_at = max(self._in_touch_at, now - status.out_of_touch)
         cut_off_ticks = CUT_OFF_ELECTIONS * self._election_ticks

@@ -61,7 +61,9 @@ class Usage:
     """The bytes of a connection, of an address, or of the whole process."""
 
     def __init__(self) -> None:
-        self.requests = self.building = self.unread = 0
+        self.requests = 0
+        self.building = 0
+        self.unread = 0
         self.ungranted = 0  # a part of `building` and `unread`
 
     @property
@@ -72,7 +74,8 @@ class Usage:
 class _Address(Usage):
     def __init__(self, name: str) -> None:
         super().__init__()
-        self.name, self.connections = name, 0
+        self.name = name
+        self.connections = 0
 
 
 class Holder(Usage):
@@ -80,14 +83,17 @@ class Holder(Usage):
 
     def __init__(self, address: _Address, total: Usage, disconnect: Callable[[], None] | None) -> None:
         super().__init__()
-        self.address, self._total, self.disconnect = address, total, disconnect
+        self.address = address
+        self._total = total
+        self.disconnect = disconnect
         self.responding: dict[Share, None] = {}  # jobs that wait for the client to read
         self.parked: dict[Share, None] = {}  # jobs that wait to continue a response
         self.parked_short: dict[Share, None] = {}  # those of them that can pass
         self.passing: Share | None = None
         self.withholds = False  # the client reads its connection, but accepts no more of its unread responses
         self.withheld_ticks = 0  # for which it has waited at the limit
-        self._granted = self._owed = 0
+        self._granted = 0
+        self._owed = 0
 
     def add_requests(self, size: int) -> None:
         self.requests += size
@@ -137,7 +143,8 @@ class Budget:
     """`on_disconnect` is called for each client that is disconnected for its memory."""
 
     def __init__(self, scheduler: Scheduler, on_disconnect: Callable[[], object]) -> None:
-        self._scheduler, self._on_disconnect = scheduler, on_disconnect
+        self._scheduler = scheduler
+        self._on_disconnect = on_disconnect
         self.total = Usage()
         self._addresses: dict[str, _Address] = {}
         self._holders: dict[Holder, None] = {}
@@ -145,7 +152,8 @@ class Budget:
         self._granted: dict[Holder, None] = {}
         self._first: Share | None = None
         self._passers: set[Holder] = set()  # those whose passing response has grown since the last tick
-        self._stuck_ticks = self._stuck_bytes = 0
+        self._stuck_ticks = 0
+        self._stuck_bytes = 0
         self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
         self.on_refuse: list[Callable[[Holder], object]] = []
         """Fail the connection's parked reads."""
@@ -271,7 +279,8 @@ class Budget:
             starved = self._starved()
             if starved:
                 holder = min(starved, key=lambda one: one.address.held)
-                self._first, self._stuck_ticks = self._unpark(holder, holder.parked), 0
+                self._first = self._unpark(holder, holder.parked)
+                self._stuck_ticks = 0
                 self._waiting[holder] = self._waiting.pop(holder)
 
     def _unpark(self, holder: Holder, jobs: dict[Share, None]) -> Share:
@@ -311,9 +320,11 @@ class Budget:
     def _disconnect_stuck(self) -> None:
         unread = self.total.unread
         if unread < SIZES.unread or not self._starved():
-            self._stuck_ticks, self._stuck = 0, {}
+            self._stuck_ticks = 0
+            self._stuck = {}
         elif not self._stuck_ticks or unread < self._stuck_bytes - SIZES.unread // 32:
-            self._stuck_ticks, self._stuck_bytes = 1, unread
+            self._stuck_ticks = 1
+            self._stuck_bytes = unread
             self._stuck = {holder: holder.unread for holder in self._holders}
         elif self._stuck_ticks < PATIENCE_TICKS:
             self._stuck_ticks += 1

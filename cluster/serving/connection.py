@@ -49,7 +49,9 @@ class Connection:
     """`address` is "" for a process of this node. The attributes from `records` on are those of the Outbox."""
 
     def __init__(self, identity: bytes, address: str, holder: Holder) -> None:
-        self.identity, self.address, self.holder = identity, address, holder
+        self.identity = identity
+        self.address = address
+        self.holder = holder
         self.gone = False
         self.accepts_parts = False  # a native client has said so in its Hello
         self.in_parts: set[int] = set()  # the IDs of its replies of which only some parts are sent
@@ -80,10 +82,14 @@ class Connections:
         new: Callable[[bytes, str, Holder], Connection],
         on_gone: Callable[[Connection], None],
     ) -> None:
-        self.sockets, self._budget, self._new, self._on_gone = sockets, budget, new, on_gone
+        self.sockets = sockets
+        self._budget = budget
+        self._new = new
+        self._on_gone = on_gone
         self.by_identity: dict[bytes, Connection] = {}
         self._checks: list[dict[Connection, None]] = [{} for _ in range(CHECK_TICKS)]
-        self._ticks = self._opened = 0
+        self._ticks = 0
+        self._opened = 0
 
     def get(self, identity: bytes) -> Connection:
         """A connection that has ended unnoticed is returned too, because its requests are still served."""
@@ -114,7 +120,8 @@ class Connections:
         if self.by_identity.get(connection.identity) is connection:
             del self.by_identity[connection.identity]
             del self._checks[connection.check_at][connection]
-            connection.gone = connection.full = True
+            connection.gone = True
+            connection.full = True
             connection.frames.clear()
             connection.holder.add_unread(-connection.backlog)
             connection.backlog = 0

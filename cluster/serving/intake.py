@@ -33,17 +33,22 @@ def slices(frame: bytes) -> list[bytes]:
     """Cut a batch into batches that mean the same: each repeats the session record that is in effect. A malformed batch
     stays whole, so that it is refused as a whole."""
     found: list[bytes] = []
-    at = begin = count = 0
-    session = before = b""
+    at = 0
+    begin = 0
+    count = 0
+    session = b""
+    before = b""
     while at + _HEADER_BYTES <= len(frame) and count <= wire.BATCH_RECORDS_MAX:
         if count and count % SLICE_RECORDS == 0:
             found.append(before + frame[begin:at])
-            begin, before = at, session
+            begin = at
+            before = session
         length = frame[at] | frame[at + 1] << 8 | frame[at + 2] << 16 | frame[at + 3] << 24
         if frame[at + _KIND_AT] == _SESSION:  # a longer name is as invalid as its beginning
             name = frame[at + _HEADER_BYTES : at + _HEADER_BYTES + min(length, NAME_BYTES + 1)]
             session = len(name).to_bytes(4, "little") + frame[at + 4 : at + _HEADER_BYTES] + name if name else b""
-        at, count = at + _HEADER_BYTES + length, count + 1
+        at = at + _HEADER_BYTES + length
+        count = count + 1
     if at != len(frame) or count > wire.BATCH_RECORDS_MAX or not found:
         return [frame]
     return [*found, before + frame[begin:]]
@@ -51,9 +56,11 @@ def slices(frame: bytes) -> list[bytes]:
 
 class _Input:
     def __init__(self, intake: Intake, connection: Connection, share: Share) -> None:
-        self._intake, self.connection = intake, connection
+        self._intake = intake
+        self.connection = connection
         self.frames: deque[tuple[bytes, Callable[[bytes], None]]] = deque()
-        self.size, self.paused = 0, False
+        self.size = 0
+        self.paused = False
         self.job = Share(share, self._step)
 
     def _step(self) -> bool:
@@ -62,7 +69,8 @@ class _Input:
 
 class Intake:
     def __init__(self, sockets: Sockets, scheduler: Scheduler) -> None:
-        self._sockets, self._scheduler = sockets, scheduler
+        self._sockets = sockets
+        self._scheduler = scheduler
         self.inputs: dict[bytes, _Input] = {}
         """By identity: the connections whose frames wait. Their later frames must be added too."""
 
@@ -81,7 +89,8 @@ class Intake:
 
     def step(self, waiting: _Input) -> bool:
         """Handle a slice, or as many short frames as cannot have more records."""
-        frames, room = waiting.frames, SLICE_RECORDS * _HEADER_BYTES
+        frames = waiting.frames
+        room = SLICE_RECORDS * _HEADER_BYTES
         while frames:
             frame, handle = frames.popleft()
             _hold(waiting, -ITEM_BYTES - len(frame))

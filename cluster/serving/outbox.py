@@ -36,8 +36,10 @@ RECENT_TICKS: Final = 2
 
 class Outbox:
     def __init__(self, connections: Connections, scheduler: Scheduler, memory: Budget) -> None:
-        self._connections, self._sockets = connections, connections.sockets
-        self._scheduler, self._budget = scheduler, memory
+        self._connections = connections
+        self._sockets = connections.sockets
+        self._scheduler = scheduler
+        self._budget = memory
         self._new: dict[Connection, None] = {}  # with records of this turn
         self._backlogs: dict[Connection, None] = {}
         self._recent: dict[Connection, None] = {}  # those of `_backlogs` that were read lately
@@ -142,7 +144,8 @@ class Outbox:
 
     def _frame_records(self, connection: Connection) -> None:
         records = [one.encode() if isinstance(one, OpenRecord) else one for one in connection.records]
-        connection.records, connection.new_bytes = [], 0
+        connection.records = []
+        connection.new_bytes = 0
         large = records.pop() if len(records[-1]) > FRAME_BYTES else b""  # not copied again; no other is as large
         for frame in (b"".join(records), large):
             if frame:
@@ -158,7 +161,8 @@ class Outbox:
             connection.read_at = self._ticks
             self._backlogs[connection] = self._recent[connection] = None
         connection.holder.add_unread(backlog - connection.backlog)
-        connection.queued_bytes, connection.backlog = queued, backlog
+        connection.queued_bytes = queued
+        connection.backlog = backlog
         connection.full = bool(connection.frames)
         connection.overdraft = min(connection.overdraft, connection.unsent_bytes)
         if connection.waiting and not connection.full:

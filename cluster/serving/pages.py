@@ -159,7 +159,8 @@ def _checks(path: str, query: Mapping[str, list[str]]) -> list[str] | None:
 
 
 def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose: bool) -> Steps[Page]:
-    lines, failed = [], False
+    lines = []
+    failed = False
     for check in checks:
         if check != "processes" and results.is_apply_down():
             why = _APPLY_DOWN

@@ -46,13 +46,15 @@ class TlsLog:
     """Logs rejected TLS connections, and watches the TLS files of a gateway."""
 
     def __init__(self, front: Edge, run_dir: str, process: str) -> None:
-        self._front, self._watch = front, TlsWatch(ffi, lib, run_dir, process)
+        self._front = front
+        self._watch = TlsWatch(ffi, lib, run_dir, process)
         self._refused = 0
         self._refusals = log.RateLimited()
 
     def check(self) -> None:
         stats = self._front.stats()
-        refused, self._refused = stats["tls_refusals"] - self._refused, stats["tls_refusals"]
+        refused = stats["tls_refusals"] - self._refused
+        self._refused = stats["tls_refusals"]
         if refused:
             more = f" (and {refused - 1} more)" if refused > 1 else ""
             self._refusals.warn(f"TLS: no connection with {self._front.tls_refusal}{more}")
@@ -61,7 +63,8 @@ class TlsLog:
 
 def main(argv: Sequence[str]) -> int:
     config = enter(argv)
-    tls, peers = config.tls, config.peer_tls
+    tls = config.tls
+    peers = config.peer_tls
     front = Edge([])
     try:
         if (tls and tls.make_years) or peers.make_years:

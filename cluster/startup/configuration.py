@@ -20,7 +20,9 @@ RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:
     """Validate the settings, waiting for peer host names to resolve if necessary. Raises ConfigError."""
-    name, given, wal = values.get("name", "default"), values.get("data-dir", ""), values.get("wal-dir", "")
+    name = values.get("name", "default")
+    given = values.get("data-dir", "")
+    wal = values.get("wal-dir", "")
     directory = places.existing(given, name) or places.for_new_data(given, name)
     settings = {**values, "data-dir": str(directory)}
     if wal:
@@ -37,7 +39,8 @@ def configuration(values: Mapping[str, str]) -> NodeConfig:
 
 
 def _resolve(values: Mapping[str, str]) -> NodeConfig:
-    deadline, is_reported = time.monotonic() + RESOLVE_SECONDS, False
+    deadline = time.monotonic() + RESOLVE_SECONDS
+    is_reported = False
     while True:
         try:
             return node.resolve(values)

@@ -37,7 +37,8 @@ def start(paths: Sequence[str], rotation: Rotation) -> None:
 
 def _run(paths: Sequence[str], rotation: Rotation) -> None:
     signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are for the main thread
-    failures, tidy_at = log.RateLimited(seconds=3600), 0.0
+    failures = log.RateLimited(seconds=3600)
+    tidy_at = 0.0
     while True:
         if tidying := time.monotonic() >= tidy_at:
             tidy_at = time.monotonic() + TIDY_SECONDS

@@ -54,9 +54,11 @@ def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Me
 
 def may_start(config: NodeConfig) -> bool:
     """Blocks while the verdict is WAIT. Logs the reason of a refusal."""
-    quorum, waiting = last_quorum.read(config.data_dir), log.RateLimited(600.0, 1)
+    quorum = last_quorum.read(config.data_dir)
+    waiting = log.RateLimited(600.0, 1)
     while quorum.urls:
-        now_ms, rosters = last_quorum.now_ms(), _ask(config, quorum)
+        now_ms = last_quorum.now_ms()
+        rosters = _ask(config, quorum)
         verdict, urls = judge(config.member_id, quorum, now_ms, rosters)
         survivor = f"the cluster at {urls} continues without it after --force-new-cluster"
         if verdict is Verdict.LOST:

@@ -31,7 +31,8 @@ class Stopped(Exception):
 
 class Reporter:
     def __init__(self, process: Process, data_dir: str) -> None:
-        self._process, self._data_dir = process, data_dir
+        self._process = process
+        self._data_dir = data_dir
         self.began = self._reported = time.monotonic()
 
     def begun(self, outdated: driver.Outdated) -> None:
@@ -74,7 +75,8 @@ def main(argv: list[str]) -> int:
     """Run with the arguments (NODE_JSON). Returns the exit code."""
     process = Process("migration")
     config = enter(argv, "migration")
-    data_dir, reporter = Path(config.data_dir), Reporter(process, config.data_dir)
+    data_dir = Path(config.data_dir)
+    reporter = Reporter(process, config.data_dir)
     if detection.is_interrupted(data_dir):
         log.info(f"finishing the interrupted migration of {data_dir}")
     try:

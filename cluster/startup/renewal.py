@@ -20,7 +20,8 @@ class Renewal:
 
     def __init__(self, config: NodeConfig, environment: dict[str, str], node_json: Callable[[], str]) -> None:
         self._is_needed = bool((config.tls and config.tls.make_years) or config.peer_tls.make_years)
-        self._environment, self._node_json = environment, node_json
+        self._environment = environment
+        self._node_json = node_json
         self._checked = time.time()  # the node's start checks them too
         self._process: subprocess.Popen[bytes] | None = None
 

@@ -33,7 +33,9 @@ class TlsWatch:
         spares: Sequence[Mapping[str, str | int]] = (),
         peer_files: Sequence[tuple[str, str]] = (),
     ) -> None:
-        self._ffi, self._lib, self._publisher = ffi, lib, Publisher(run_dir, process)
+        self._ffi = ffi
+        self._lib = lib
+        self._publisher = Publisher(run_dir, process)
         self._spares = [tls_survey.spare(ffi, lib, config) for config in spares]
         self._peer_files = peer_files
         self._errors: set[str] = set()

@@ -74,7 +74,8 @@ class Forks:
     thread that spawned it. `fileno` is readable when a process has ended."""
 
     def __init__(self, modules: Sequence[str], environment: Mapping[str, str]) -> None:
-        self._modules, self._environment = modules, environment
+        self._modules = modules
+        self._environment = environment
         self._control, self._theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._server: subprocess.Popen[bytes] | None = None
         self._running: dict[int, Fork] = {}

@@ -49,7 +49,8 @@ class Backoff:
         """The pause after a run of `ran_seconds`: 50 ms, doubled up to 5 s while runs are shorter than 10 s."""
         if ran_seconds >= STEADY_SECONDS:
             self._next = PAUSE_SECONDS_MIN
-        pause, self._next = self._next, min(self._next * 2, PAUSE_SECONDS_MAX)
+        pause = self._next
+        self._next = min(self._next * 2, PAUSE_SECONDS_MAX)
         return pause
 
 
@@ -98,7 +99,8 @@ class ManagedProcess:
         return self.process.pid if self.process else 0
 
 
-RESTART, LEAVE_STOPPED = -1, -2
+RESTART = -1
+LEAVE_STOPPED = -2
 
 
 class ProcessManager:
@@ -118,7 +120,9 @@ class ProcessManager:
     ) -> None:
         self.processes = {name: ManagedProcess(name) for name in names}
         self.stopping = False
-        self._spawn, self._on_exit, self._on_change = spawn, on_exit, on_change
+        self._spawn = spawn
+        self._on_exit = on_exit
+        self._on_change = on_change
         self._selector = selectors.DefaultSelector()
         self._timers: dict[Callable[[], float | None], float] = {}
         self._interrupts = 0
@@ -204,7 +208,8 @@ class ProcessManager:
             verdict = self._on_exit(each.name, code)
             if verdict == RESTART:
                 pause = each.ended(now - each.started_at, failed=code != 0)
-                each.start_at, each.restarts = now + pause, each.restarts + 1
+                each.start_at = now + pause
+                each.restarts = each.restarts + 1
                 log.warn(f"{each.name} {describe(code)}; restarting it in {pause:.2f} s")
             else:
                 each.start_at = None

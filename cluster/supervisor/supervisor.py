@@ -124,7 +124,8 @@ class Supervisor:
 
     def __init__(self, data: DataDir, ports: Ports, environment: Mapping[str, str]) -> None:
         self.config = config = ports.claim_all(data.config)._replace(node_token=secrets.token_hex(16))
-        self.data, self._ports = data, ports
+        self.data = data
+        self._ports = ports
         logging = log.settings(config.log_level, config.log_format, config.log_outputs)
         self._environment = {**environment, "KVORUM_NAME": config.name, **logging}
         self._metric_sets = metric_sets(config.gateways)

@@ -77,7 +77,10 @@ class ParsedChange:
     prev: bytes
 
     def __init__(self, revision: int, kind: int, key: bytes, event: bytes, prev: bytes) -> None:
-        self.revision, self.kind, self.key, self.event = revision, kind, key, event
+        self.revision = revision
+        self.kind = kind
+        self.key = key
+        self.event = event
         self.prev = prev
 
 
@@ -122,8 +125,10 @@ class Group:
     __slots__ = ("covered", "gaps", "last_event", "published_at", "readers", "spec", "subscribed", "topic", "wanted_at")
 
     def __init__(self, spec: WatchSpec, topic: bytes, head: int, now: int) -> None:
-        self.spec, self.topic = spec, topic
-        self.last_event = self.covered = head
+        self.spec = spec
+        self.topic = topic
+        self.last_event = head
+        self.covered = head
         self.readers: set[Owner] = set()
         self.gaps: deque[Gap] = deque()
         self.subscribed = False
@@ -132,7 +137,8 @@ class Group:
 
     def publication(self, last: int, payload: bytes, now: int) -> bytes:
         frame = HEAD.pack(self.topic, self.last_event + 1, last) + payload
-        self.covered, self.published_at = last, now
+        self.covered = last
+        self.published_at = now
         return frame
 
 
@@ -198,7 +204,9 @@ class Groups:
         group.topic = self._new_topic()
         self._by_topic[group.topic] = group
         group.readers.clear()
-        had_subscribers, group.subscribed, group.wanted_at = group.subscribed, False, now
+        had_subscribers = group.subscribed
+        group.subscribed = False
+        group.wanted_at = now
         return [HEAD.pack(topic, ENDED, ENDED)] if had_subscribers else []
 
     def restart(self, first: int, head: int) -> None:
@@ -240,7 +248,8 @@ class Groups:
         """The last subscriber of a topic has left."""
         group = self._by_topic.get(topic)
         if group is not None:
-            group.subscribed, group.wanted_at = False, now
+            group.subscribed = False
+            group.wanted_at = now
 
     @property
     def exist(self) -> bool:

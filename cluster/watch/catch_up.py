@@ -69,7 +69,9 @@ class Slice(NamedTuple):
 
 class Pass:
     def __init__(self, lane: int, scan: Scan, waiting: Waiting, job: Share, written: int) -> None:
-        self.lane, self.scan, self.job = lane, scan, job
+        self.lane = lane
+        self.scan = scan
+        self.job = job
         self.written = written  # Ring.added at the last slice
         self.waiting = waiting  # to join the scan
         self.late: Waiting = []  # for the next pass
@@ -83,7 +85,8 @@ class CatchUp:
     """Places watchers into scans."""
 
     def __init__(self, delivery: Delivery) -> None:
-        self._delivery, self._clients = delivery, delivery.clients
+        self._delivery = delivery
+        self._clients = delivery.clients
         self._share = Share(self._clients.scheduler.root)
         self._lanes: dict[int, Pass] = {}
         self._passes: dict[Pass, None] = {}  # also those that have left their lane
@@ -127,7 +130,8 @@ class CatchUp:
 
     def _slice_bytes(self, current: Pass) -> int:
         added = self._delivery.ring.added
-        written, current.written = added - current.written, added
+        written = added - current.written
+        current.written = added
         return slice_bytes(written)
 
     # ---- history
@@ -154,7 +158,8 @@ class CatchUp:
         return pack([_selected(spec) for spec in specs])
 
     def on_history(self, item: History) -> None:
-        delivery, fetching = self._delivery, self._fetching.popleft()
+        delivery = self._delivery
+        fetching = self._fetching.popleft()
         assert item.first == fetching.scan.position + 1
         if item.first < item.compacted:
             delivery.compacted = item.compacted
@@ -168,7 +173,8 @@ class CatchUp:
     # ---- the steps of a pass
 
     def _step(self, current: Pass) -> bool:
-        delivery, scan = self._delivery, current.scan
+        delivery = self._delivery
+        scan = current.scan
         if current.slice is None:
             if not scan.bundles:
                 if not current.waiting:
@@ -210,7 +216,8 @@ class CatchUp:
         return True
 
     def _take(self, current: Pass, taken: Slice) -> None:
-        current.slice, current.reached = taken, max(current.reached, taken.covered)
+        current.slice = taken
+        current.reached = max(current.reached, taken.covered)
         _end_selection(current)
 
     def _leave_lane(self, current: Pass) -> None:
@@ -251,4 +258,5 @@ def _selected(spec: WatchSpec) -> Selected:
 def _end_selection(current: Pass) -> None:
     for one in current.unselected:
         heappush(current.waiting if one[0] > current.reached else current.late, one)
-    current.selected, current.unselected = None, []
+    current.selected = None
+    current.unselected = []

@@ -74,7 +74,10 @@ class WatchClients:
     def __init__(
         self, sockets: Sockets, scheduler: Scheduler, budget: Budget, origins: Origins, on_gone: Callable[[bytes], None]
     ) -> None:
-        self.scheduler, self.budget, self._origins, self._on_gone = scheduler, budget, origins, on_gone
+        self.scheduler = scheduler
+        self.budget = budget
+        self._origins = origins
+        self._on_gone = on_gone
         self.connections = Connections(sockets, budget, self._new_connection, self._close_connection)
         self.outbox = Outbox(self.connections, scheduler, budget)
         self._sender = Sender(self.outbox, budget)
@@ -96,7 +99,9 @@ class WatchClients:
         """The watchers that have fallen behind, each with the value of `waited` at which its patience ends. Until then
         the sweep of a compaction waits for it."""
         self.with_tasks: dict[Client, None] = {}
-        self.watcher_count = self.behind_count = self.unsent_events = 0
+        self.watcher_count = 0
+        self.behind_count = 0
+        self.unsent_events = 0
         self.work = 0
         """Counts the watchers, requests and WORK_BYTES that jobs have handled."""
         self.ticks = 0
@@ -156,7 +161,8 @@ class WatchClients:
             self.scheduler.disconnect(client.account)
             if client.number:
                 self.budget.close(client.holder)
-            client.recheck = client.bookmarking = None
+            client.recheck = None
+            client.bookmarking = None
 
     # ---- streams
 
@@ -173,10 +179,13 @@ class WatchClients:
 
     def assign_to_user(self, stream: Stream) -> None:
         """Move a stream without watchers to the account of its user, who was not known when it was opened."""
-        login, client, job = stream.login, stream.client, stream.job
+        login = stream.login
+        client = stream.client
+        job = stream.job
         if login is not None and login.user and not stream.watchers and client.account != f"user {login.user}":
             stream.client = self._acquire(stream.connection, stream.id, login)
-            stream.job, job.step = Share(stream.client.share, job.step), None
+            stream.job = Share(stream.client.share, job.step)
+            job.step = None
             _charge_stream(client.holder, stream, -1)
             _charge_stream(stream.client.holder, stream, 1)
             self._release(client)
@@ -213,7 +222,8 @@ class WatchClients:
             self.waiting.pop(stream, None)
             self.unsent_events -= sum([count_events(response) for response in stream.unsent])
             _charge_stream(stream.client.holder, stream, -1)
-            stream.unsent, stream.requests = [], []
+            stream.unsent = []
+            stream.requests = []
             self.scheduler.wake(stream.job)
             self._unblock(stream.client)
 
@@ -226,7 +236,8 @@ class WatchClients:
 
     def _serve(self, stream: Stream) -> bool:
         """The step of a stream's job."""
-        limit, job = self.work + STEP_WORK, stream.job
+        limit = self.work + STEP_WORK
+        job = stream.job
         while self.work < limit and stream.job is job:
             self.work += 1
             if stream.closed:
@@ -286,9 +297,11 @@ class WatchClients:
 
     def set_state(self, watcher: Watcher, state: WatcherState, bundle: Bundle | None = None) -> None:
         """Move a watcher that is not closed to `state`, and from its bundle into `bundle`."""
-        old, left = watcher.state, watcher.bundle
+        old = watcher.state
+        left = watcher.bundle
         assert old is not WatcherState.CLOSED
-        watcher.state, watcher.bundle = state, bundle
+        watcher.state = state
+        watcher.bundle = bundle
         if left is not None:
             del left.watchers[watcher]
         if bundle is not None:
@@ -348,12 +361,14 @@ class WatchClients:
 
     def _run_tasks(self, client: Client) -> bool:
         """The step of a client's job."""
-        limit, tasks = self.work + STEP_WORK, client.tasks
+        limit = self.work + STEP_WORK
+        tasks = client.tasks
         if self._blocked:
             self._blocked.pop(client, None)
         while tasks:
             task = tasks[0]
-            rest, bundle = task.rest, task.bundle
+            rest = task.rest
+            bundle = task.bundle
             if rest is None:
                 rest = task.rest = list(task.watchers)
                 rest.reverse()
@@ -474,7 +489,8 @@ class WatchClients:
     def wait_or_stall(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
         """Handle a response that the watcher's stream has refused. Returns the result for the task's action."""
         stream = watcher.stream
-        client, is_held = stream.client, stream.paused or bool(stream.unsent)
+        client = stream.client
+        is_held = stream.paused or bool(stream.unsent)
         if may_wait and (client.streams == 1 or not is_held):
             if client.waiting_since == NEVER:
                 client.waiting_since = self.ticks

@@ -91,7 +91,8 @@ class Delivery:
         previous: Scan | None = None
         if self.head != head:
             self.groups.restart(self.head + 1, head)
-            previous, self.synced = self.synced, Scan(head)
+            previous = self.synced
+            self.synced = Scan(head)
         if self.head != head or not keep_ring:
             self.ring.restart(head)
         self.head = head

@@ -33,7 +33,9 @@ def parse_changes(changes: Sequence[Change], tombstones: list[RangeTombstone] | 
     """
     parsed = []
     for change in changes:
-        revision, event, prev = change.revision, change.event, change.prev
+        revision = change.revision
+        event = change.event
+        prev = change.prev
         if protobuf.is_range_tombstone(event):
             assert tombstones is not None
             tombstones.append(tombstone_of(event, 0))
@@ -51,16 +53,20 @@ def encode_responses(
 ) -> Iterator[tuple[list[Response], int]]:
     """Split into messages of bounded size, between revisions. Yields (messages to send together, last revision)."""
     events: list[bytes] = []
-    size = i = last = 0
+    size = 0
+    i = 0
+    last = 0
     while i < len(changes):
-        revision, of_revision = changes[i].revision, []
+        revision = changes[i].revision
+        of_revision = []
         while i < len(changes) and changes[i].revision == revision:
             of_revision.append(event_field(changes[i], watcher.prev_kv))
             i += 1
         weight = sum(map(len, of_revision))
         if events and size + weight > bytes_max:
             yield [encode_response(header, watcher.id, events)], last
-            events, size = [], 0
+            events = []
+            size = 0
         if weight > bytes_max and watcher.fragment:
             yield _fragments(watcher, of_revision, header, bytes_max), revision
         else:

@@ -56,9 +56,11 @@ class Login:
     __slots__ = ("cached_until", "last_user", "retry_at", "rules", "token", "user")
 
     def __init__(self, token: bytes, user: str = "") -> None:
-        self.token, self.user = token, user
+        self.token = token
+        self.user = user
         self.last_user = user  # stays when the token becomes invalid
-        self.cached_until = self.retry_at = 0
+        self.cached_until = 0
+        self.retry_at = 0
         self.rules = 0  # the version of the rules under which `user` was resolved
 
 
@@ -73,7 +75,8 @@ class Guard:
     def __init__(
         self, identify: Callable[[int, bytes], None], key_user: Callable[[bytes], str] = lambda identity: ""
     ) -> None:
-        self._identify, self._key_user = identify, key_user
+        self._identify = identify
+        self._key_user = key_user
         self._auth: Auth | None = Auth()  # None: auth is on, and the rules have not come yet
         self._last_rules = Auth()
         self._permissions = Permissions()
@@ -148,7 +151,9 @@ class Guard:
     def on_identified(self, number: int, user: str, now: int) -> None:
         login = self._lookups.pop(number, None)
         if login is not None:
-            login.user, login.cached_until, login.retry_at = user, now + TOKEN_CACHE_TICKS, 0
+            login.user = user
+            login.cached_until = now + TOKEN_CACHE_TICKS
+            login.retry_at = 0
             login.rules = self._rules
             login.last_user = user or login.last_user
 

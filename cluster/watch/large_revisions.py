@@ -73,7 +73,9 @@ class LargeRevisions:
     def restart(self) -> None:
         """The session with apply has ended. The next one fetches the revision again."""
         self.waiting.update(dict.fromkeys(self._recipients, self.fetching))
-        self.fetching, self._recipients, self._events = 0, [], {}
+        self.fetching = 0
+        self._recipients = []
+        self._events = {}
 
     def begin(self) -> int:
         """Choose the revision to fetch next. 0: no watcher waits."""
@@ -108,7 +110,8 @@ class LargeRevisions:
         return self._shrink() if sum(self._bytes.values()) > SIZES.revision_events else []
 
     def _shrink(self) -> list[tuple[Watcher, str]]:
-        sizes, total = self._bytes, sum(self._bytes.values())
+        sizes = self._bytes
+        total = sum(self._bytes.values())
         dropped: dict[WatchSpec, int] = {}
         for spec in sorted(sizes, key=lambda one: sizes[one], reverse=True):
             if total <= SIZES.revision_events:
@@ -132,11 +135,15 @@ class LargeRevisions:
 
     def end(self) -> list[Watcher]:
         """End the fetch: the revision is complete or compacted. Returns the watchers that it was fetched for."""
-        watchers, revision, self._recipients, self.fetching = self._recipients, self.fetching, [], 0
+        watchers = self._recipients
+        revision = self.fetching
+        self._recipients = []
+        self.fetching = 0
         self.ready = {
             one: FetchedRevision(one, revision, self._counts[one.spec], self._events[one.spec]) for one in watchers
         }
-        self._events, self._counts = {}, {}
+        self._events = {}
+        self._counts = {}
         return watchers
 
 
@@ -148,10 +155,13 @@ def affects(tombstone: RangeTombstone, spec: WatchSpec) -> bool:
 
 def _joined(events: list[bytes], bytes_max: int) -> list[bytes]:
     """The events in few parts, none larger than `bytes_max` unless it is a single event."""
-    parts, begin, size = [], 0, 0
+    parts = []
+    begin = 0
+    size = 0
     for at, event in enumerate(events):
         if size + len(event) > bytes_max and at > begin:
             parts.append(b"".join(events[begin:at]))
-            begin, size = at, 0
+            begin = at
+            size = 0
         size += len(event)
     return [*parts, b"".join(events[begin:])]

@@ -25,7 +25,8 @@ from cluster.watch.watchd import Watchd
 def main(argv: Sequence[str]) -> int:
     """Run with (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("watch")
-    config, epoch = NodeConfig.load(argv[0]), int(argv[1])
+    config = NodeConfig.load(argv[0])
+    epoch = int(argv[1])
     memory_limit.fit(config)
     log.inherit(f"{config.name}/watch")
     metrics = WatchMetrics()

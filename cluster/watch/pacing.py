@@ -30,7 +30,9 @@ _WEIGHT: Final = 0.25
 class Pacer:
     def __init__(self) -> None:
         self._delivered_at = -RARE_SECONDS
-        self._worked = self._waited = self._average_wait = 0.0
+        self._worked = 0.0
+        self._waited = 0.0
+        self._average_wait = 0.0
 
     def pause_after_delivery(self, now: float, worked: float, waited: float) -> float:
         """The pause in seconds, or 0. `worked` and `waited`: the process's total time on a CPU and waiting for one."""
@@ -39,5 +41,7 @@ class Pacer:
         else:
             self._average_wait = 0.0
         seconds = min(WAIT_FACTOR * self._average_wait, WORK_FACTOR * (worked - self._worked), SECONDS_MAX)
-        self._delivered_at, self._worked, self._waited = now, worked, waited
+        self._delivered_at = now
+        self._worked = worked
+        self._waited = waited
         return seconds if seconds >= SECONDS_MIN else 0.0

@@ -44,13 +44,16 @@ class _Node(Generic[T]):
 
     def __init__(self, interval: Interval[T]) -> None:
         assert interval.end is not None
-        self.interval, self.key, self.end = interval, interval.key, interval.end
+        self.interval = interval
+        self.key = interval.key
+        self.end = interval.end
         self.left: _Node[T] | None = None
         self.right: _Node[T] | None = None
         self.update()
 
     def update(self) -> None:
-        self.size, self.max_end = 1, self.end
+        self.size = 1
+        self.max_end = self.end
         for child in (self.left, self.right):
             if child is not None:
                 self.size += child.size
@@ -80,7 +83,8 @@ class _IntervalTree(Generic[T]):
         if self._empty > EMPTY_MAX and self._empty * 2 > len(self.intervals):
             intervals = [node.interval for node in _in_order(self._root) if node.interval.values]
             self.intervals = {(interval.key, interval.end or b""): interval for interval in intervals}
-            self._root, self._empty = _balanced([_Node(interval) for interval in intervals]), 0
+            self._root = _balanced([_Node(interval) for interval in intervals])
+            self._empty = 0
 
     def _insert(self, new: _Node[T]) -> None:
         path: list[_Node[T]] = []

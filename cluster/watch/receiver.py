@@ -36,14 +36,18 @@ class Receiver:
         metrics: WatchMetrics,
         enable_chunks: Callable[[bytes], None],
     ) -> None:
-        self._clients, self._guard, self._origins = clients, guard, origins
+        self._clients = clients
+        self._guard = guard
+        self._origins = origins
         self._dismissal = dismissal
-        self._metrics, self._enable_chunks = metrics, enable_chunks
+        self._metrics = metrics
+        self._enable_chunks = enable_chunks
         self._intake = Intake(clients.connections.sockets, clients.scheduler)
 
     def on_frame(self, identity: bytes, frame: bytes, revision: int) -> None:
         """`revision`: the newest one that was visible to clients when the frame had arrived."""
-        connection, arrived = self._clients.connection(identity), self._clients.now
+        connection = self._clients.connection(identity)
+        arrived = self._clients.now
         frames = slices(frame) if is_long(frame) else [frame]
         self._intake.add(
             connection, connection.share, frames, lambda each: self._handle(connection, each, revision, arrived)

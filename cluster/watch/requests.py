@@ -55,11 +55,18 @@ class RequestHandler:
         audit: Audit | None,
         clock: Callable[[], float],
     ) -> None:
-        self._session, self._delivery, self._guard, self._metrics = session, delivery, guard, metrics
+        self._session = session
+        self._delivery = delivery
+        self._guard = guard
+        self._metrics = metrics
         self._dismissal = dismissal
-        self._clients, self._groups = delivery.clients, delivery.groups
-        self._broadcast, self._share_from = broadcast, share_from
-        self._origins, self._audit, self._clock = origins, audit, clock
+        self._clients = delivery.clients
+        self._groups = delivery.groups
+        self._broadcast = broadcast
+        self._share_from = share_from
+        self._origins = origins
+        self._audit = audit
+        self._clock = clock
         self.awaits_changes = False
         """A request waits for changes that are in flight."""
         self.oldest_request = 0.0
@@ -68,7 +75,8 @@ class RequestHandler:
 
     def retry_waiting(self) -> None:
         """Something has arrived that waiting requests might need."""
-        clients, self.awaits_changes = self._clients, False
+        clients = self._clients
+        self.awaits_changes = False
         if clients.waiting:
             for stream in clients.waiting:
                 clients.scheduler.wake(stream.job)
@@ -112,7 +120,9 @@ class RequestHandler:
         except DecodeError:
             self._dismissal.end(stream, errors.Malformed())
             return True
-        create, guard, session = request.create_request, self._guard, self._session
+        create = request.create_request
+        guard = self._guard
+        session = self._session
         early = not session.id or guard.must_wait(stream.login, self._clients.ticks)
         if create.prev_kv and not (guard.on and (early or self._refusal(stream, create))):
             session.wants_prev = True  # prev_kv slows writes down, so it is enabled only for authorized watchers
@@ -193,7 +203,8 @@ class RequestHandler:
             shared = self._clients.count(watcher.spec) >= self._share_from
             group = self._groups.join(watcher.spec, head, self._clients.ticks, create=shared)
             if group is not None:
-                created.topic, created.broadcast = group.topic, self._broadcast
+                created.topic = group.topic
+                created.broadcast = self._broadcast
                 self._groups.add_reader(group.topic, self._guard.reader(login))
         self._clients.respond(stream, created)
         repair_from = self._groups.repair_from(watcher.spec, watcher.next) if request.broadcast else 0

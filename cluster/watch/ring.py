@@ -40,7 +40,8 @@ class Ring:
         self._ends.clear()
         self._sizes.clear()
         self._tombstones.clear()
-        self._bytes, self.floor = 0, floor
+        self._bytes = 0
+        self.floor = floor
 
     def add(self, block: Sequence[ParsedChange], revision: int, tombstones: Sequence[RangeTombstone] = ()) -> None:
         """Add all changes and range tombstones after the last block up to `revision`."""
@@ -69,7 +70,8 @@ class Ring:
         """
         assert self.floor < revision <= self._ends[-1], (self.floor, revision)
         at = bisect_left(self._ends, revision)
-        changes, size = [one for one in self._blocks[at] if one.revision >= revision], self._weight(at)
+        changes = [one for one in self._blocks[at] if one.revision >= revision]
+        size = self._weight(at)
         while at + 1 < len(self._ends) and size + self._weight(at + 1) <= bytes_max:
             at += 1
             changes += self._blocks[at]

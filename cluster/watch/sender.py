@@ -35,7 +35,9 @@ class _SharedRecord(OpenRecord):
         key: tuple[WatchConnection, Parcel],
         open_records: dict[tuple[WatchConnection, Parcel], _SharedRecord],
     ) -> None:
-        self.number, self._key, self._open_records = number, key, open_records
+        self.number = number
+        self._key = key
+        self._open_records = open_records
         self.watchers: list[Watcher] = []
         self.withdrawals: list[bytes] = []  # of bookmarks; as records of their own, they would end the sharing
 
@@ -45,7 +47,8 @@ class _SharedRecord(OpenRecord):
         return b"".join([*self.withdrawals, record]) if self.withdrawals else record
 
     def _events_record(self) -> bytes:
-        parcel, watcher = self._key[1], self.watchers[0]
+        parcel = self._key[1]
+        watcher = self.watchers[0]
         if len(self.watchers) > 1:
             return shared_record(self.watchers, parcel.header, [parcel.events])
         response = encode_response(parcel.header, watcher.id, [parcel.events])
@@ -54,7 +57,8 @@ class _SharedRecord(OpenRecord):
 
 class Sender:
     def __init__(self, records: Outbox, budget: Budget) -> None:
-        self._outbox, self._budget = records, budget
+        self._outbox = records
+        self._budget = budget
         self._shared: dict[tuple[WatchConnection, Parcel], _SharedRecord] = {}
         self._number = 0
 
@@ -84,7 +88,8 @@ class Sender:
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
         """Send a whole parcel on a stream that accepts shared records. Returns its weight in bytes."""
         stream = watcher.stream
-        connection, size = stream.connection, _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
+        connection = stream.connection
+        size = _TARGET_BYTES + parcel.size // COPIES_PER_BYTE
         record = self._shared.get((connection, parcel))
         if record is None or record.number < stream.last_record:  # it must not overtake another record of the stream
             self._number += 1

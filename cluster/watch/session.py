@@ -49,22 +49,28 @@ class ApplySession:
     """
 
     def __init__(self, to_apply: Callable[[Message], None], delivery: Delivery, catch_up: CatchUp, epoch: int) -> None:
-        self._to_apply, self._delivery, self._catch_up, self._epoch = to_apply, delivery, catch_up, epoch
+        self._to_apply = to_apply
+        self._delivery = delivery
+        self._catch_up = catch_up
+        self._epoch = epoch
         self.id = 0
         """0 while there is no session."""
         self.attaching = False
         self.wants_prev = False
         """A watcher has asked for prev_kv."""
         self._has_prev = False  # the changes of this session include the keys' previous state
-        self._sequence = self._acknowledged = 0
+        self._sequence = 0
+        self._acknowledged = 0
         self._unacknowledged_bytes = 0
         self._needed = 0  # see WatchAck
         self._apply_ticked = False  # since the last tick
         self._undelivered: list[Change] = []
-        self._undelivered_bytes = self._undelivered_revision = 0
+        self._undelivered_bytes = 0
+        self._undelivered_revision = 0
         self._history_id = 0
         self._history_requested = False
-        self._revision_id = self._parts_requested = 0
+        self._revision_id = 0
+        self._parts_requested = 0
         self._written = 0  # Ring.added when parts were last requested
 
     # ---- opening and closing
@@ -79,8 +85,11 @@ class ApplySession:
         self._to_apply(WatchAttach(self._epoch, int(self.wants_prev)))
 
     def on_attached(self, item: WatchAttached) -> None:
-        self.id, self.attaching = item.session, False
-        self._sequence = self._acknowledged = self._needed = 0
+        self.id = item.session
+        self.attaching = False
+        self._sequence = 0
+        self._acknowledged = 0
+        self._needed = 0
         self._history_requested = False
         keep_ring = self._has_prev == bool(item.prev)  # else the ring's changes have the wrong form
         self._has_prev = bool(item.prev)  # not `wants_prev`: several attach requests can be in flight, and differ in it
@@ -115,7 +124,8 @@ class ApplySession:
 
     def on_progress(self, compacted: int, term: int) -> None:
         self._apply_ticked = True
-        self._delivery.compacted, self._delivery.term = compacted, term
+        self._delivery.compacted = compacted
+        self._delivery.term = term
         if compacted > self._needed:  # the sweep waits for this report
             self._needed = self._catch_up.oldest_needed()
             self._acknowledge()
@@ -127,7 +137,8 @@ class ApplySession:
         self._apply_ticked = False
 
     def _acknowledge(self) -> None:
-        self._acknowledged, self._unacknowledged_bytes = self._sequence, 0
+        self._acknowledged = self._sequence
+        self._unacknowledged_bytes = 0
         self._to_apply(WatchAck(self.id, self._sequence, self._needed))
 
     def identify(self, number: int, token: bytes) -> None:
@@ -160,7 +171,9 @@ class ApplySession:
         self._unacknowledged_bytes += self._undelivered_bytes
         if self._unacknowledged_bytes >= ACKNOWLEDGE_BYTES:
             self._acknowledge()
-        changes, self._undelivered, self._undelivered_bytes = self._undelivered, [], 0
+        changes = self._undelivered
+        self._undelivered = []
+        self._undelivered_bytes = 0
         self._delivery.deliver(changes, self._undelivered_revision, now)
         return len(changes)
 
@@ -179,11 +192,13 @@ class ApplySession:
         if oldest:
             self._history_id += 1
             self._history_requested = True
-            size, selection = self._catch_up.wanted_bytes(), self._catch_up.select()
+            size = self._catch_up.wanted_bytes()
+            selection = self._catch_up.select()
             self._to_apply(HistoryRequest(self.id, self._history_id, oldest, size, selection))
         if delivery.large.waiting and not delivery.large.fetching and not delivery.large.ready:
             self._revision_id += 1
-            self._parts_requested, self._written = 0, delivery.ring.added
+            self._parts_requested = 0
+            self._written = delivery.ring.added
             delivery.large.begin()
         if delivery.large.fetching and self._parts_requested < PARTS_AHEAD:
             self._request_parts()
@@ -197,7 +212,8 @@ class ApplySession:
         """Request the next changes of a large revision (cluster/watch/large_revisions.py). Like a slice of history,
         they must outpace the writes."""
         added = self._delivery.ring.added
-        ahead, self._written = PARTS_AHEAD * slice_bytes(added - self._written) // slice_bytes(0), added
+        ahead = PARTS_AHEAD * slice_bytes(added - self._written) // slice_bytes(0)
+        self._written = added
         while self._parts_requested < ahead:
             self._parts_requested += 1
             self._to_apply(RevisionRequest(self.id, self._revision_id, self._delivery.large.fetching))

@@ -88,9 +88,13 @@ class Watcher:
     )
 
     def __init__(self, stream: Stream, id: int, request: pb.WatchCreateRequest, next: int) -> None:
-        self.stream, self.id, self.next = stream, id, next
+        self.stream = stream
+        self.id = id
+        self.next = next
         self.spec = spec_of(request)
-        self.prev_kv, self.fragment, self.progress = request.prev_kv, request.fragment, request.progress_notify
+        self.prev_kv = request.prev_kv
+        self.fragment = request.fragment
+        self.progress = request.progress_notify
         # Without a start revision, etcd's Go client and jetcd resume at the revision of the `created` response.
         self.resumes_at = request.start_revision or next - 1
         self.has_bookmark = False  # at the gateway (cluster/watch/dismissal.py)
@@ -106,7 +110,8 @@ class Bundle:
     __slots__ = ("client", "expected", "queued_after", "queued_bytes", "scan", "spec", "watchers")
 
     def __init__(self, client: Client, spec: WatchSpec, scan: Scan) -> None:
-        self.client, self.spec = client, spec
+        self.client = client
+        self.spec = spec
         self.scan: Scan | None = scan
         self.watchers: dict[Watcher, None] = {}
         self.queued_bytes = 0  # of its tasks; 0 only if it has none
@@ -152,8 +157,12 @@ class Parcel:
     def __init__(
         self, changes: list[ParsedChange], size: int, first: int, covered: int, header: bytes, prev_kv: bool
     ) -> None:
-        self.changes, self.size, self.first, self.covered = changes, size, first, covered
-        self.header, self.prev_kv = header, prev_kv
+        self.changes = changes
+        self.size = size
+        self.first = first
+        self.covered = covered
+        self.header = header
+        self.prev_kv = prev_kv
         self.large: list[int] = []
         self._events = b""
 
@@ -166,7 +175,8 @@ class Parcel:
 
     def joined(self, later: Parcel) -> Parcel:
         """This parcel and the next one of its spec, as one. Neither has large revisions."""
-        changes, size = self.changes + later.changes, self.size + later.size
+        changes = self.changes + later.changes
+        size = self.size + later.size
         return Parcel(changes, size, self.first, later.covered, later.header, self.prev_kv)
 
 
@@ -183,7 +193,10 @@ class Task:
         bundle: Bundle | None = None,
         done: Callable[[], None] | None = None,
     ) -> None:
-        self.watchers, self.action, self.bundle, self.done = watchers, action, bundle, done
+        self.watchers = watchers
+        self.action = action
+        self.bundle = bundle
+        self.done = done
         self.rest: list[Watcher] | None = None  # in reverse order; None until the task begins
         self.size = self.held = 0  # the bytes of its changes, and the part of them that its client is charged for
         self.first = 0  # the revision from which SYNCED watchers depend on it, or 0
@@ -195,8 +208,11 @@ class Client:
     """A connection of a native client or of a gateway's client, and a user. `job` runs its `tasks`."""
 
     def __init__(self, connection: WatchConnection, number: int, account: str, share: Share, holder: Holder) -> None:
-        self.connection, self.number, self.account = connection, number, account
-        self.share, self.holder = share, holder
+        self.connection = connection
+        self.number = number
+        self.account = account
+        self.share = share
+        self.holder = holder
         self.job = Share(share)
         self.tasks: deque[Task] = deque()
         self.parcels = 0  # the number of tasks that have one
@@ -244,8 +260,11 @@ class Stream:
     )
 
     def __init__(self, client: Client, id: int, accepts_shared: bool = False, login: Login | None = None) -> None:
-        self.client, self.connection, self.id = client, client.connection, id
-        self.accepts_shared, self.login = accepts_shared, login
+        self.client = client
+        self.connection = client.connection
+        self.id = id
+        self.accepts_shared = accepts_shared
+        self.login = login
         self.job = Share(client.share)
         self.watchers: dict[int, Watcher] = {}
         self.next_id = 0

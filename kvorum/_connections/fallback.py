@@ -118,7 +118,8 @@ class FallbackTransport(CallTransport):
             self._lost_to_client_port(connection, now)
             return
         elif attempt := self._attempt_of(connection):  # a lookup has named the native port
-            attempt.may_turn = attempt.has_native_port = True
+            attempt.may_turn = True
+            attempt.has_native_port = True
             silence = LIBRARY_SILENCE_SECONDS if attempt.endpoint.url.options.is_library else SILENCE_SECONDS
             lookup_seconds = now - attempt.began_at
             left_seconds = max(connection.limit_seconds - lookup_seconds, 0.75 * connection.limit_seconds)
@@ -157,7 +158,8 @@ class FallbackTransport(CallTransport):
         super()._lost(connection, now, reason)
 
     def _hello_received(self, connection: Connection, socket: AnySocket, batch: bytes, now: float) -> None:
-        endpoint, address = connection.endpoint, connection.found or connection.endpoint
+        endpoint = connection.endpoint
+        address = connection.found or connection.endpoint
         if isinstance(address, ClientUrl):
             batch = _explained(batch, address)
         if isinstance(endpoint, NativeFirst) and endpoint.is_native is None:

@@ -192,7 +192,8 @@ class CallTransport(Transport[Connection]):
         """Records that ZeroMQ does not accept wait for a later pump."""
         sent = False
         for connection in self._channel.cancelling(now):
-            open_socket, records = self._sockets[connection], connection.cancellations
+            open_socket = self._sockets[connection]
+            records = connection.cancellations
             open_socket.unread = True  # sending may consume the event of an arrived message
             while records and open_socket.send(b"".join(records[:BATCH_RECORDS_MAX])):
                 del records[:BATCH_RECORDS_MAX]
@@ -204,7 +205,8 @@ class CallTransport(Transport[Connection]):
         is lost, the session expires."""
         for connection, open_socket in self._sockets.items():
             if connection.farewell:
-                farewell, connection.farewell = connection.farewell, b""
+                farewell = connection.farewell
+                connection.farewell = b""
                 open_socket.send(farewell)
         super().close()
         for connection in tuple(self._lookups):
@@ -266,7 +268,9 @@ class CallTransport(Transport[Connection]):
         if connection is self._contradicted:
             self._contradicted = None
             self._close_socket(self._sockets.pop(connection))
-            connection.phase, connection.found, connection.expected = Phase.DIALING, "", None
+            connection.phase = Phase.DIALING
+            connection.found = ""
+            connection.expected = None
             self._looked_up_again = connection
             self._look_up(connection, "", now)
             return

@@ -106,7 +106,8 @@ class Rotation:
         if self._spread:
             SystemRandom().shuffle(new)
         new.sort(key=lambda one: _is_ipv6(one) != _is_ipv6(found[0]))
-        preferred, self.preferred = self.preferred, ""
+        preferred = self.preferred
+        self.preferred = ""
         return sorted(new + tried, key=lambda one: one != preferred)
 
     def dialed(self, address: str) -> None:

@@ -81,7 +81,8 @@ class Socket:
         context = _context()
         self.curve = curve
         self._encrypted = curve is not None and address.startswith("tcp://")
-        self._chunks, self._parts = Chunks(RECEIVE_BYTES_MAX), Parts(RECEIVE_BYTES_MAX)
+        self._chunks = Chunks(RECEIVE_BYTES_MAX)
+        self._parts = Parts(RECEIVE_BYTES_MAX)
         self._abandoned = False
         self.up = False
         self.unread = True
@@ -147,7 +148,8 @@ class Socket:
 
     def abandon(self, reason: str) -> None:
         """End the connection, and ignore whatever else has arrived."""
-        self.reason, self._abandoned = reason, True
+        self.reason = reason
+        self._abandoned = True
 
     def receive_frame(self) -> bytes | None:
         """The next frame, or None. A message of several frames ends the connection."""

@@ -57,7 +57,8 @@ def from_files(
     elif key_file:
         raise ValueError("--key needs --cert")
     if not verify:
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     return context
 
 

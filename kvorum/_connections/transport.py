@@ -150,7 +150,8 @@ class Transport(Generic[C]):
             self._collect_addresses(now)
         if now >= channel.wake_at:  # the caller may not have polled since its last call
             for socket in self._sockets.values():
-                socket.unread = socket.monitor_unread = True
+                socket.unread = True
+                socket.monitor_unread = True
         again = True
         while again:
             again = False
@@ -205,7 +206,8 @@ class Transport(Generic[C]):
     def _send(self, socket: AnySocket) -> bool:
         """Returns whether something was sent: then there may be something to receive."""
         channel = self._channel
-        self._blocked = tried = False
+        self._blocked = False
+        tried = False
         while batch := channel.next_batch():
             socket.unread = tried = True  # sending may consume the event of an arrived message
             if not socket.send(batch):

@@ -24,8 +24,12 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Iterator
 
-MAGIC, VERSION = 0xED0CDAED, 2
-BRANCH, LEAF, META, FREELIST = 0x01, 0x02, 0x04, 0x10
+MAGIC = 0xED0CDAED
+VERSION = 2
+BRANCH = 0x01
+LEAF = 0x02
+META = 0x04
+FREELIST = 0x10
 BUCKET = 0x01
 
 PAGE = struct.Struct("<QHHI")
@@ -35,7 +39,8 @@ BUCKET_VALUE = struct.Struct("<QQ")  # root page, sequence
 META_BODY = struct.Struct("<IIIIQQQQQ")  # ... page size, flags, root, sequence, free list, end, txid
 CHECKSUM = struct.Struct("<Q")
 
-_FNV_START, _FNV_PRIME = 0xCBF29CE484222325, 0x100000001B3
+_FNV_START = 0xCBF29CE484222325
+_FNV_PRIME = 0x100000001B3
 _PAGE_SIZES = (4096, 8192, 16384, 32768, 65536)
 _DEPTH_MAX = 64
 
@@ -128,7 +133,8 @@ class Database:
 
     def _leaves(self, root: int) -> Iterator[tuple[bytes, int, int]]:
         """Yield (page, flags, element count) for each leaf of the tree at `root`."""
-        path, left = [iter([root])], self._end
+        path = [iter([root])]
+        left = self._end
         while path:
             number = next(path[-1], None)
             if number is None:
@@ -152,7 +158,8 @@ class Database:
     def _page(self, number: int) -> bytes:
         if number >= self._end:
             raise Damaged(f"page {number} is beyond the end of the database")
-        at, size = number * self._page_bytes, self._page_bytes
+        at = number * self._page_bytes
+        size = self._page_bytes
         page = self._read(at, size)
         if len(page) == size:
             id, _, _, overflow = PAGE.unpack_from(page)
@@ -175,7 +182,9 @@ def _inline(page: bytes) -> Iterator[tuple[bytes, int, int]]:
 
 def _elements(page: bytes, flags: int, count: int, expected: int) -> list[Entry]:
     """The elements of a leaf, which must all have the `expected` flags."""
-    at, step, size = PAGE.size, LEAF_ELEMENT.size, len(page)
+    at = PAGE.size
+    step = LEAF_ELEMENT.size
+    size = len(page)
     if flags != LEAF or at + count * step > size:
         raise Damaged(f"a page of kind {flags} with {count} elements where a leaf should be")
     found = []

@@ -52,7 +52,8 @@ def seconds(text: str) -> float:
     rest = " ".join(text.split())
     if iso := re.fullmatch(_ISO_8601, rest.upper()):
         rest = (iso[1] + (iso[2] or "")).lower()
-    total, position = 0.0, 0
+    total = 0.0
+    position = 0
     while position < len(rest) or not position:
         part = _PART.match(rest, position)
         if part is None:

@@ -31,7 +31,9 @@ class LimitedServer(ThreadingHTTPServer, ABC):
     def __init__(self, listener: socket.socket, connections_max: int, head_seconds: float) -> None:
         super().__init__(("", 0), _Handler, bind_and_activate=False)
         self.socket.close()
-        self.socket, self.connections_max, self.head_seconds = listener, connections_max, head_seconds
+        self.socket = listener
+        self.connections_max = connections_max
+        self.head_seconds = head_seconds
         self._open: dict[int, socket.socket] = {}  # oldest first
         self._lock = threading.Lock()
 
@@ -79,7 +81,8 @@ class LimitedServer(ThreadingHTTPServer, ABC):
 
 class _Handler(BaseHTTPRequestHandler):
     server: LimitedServer
-    server_version, sys_version = "kvorum", ""
+    server_version = "kvorum"
+    sys_version = ""
 
     def handle(self) -> None:
         deadline = time.monotonic() + self.server.head_seconds
@@ -100,7 +103,13 @@ class _Handler(BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    do_GET = do_HEAD = do_POST = do_PUT = do_DELETE = do_PATCH = do_OPTIONS = _respond
+    do_GET = _respond
+    do_HEAD = _respond
+    do_POST = _respond
+    do_PUT = _respond
+    do_DELETE = _respond
+    do_PATCH = _respond
+    do_OPTIONS = _respond
 
     def log_message(self, format: str, *args: Any) -> None:
         self.server.log_debug(f"http {self.client_address[0]}: {format % args}")

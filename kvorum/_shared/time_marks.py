@@ -51,7 +51,8 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
     downs = [at for at in range(1, len(times)) if times[at] <= time_ms < times[at - 1]]  # one between two ups
     best = min(ups, key=lambda at: times[at] - times[at - 1])
     before, after = times[best - 1], times[best]
-    first = last = best
+    first = best
+    last = best
     for number, rival in enumerate(ups):
         if rival == best:
             continue

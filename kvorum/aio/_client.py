@@ -186,7 +186,8 @@ class Client(BrowseMethods):
     @guarded_async
     async def read_stream(self, request: Request[T]) -> AsyncGenerator[T, None]:
         """Send a streaming request and yield each part of the response."""
-        stream, first = Stream(), True
+        stream = Stream()
+        first = True
         try:
             while True:
                 part = await self._answer(request, first, stream)

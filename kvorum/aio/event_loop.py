@@ -39,7 +39,8 @@ class ChannelDriver(Generic[C]):
     ) -> None:
         self._deliver = deliver
         self._restart = restart
-        self._channel, self._keys = channel, keys
+        self._channel = channel
+        self._keys = keys
         self._transport: Transport[C] = transport(channel, self._watch, self._unwatch, keys)
         self._fds: set[int] = set()
         self._pid = os.getpid()
@@ -122,7 +123,8 @@ class ChannelDriver(Generic[C]):
             self._unwatch(fd)
         if self._timer is not None:
             self._timer.cancel()
-        self._timer, self._scheduled = None, False
+        self._timer = None
+        self._scheduled = False
         if not self._closed:
             self._restart()
             self.schedule()

@@ -32,7 +32,8 @@ class View(BaseView):
 
 class _ViewResponses(Responses):
     def __init__(self, responses: Responses, namespace: Namespace) -> None:
-        self._responses, self._namespace = responses, namespace
+        self._responses = responses
+        self._namespace = namespace
 
     async def start(self) -> None:
         await self._responses.start()

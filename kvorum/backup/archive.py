@@ -275,7 +275,8 @@ class Archive:
 
     def candidates(self, chain: Chain) -> Iterator[tuple[Segment, DamagedPiece | None]]:
         """Like listed(), from the chain's snapshot on."""
-        history, start = chain.snapshot.history, chain.snapshot.point.position
+        history = chain.snapshot.history
+        start = chain.snapshot.point.position
         if chain.listing is None:
             return self.listed(history, start)
         after = f"{layout.segments_prefix(history)}{start}"
@@ -322,7 +323,8 @@ class Archive:
             raise
 
     def _checked(self, snapshot: Snapshot, progress: Callable[[int, int], None] | None) -> Generator[bytes, None, None]:
-        checksum, size = hashlib.sha256(), 0
+        checksum = hashlib.sha256()
+        size = 0
         try:
             for chunk in self.store.get(snapshot.name):
                 checksum.update(chunk)

@@ -51,7 +51,8 @@ class Linker:
         self.snapshot = snapshot
         self.end = snapshot.point
         self._last: Segment | None = None
-        self._segments = self._bytes = 0
+        self._segments = 0
+        self._bytes = 0
         self._obstacle: DamagedPiece | None = None
         self._restarted = False
 
@@ -64,7 +65,9 @@ class Linker:
             return False
         if self.needs(segment) and damage is None:
             self.end = segment.end
-            self._last, self._obstacle, self._restarted = segment, None, False
+            self._last = segment
+            self._obstacle = None
+            self._restarted = False
             self._segments += 1
             self._bytes += segment.size
             return True
@@ -79,7 +82,8 @@ class Linker:
 
     def finish(self, head: Head | None, *, newest: bool) -> Chain:
         """`head` must have been read before the segments were listed. `newest`: the history has no later snapshot."""
-        end, broken = self.end, self._obstacle
+        end = self.end
+        broken = self._obstacle
         if head is not None and head.after <= end.position <= head.end.position:
             if not 0 < end.time - head.end.time < HEAD_LAG_SECONDS:
                 end = Point(end.position, head.end.time)
@@ -102,7 +106,8 @@ class Linker:
 
 def between(changes: Iterable[pb.Change], start: Position, after: Position, last_revision: int) -> Iterator[pb.Change]:
     """Of `changes`, which begin at `start`, those that come after `after`, without events beyond `last_revision`."""
-    revision, count = start.revision + 1, start.sub_revision
+    revision = start.revision + 1
+    count = start.sub_revision
     for change in changes:
         if not change.events:
             if Position(change.revision, 0, change.index) > after:
@@ -112,7 +117,8 @@ def between(changes: Iterable[pb.Change], start: Position, after: Position, last
         for event in change.events:
             its_revision = pb.Event.FromString(event).kv.mod_revision
             if its_revision != revision:
-                revision, count = its_revision, 0
+                revision = its_revision
+                count = 0
             if (revision - 1, count) >= (after.revision, after.sub_revision) and revision <= last_revision:
                 kept.append(event)
             count += 1

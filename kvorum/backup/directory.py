@@ -51,7 +51,8 @@ class DirectoryStore(Store):
     """`admit` is called with a number of bytes before they are written, and refuses them by raising OSError."""
 
     def __init__(self, location: str, *, create: bool = False, admit: Callable[[int], None] | None = None) -> None:
-        self.location, self._admit = location, admit
+        self.location = location
+        self._admit = admit
         self._root = Path(location).absolute()
         with self._errors("open"):
             if create:
@@ -197,7 +198,8 @@ class DirectoryStore(Store):
             yield from (entry for entry in batch if is_name(entry.removesuffix("/")))
             if len(batch) < count:
                 return
-            start, count = batch[-1] + "\0", 4 * count
+            start = batch[-1] + "\0"
+            count = 4 * count
 
     def _check_root(self) -> None:
         """A missing root, such as that of an unmounted disk, must not pass for an empty archive."""

@@ -191,7 +191,8 @@ class _Pipe:
             while True:
                 event = self._events.get()
                 if self._output:
-                    output, self._output = b"".join(self._output), []
+                    output = b"".join(self._output)
+                    self._output = []
                     yield output
                 if event is _Event.FINISHED:
                     return self._failure
@@ -207,7 +208,8 @@ class _Pipe:
             self._events.put(_Event.NEEDS_INPUT)
             self._input = self._inputs.get()
             self._at_end = not self._input
-        piece, self._input = self._input[:size], self._input[size:]
+        piece = self._input[:size]
+        self._input = self._input[size:]
         return bytes(piece)
 
     def write(self, data: bytes) -> int:

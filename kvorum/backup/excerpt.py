@@ -54,7 +54,8 @@ def _for_time(snapshots: Sequence[Snapshot], stored: Mapping[str, float], time: 
     lengths = [end.point.time - start.point.time for start, end in intervals]
     if min(lengths, default=0) < 0:
         return range(len(snapshots))
-    usual, near = statistics.median_high(lengths or [0.0]), []
+    usual = statistics.median_high(lengths or [0.0])
+    near = []
     for number, (start, end) in enumerate(intervals):
         lost = max(stored[end.manifest] - stored[start.manifest] - lengths[number], 0)
         margin = usual + ERROR_FACTOR * lost

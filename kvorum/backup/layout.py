@@ -27,7 +27,10 @@ from kvorum import etcd_pb2 as pb
 
 FORMAT = 1
 MARKER = "archive.json"
-SNAPSHOTS, CHANGES, HEADS, HASHES = "snapshots/", "changes/", "heads/", "hashes/"
+SNAPSHOTS = "snapshots/"
+CHANGES = "changes/"
+HEADS = "heads/"
+HASHES = "hashes/"
 DOCUMENT_BYTES_MAX = 1 << 16
 
 _SUM_DIGITS = 32
@@ -48,7 +51,9 @@ class DamagedPiece(ArchiveError):
 
     def __init__(self, name: str, reason: str, last_good: Point | None = None) -> None:
         super().__init__(f"{name} {reason}")
-        self.name, self.reason, self.last_good = name, reason, last_good
+        self.name = name
+        self.reason = reason
+        self.last_good = last_good
 
 
 class History(NamedTuple):
@@ -179,7 +184,8 @@ def encode_marker(encrypted: bool) -> bytes:
 def decode_marker(data: bytes) -> bool:
     """Whether the archive is encrypted. Raises DamagedPiece, or ArchiveError for a newer format."""
     fields = _fields(MARKER, data)
-    version, encrypted = fields.get("format"), fields.get("encrypted")
+    version = fields.get("format")
+    encrypted = fields.get("encrypted")
     if isinstance(version, int) and version > FORMAT:
         raise ArchiveError(f"the archive has format {version}, but this kvorum reads only format {FORMAT}: upgrade it")
     if version != FORMAT or not isinstance(encrypted, bool):

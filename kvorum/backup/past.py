@@ -26,7 +26,8 @@ Progress = Callable[[float, float], None]
 _REVISION = struct.Struct(">QcQ")
 _RANGE_TOMBSTONE = b"\x08\x02"
 """The beginning of an event that deletes a range, or a lease's keys in a range (Change.events in etcd.proto)."""
-_PAGE_KEYS, _PAGE_BYTES = 1000, 1 << 20
+_PAGE_KEYS = 1000
+_PAGE_BYTES = 1 << 20
 _logger = logging.getLogger("kvorum")
 
 
@@ -34,8 +35,12 @@ class PastState:
     """The keys of [start, end) at `revision`. `cluster_id` is 0 if the source does not record it."""
 
     def __init__(self, table: sqlite3.Connection, start: bytes, end: bytes | None, has_values: bool = True) -> None:
-        self._table, self._start, self._end, self._has_values = table, start, end, has_values
-        self.revision = self.cluster_id = 0
+        self._table = table
+        self._start = start
+        self._end = end
+        self._has_values = has_values
+        self.revision = 0
+        self.cluster_id = 0
         table.executescript(
             "PRAGMA journal_mode = OFF;"
             "CREATE TABLE keys (key BLOB PRIMARY KEY, lease INTEGER, kv BLOB);"
@@ -62,7 +67,8 @@ class PastState:
         return None if row is None else int(row[0])
 
     def _page(self, start: bytes) -> list[pb.KeyValue]:
-        page, size = [], 0
+        page = []
+        size = 0
         query = "SELECT kv FROM keys WHERE key >= ? ORDER BY key LIMIT ?"
         with closing(self._table.execute(query, (start, _PAGE_KEYS))) as rows:
             for (kv,) in rows:

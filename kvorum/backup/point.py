@@ -65,10 +65,14 @@ class Reading:
         catalogue: Catalogue | None = None,
     ) -> None:
         assert target.time is None or target.revision is not None
-        self._archive, self.chain, self._target, self._harmless = archive, chain, target, harmless
+        self._archive = archive
+        self.chain = chain
+        self._target = target
+        self._harmless = harmless
         self._catalogue = catalogue
         self.last_revision = chain.end.revision if target.revision is None else target.revision
-        self._revision, self._index = chain.snapshot.point.revision, 0
+        self._revision = chain.snapshot.point.revision
+        self._index = 0
         self.time = chain.snapshot.point.time
         """When the last change that was read was made, or the snapshot if there is none."""
 
@@ -115,14 +119,17 @@ class Reading:
 
     def changes(self) -> Generator[pb.Change, None, None]:
         """The changes from the snapshot to the target, without time marks."""
-        mark, marked = self.time, 0
+        mark = self.time
+        marked = 0
         with closing(self._archive.changes(self.chain)) as changes:
             try:
                 for change in changes:
                     if change.events:
                         ended = self._trim(change)
                         if change.events:
-                            self._revision, self.time, marked = _revision_of(change.events[-1]), mark, 0
+                            self._revision = _revision_of(change.events[-1])
+                            self.time = mark
+                            marked = 0
                             yield change
                         if ended:
                             self._check_index(marked, changes)
@@ -130,11 +137,14 @@ class Reading:
                     elif self._is_later(change.revision, change.index):
                         return
                     elif change.HasField("time_ms"):
-                        mark, marked = change.time_ms / 1000, change.index
+                        mark = change.time_ms / 1000
+                        marked = change.index
                     elif self._given_index is not None and change.index > self._given_index:
                         raise self._never(f"entry {change.index} came before that revision")
                     else:
-                        self._index, self.time, marked = change.index, mark, 0
+                        self._index = change.index
+                        self.time = mark
+                        marked = 0
                         yield change
             except DamagedPiece as damage:
                 if not self._is_complete(damage.last_good):

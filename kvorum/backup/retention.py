@@ -45,11 +45,14 @@ class SteadyClock:
     """The machine's time, but at most twice as fast as the monotonic clock: a jump ahead counts only if it lasts."""
 
     def __init__(self, wall: Callable[[], float], monotonic: Callable[[], float]) -> None:
-        self._wall, self._monotonic = wall, monotonic
-        self._time, self._read_at = wall(), monotonic()
+        self._wall = wall
+        self._monotonic = monotonic
+        self._time = wall()
+        self._read_at = monotonic()
 
     def now(self) -> float:
-        before, self._read_at = self._read_at, self._monotonic()
+        before = self._read_at
+        self._read_at = self._monotonic()
         wall = self._wall()
         self._time = max(self._time, min(wall, self._time + 2 * (self._read_at - before)))
         return min(wall, self._time)
@@ -95,7 +98,8 @@ def plan(
     def age_in_store(stamp: Stamp) -> float:
         return present.store - stamp.store if stamp.store else math.inf
 
-    bases, youngest = [], math.inf
+    bases = []
+    youngest = math.inf
     for snapshot, stamp in stamps.items():
         age = min(present.cluster - stamp.cluster, age_in_store(stamp), now - min(stamp))
         if snapshot.history == own and 0 <= age <= youngest:
@@ -116,7 +120,8 @@ class _Remover:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.removed = self.refused = 0
+        self.removed = 0
+        self.refused = 0
         self.first_refusal = ""
 
     def remove(self, name: str) -> bool:
@@ -133,7 +138,8 @@ class _Remover:
 
     def remove_all(self, names: Iterable[str]) -> bool:
         """Returns whether all are gone."""
-        refused, in_a_row = self.refused, 0
+        refused = self.refused
+        in_a_row = 0
         for name in names:
             in_a_row = 0 if self.remove(name) else in_a_row + 1
             if in_a_row >= REFUSALS_MAX:
@@ -152,7 +158,10 @@ class Retention:
     """With `adopt`, the histories of other clusters expire without exception."""
 
     def __init__(self, archive: Archive, seconds: float, *, adopt: bool = False) -> None:
-        self._archive, self._store, self.seconds, self._adopt = archive, archive.store, seconds, adopt
+        self._archive = archive
+        self._store = archive.store
+        self.seconds = seconds
+        self._adopt = adopt
         self._checked: tuple[object, Snapshot | None] = (None, None)
 
     def run(self, now: float, on_damage: Callable[[DamagedPiece], None], own: History | None = None) -> int:
@@ -164,7 +173,8 @@ class Retention:
         if not index.snapshots:
             return 0
         own = own or index.snapshots[-1].history
-        files, heads = list(self._store.list(layout.SNAPSHOTS)), list(self._store.list(layout.HEADS))
+        files = list(self._store.list(layout.SNAPSHOTS))
+        heads = list(self._store.list(layout.HEADS))
         last = last_writes(self._archive, index, heads, own)
         dated = {
             history
@@ -186,7 +196,8 @@ class Retention:
         Returns the new base, or None if nothing can be removed. Raises StoreError.
         """
         index = self._archive.index()
-        files, heads = list(self._store.list(layout.SNAPSHOTS)), list(self._store.list(layout.HEADS))
+        files = list(self._store.list(layout.SNAPSHOTS))
+        heads = list(self._store.list(layout.HEADS))
         candidates = plan(index, last_writes(self._archive, index, heads, own), set(), own, 0.0, now).bases
         for candidate in candidates[1:]:
             if (base := self._base([candidate], set(), on_damage)) is not None:

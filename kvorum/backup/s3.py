@@ -78,7 +78,8 @@ class S3Store(Store):
         check_name(name)
         if not replace and self._label_of(name) is not None:
             raise self._exists(name)
-        source, label = as_file(as_chunks(data)), secrets.token_hex(16)
+        source = as_file(as_chunks(data))
+        label = secrets.token_hex(16)
         part = source.read(part_bytes(expected_bytes))
         if len(part) < part_bytes(expected_bytes):
             return self._put_whole(name, label, replace, io.BytesIO(part))
@@ -86,8 +87,10 @@ class S3Store(Store):
 
     def get(self, name: str) -> Generator[bytes, None, None]:
         check_name(name)
-        version, offset = None, 0
-        attempts, started = 0, time.monotonic()
+        version = None
+        offset = 0
+        attempts = 0
+        started = time.monotonic()
         while True:
             response = self._open(name, offset)
             with closing(response["Body"]) as body:
@@ -129,7 +132,8 @@ class S3Store(Store):
             token = page.get("NextContinuationToken")
             if not token or token == position.get("ContinuationToken"):
                 raise StoreError(f"cannot list {self.location}: the server does not support ListObjectsV2's paging")
-            position, page_objects = {"ContinuationToken": token}, PAGE_OBJECTS
+            position = {"ContinuationToken": token}
+            page_objects = PAGE_OBJECTS
 
     def delete(self, name: str) -> None:
         check_name(name)
@@ -180,11 +184,13 @@ class S3Store(Store):
             raise StoreUnavailable(f"cannot write {self.location}/{name}: {problem}") from error
 
     def _upload_parts(self, name: str, label: str, replace: bool, upload: str, part: bytes, source: BinaryIO) -> int:
-        size, part_size = 0, len(part)
+        size = 0
+        part_size = len(part)
         parts: list[dict[str, Any]] = []
         try:
             while part:
-                number, body = len(parts) + 1, _body(io.BytesIO(part))
+                number = len(parts) + 1
+                body = _body(io.BytesIO(part))
                 response = self._call("write", name, "upload_part", UploadId=upload, PartNumber=number, **body)
                 parts.append({"PartNumber": number, "ETag": response["ETag"]})
                 size += len(part)

@@ -87,7 +87,9 @@ class S3Client:
         self._closed = threading.Event()
         self._keys: tuple[str, ...] = ()
         self._clients: dict[bool, Any] = {}
-        self._is_slow = self._is_server = self._renews_itself = False
+        self._is_slow = False
+        self._is_server = False
+        self._renews_itself = False
         self._renewed_at = self._noticed_at = float("-inf")
         self._load_settings()
         self._endpoint = self._harmless(self._clients[False].meta.endpoint_url)
@@ -97,7 +99,8 @@ class S3Client:
 
         Raises Rejected, StoreUnavailable once the retries are used up, or another StoreError.
         """
-        started, attempts = time.monotonic(), 0
+        started = time.monotonic()
+        attempts = 0
         while True:
             try:
                 return self._attempt(operation, arguments)
@@ -111,7 +114,8 @@ class S3Client:
 
     def back_off(self, failure: StoreError, attempts: int, started: float) -> bool:
         """Wait before another attempt, or return False if there must be none. `started` is from time.monotonic()."""
-        now, patience = time.monotonic(), self.patience
+        now = time.monotonic()
+        patience = self.patience
         if attempts >= patience.attempts or (attempts > 1 and now - started > patience.retry_seconds):
             left = started + patience.outage_seconds - now
             if left <= 0 or not self._is_server:
@@ -126,7 +130,8 @@ class S3Client:
         """After a large upload that has taken as long as a timeout, the next one gets longer timeouts."""
         from botocore import exceptions
 
-        body, began = arguments.get("Body"), time.monotonic()
+        body = arguments.get("Body")
+        began = time.monotonic()
         is_large = body is not None and body.seek(0, os.SEEK_END) >= LARGE_BYTES
         if body is not None:
             body.seek(0)

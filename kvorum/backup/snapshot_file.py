@@ -40,7 +40,8 @@ def stored_checksum(file: int) -> bytes:
 def sha256(file: int) -> bytes:
     """The checksum of everything before the stored one."""
     size = os.fstat(file).st_size - len(stored_checksum(file))
-    checksum, at = hashlib.sha256(), 0
+    checksum = hashlib.sha256()
+    at = 0
     while at < size:
         piece = read(file, at, min(_READ_BYTES, size - at))
         if not piece:

@@ -14,7 +14,8 @@ from kvorum.backup.layout import Position
 PAGE_BYTES = 4096
 
 _CHANGE_KEY = re.compile(rb"(.{8})_\x00{4}.{4}t?", re.DOTALL)
-_INDEX, _COMPACTED = b"consistent_index", b"scheduledCompactRev"
+_INDEX = b"consistent_index"
+_COMPACTED = b"scheduledCompactRev"
 
 
 class SnapshotScan:
@@ -24,7 +25,8 @@ class SnapshotScan:
         self._meta: dict[bytes, bytes] = {}
 
     def feed(self, chunk: bytes) -> None:
-        data, at = self._rest, 0
+        data = self._rest
+        at = 0
         data += chunk
         while at + PAGE_BYTES <= len(data):
             _, flags, count, overflow = PAGE.unpack_from(data, at)

@@ -81,7 +81,9 @@ def unbroken(chains: list[Chain]) -> list[Chain]:
 
 class _Range:
     def __init__(self, archive: Archive, chain: Chain, time_ms: int) -> None:
-        self._archive, self._chain, self._time_ms = archive, chain, time_ms
+        self._archive = archive
+        self._chain = chain
+        self._time_ms = time_ms
         self._unmarked: dict[Place, Place] = {}
         """The beginning of each run of changes without marks, by its end."""
 
@@ -97,9 +99,11 @@ class _Range:
     def _marks(self) -> Iterator[tuple[Place, int]]:
         """The snapshot's time is an upper bound, and the last mark before it a lower one. Changes made during the
         upload have times in between, which are no step back."""
-        snapshot, later = self._chain.snapshot, self._later_marks()
+        snapshot = self._chain.snapshot
+        later = self._later_marks()
         following = next(later)
-        start_ms, lowest = _ms(snapshot.point), _last_mark(snapshot.resume)
+        start_ms = _ms(snapshot.point)
+        lowest = _last_mark(snapshot.resume)
         if lowest and start_ms <= self._time_ms:
             start_ms = min(start_ms, lowest)
         elif lowest and following[1] > lowest - time_marks.BACK_MS:
@@ -109,20 +113,23 @@ class _Range:
         yield from later
 
     def _later_marks(self) -> Iterator[tuple[Place, int]]:
-        reached, previous = self._chain.snapshot.point, None
+        reached = self._chain.snapshot.point
+        previous = None
         for segment in self._archive.segments(self._chain):
             before, after = _ms(reached), _ms(segment.end)
             if before <= self._time_ms < after or after <= before - time_marks.BACK_MS:
                 yield from self._inside(reached, previous, segment)
             yield _place(segment.end), _ms(segment.end)
-            reached, previous = segment.end, segment
+            reached = segment.end
+            previous = segment
         yield Place(self._chain.end.revision), _ms(self._chain.end) + 1  # the range includes its last millisecond
 
     def _inside(self, start: Point, previous: Segment | None, segment: Segment) -> Iterator[tuple[Place, int]]:
         """The marks from `start`, where `previous` ends, to the end of `segment`."""
         snapshot = self._chain.snapshot
         part = self._chain._replace(snapshot=snapshot._replace(point=start), end=segment.end, broken=None)
-        first_mark, is_unmarked = None, False
+        first_mark = None
+        is_unmarked = False
         with closing(self._archive.changes(part)) as changes:
             for change in changes:
                 if change.HasField("time_ms"):

@@ -25,7 +25,8 @@ class Versions:
     """The puts and deletions of a key. `spans` are the ranges of revisions at which the key's state is known."""
 
     def __init__(self, table: sqlite3.Connection, key: bytes) -> None:
-        self._table, self._key = table, key
+        self._table = table
+        self._key = key
         self._lease: int | None = None  # None while the key does not exist
         self.spans: list[tuple[int, int]] = []
         table.executescript(
@@ -42,7 +43,8 @@ class Versions:
         """Raises point.BadSnapshot and DamagedPiece."""
         with point.Reading(archive, chain, point.Target(), lambda damage: None).snapshot() as snapshot:
             oldest = self._load(snapshot)
-        reached, time = chain.snapshot.point.revision, chain.snapshot.point.time
+        reached = chain.snapshot.point.revision
+        time = chain.snapshot.point.time
         try:
             with closing(archive.changes(chain)) as changes:
                 for change in changes:
@@ -111,7 +113,8 @@ def read(
     """
     with closing(sqlite3.connect("")) as table:
         try:
-            versions, is_stuck = Versions(table, key), False
+            versions = Versions(table, key)
+            is_stuck = False
             for chain in chains:
                 reached = versions.spans[-1][1] if versions.spans else 0
                 if reached >= last:

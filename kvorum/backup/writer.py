@@ -35,7 +35,8 @@ class Upload(NamedTuple):
 
 class Writer:
     def __init__(self, store: Store, recipients: Sequence[Any] = ()) -> None:
-        self._store, self._recipients = store, list(recipients)
+        self._store = store
+        self._recipients = list(recipients)
         self.encrypted = bool(recipients)
         # pyrage does not reveal an SSH key, so it counts as a new key in every run.
         texts = [text if text.startswith("age1") else secrets.token_hex() for text in map(str, recipients)]

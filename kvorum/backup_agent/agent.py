@@ -142,8 +142,12 @@ class Agent:
         clock: Callable[[], float],
         metrics: BackupMetrics,
     ) -> None:
-        self._archive, self._writer, self._source = archive, writer, source
-        self._policy, self._clock, self._metrics = policy, clock, metrics
+        self._archive = archive
+        self._writer = writer
+        self._source = source
+        self._policy = policy
+        self._clock = clock
+        self._metrics = metrics
         self._run: _Run | None = None
         self._adopt = policy.adopt
         self._failures = Failures(metrics, clock)
@@ -160,7 +164,8 @@ class Agent:
         """Fetch changes once, and store what is due. Returns whether the cluster has more."""
         if self._run is None or self._run.has_hole:
             self._run = self._begin()
-            self._adopt, self.history = False, self._run.history
+            self._adopt = False
+            self.history = self._run.history
         run = self._run
         self._store_due(run)
         try:
@@ -204,7 +209,8 @@ class Agent:
         end = Point(Position.of(run.fetched), run.time)
         resume = run.fetched.SerializeToString()
         size = self._writer.segment(run.history, run.stored.position, end, bytes(run.buffer), resume)
-        run.stored, run.buffer = _Stored(end.position, run.fetched), bytearray()
+        run.stored = _Stored(end.position, run.fetched)
+        run.buffer = bytearray()
         run.change_bytes += size
         self._metrics.stored("segment", size)
         self._reached(run, end)
@@ -273,7 +279,8 @@ class Agent:
         self._mark()
         log.info("continuing after revision %d", chain.end.revision)
         run = _Run(history, _Stored(Position.of(resume), resume), resume, snapshot)
-        run.chain, run.change_bytes = chain, chain.change_bytes
+        run.chain = chain
+        run.change_bytes = chain.change_bytes
         self._note_snapshots(run, snapshots)
         if snapshot.recipients != self._writer.fingerprint:
             run.snapshot_wanted = "the recipients have changed"
@@ -315,7 +322,8 @@ class Agent:
         return not all(_is_own(self._source, position) for position in positions)
 
     def _check_related(self, index: Index, known: set[History], now: pb.ChangesResponse) -> None:
-        newest, cluster_id = index.snapshots[-1], now.header.cluster_id
+        newest = index.snapshots[-1]
+        cluster_id = now.header.cluster_id
         if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):
             return
         had_data = max([newest.point.revision] + [head.end.revision for head in index.heads.values()]) > 1
@@ -369,7 +377,8 @@ class Agent:
         if not reason or run.has_hole:
             return False
         log.info("taking a snapshot: %s", reason)
-        start, change_bytes = run.stored, run.change_bytes
+        start = run.stored
+        change_bytes = run.change_bytes
         with self._source.member() as member:
             before = member.changes(None)  # linearizable, so the member has reached `start`
             chunks = member.snapshot()
@@ -383,20 +392,27 @@ class Agent:
                 self._archive.store.delete(upload.name)
                 raise errors.Unavailable("kvorum: the cluster's history changed during the snapshot")
         point = Point(position, time)
-        resume, witness = start.resume.SerializeToString(), after.position.SerializeToString()
+        resume = start.resume.SerializeToString()
+        witness = after.position.SerializeToString()
         snapshot = self._writer.manifest(upload, point, after.header.cluster_id, resume, witness)
         with self._lock:
-            run.snapshot, run.snapshot_wanted, run.bytes_at_snapshot = snapshot, "", change_bytes
+            run.snapshot = snapshot
+            run.snapshot_wanted = ""
+            run.bytes_at_snapshot = change_bytes
             run.snapshot_times = run.snapshot_times | {snapshot.name: after.complete_ms / 1000}
             run.snapshot_seen_at = self._clock()
-            run.now = run.head_due = run.hash_due = run.check_due = 0.0
+            run.now = 0.0
+            run.head_due = 0.0
+            run.hash_due = 0.0
+            run.check_due = 0.0
         self._metrics.stored("snapshot", snapshot.size)
         log.info("stored a snapshot of revision %d, %d bytes", point.revision, snapshot.size)
         return True
 
     def _due(self, run: _Run) -> str:
         """The reason for a regular snapshot, or an empty string."""
-        snapshot, interval = run.snapshot, self._policy.snapshot_seconds
+        snapshot = run.snapshot
+        interval = self._policy.snapshot_seconds
         if snapshot is None:
             return ""
         # The cluster's clock covers the time before this run, and the monotonic clock a cluster's clock that is wrong.
@@ -415,7 +431,8 @@ class Agent:
 
     def record_hash(self) -> bool:
         """Record the cluster's hash if that is due. Returns whether it was."""
-        run, began = self._run, self._clock()
+        run = self._run
+        began = self._clock()
         if run is None or run.snapshot is None or began < run.hash_due:
             return False
         with self._source.member() as member:
@@ -430,7 +447,8 @@ class Agent:
 
     def check_archive(self) -> None:
         """If that is due, look for conflicts and for lost pieces, and arrange their replacement."""
-        run, began = self._run, self._clock()
+        run = self._run
+        began = self._clock()
         if run is None or began < run.check_due:
             return
         snapshot = run.snapshot
@@ -442,7 +460,9 @@ class Agent:
 
     def _check_chain(self, run: _Run) -> Index:
         """Compare the newest chain of the run's history with what the run has stored."""
-        before, stored, change_bytes = run.snapshot, run.stored.position, run.change_bytes
+        before = run.snapshot
+        stored = run.stored.position
+        change_bytes = run.change_bytes
         index = self._archive.index(reread=False)
         self._check_encryption(index)
         snapshots = [snapshot for snapshot in index.snapshots if snapshot.history == run.history]
@@ -456,7 +476,8 @@ class Agent:
                     log.warning("the archive has lost all snapshots of this cluster")
                     self._metrics.failed("store")
                     self._metrics.readiness.interrupted("waiting for a snapshot: the archive has lost all")
-                    run.snapshot, run.snapshot_wanted = None, "the archive has none"
+                    run.snapshot = None
+                    run.snapshot_wanted = "the archive has none"
             elif chain.end.position < stored:
                 self._metrics.restorable(chain.end.revision, chain.end.time)
                 if before is not None:
@@ -465,7 +486,8 @@ class Agent:
                     self._metrics.readiness.interrupted("the archive has lost changes")
                     run.has_hole = True
             elif before is not None:
-                run.snapshot, run.bytes_at_snapshot = chain.snapshot, change_bytes - chain.change_bytes
+                run.snapshot = chain.snapshot
+                run.bytes_at_snapshot = change_bytes - chain.change_bytes
                 self._note_snapshots(run, snapshots)
         return index
 

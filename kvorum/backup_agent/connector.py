@@ -36,8 +36,10 @@ class Connector:
     def __init__(
         self, open: Callable[[list[str], float], Client], dial_seconds: float, should_stop: Callable[[], bool]
     ) -> None:
-        self._open, self._should_stop = open, should_stop
-        self._dial_seconds, self._slowness = min(dial_seconds, DIAL_SECONDS), 1
+        self._open = open
+        self._should_stop = should_stop
+        self._dial_seconds = min(dial_seconds, DIAL_SECONDS)
+        self._slowness = 1
 
     @property
     def dial_seconds(self) -> float:
@@ -66,7 +68,8 @@ class Connector:
 
     def await_login(self, client: Client) -> None:
         """Wait until a new client is connected and logged in. Raises KvorumError."""
-        login, deadline = client._channel.login, monotonic() + LOGIN_WAIT_SECONDS
+        login = client._channel.login
+        deadline = monotonic() + LOGIN_WAIT_SECONDS
         while True:
             try:
                 client.hello(timeout=self.call_seconds)

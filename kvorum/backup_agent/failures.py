@@ -28,7 +28,8 @@ class Failures:
     """Each task belongs to one thread. `clock` is monotonic."""
 
     def __init__(self, metrics: BackupMetrics, clock: Callable[[], float]) -> None:
-        self._metrics, self._clock = metrics, clock
+        self._metrics = metrics
+        self._clock = clock
         self._logged_at: dict[Task, float] = {}
         self._reported: set[Task] = set()
 

@@ -20,10 +20,12 @@ class Readiness:
     """Thread-safe. `clock` is monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
-        self._clock, self._lock = clock, threading.Lock()
+        self._clock = clock
+        self._lock = threading.Lock()
         self._failures: dict[str, str] = {}
         self._interruption = "the agent is starting"
-        self._extended_at = self._due_at = 0.0
+        self._extended_at = 0.0
+        self._due_at = 0.0
 
     def extended(self, next_seconds: float) -> None:
         """A restorable chain was extended, and the next extension is due within `next_seconds`."""

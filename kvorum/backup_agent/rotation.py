@@ -37,7 +37,9 @@ class Rotation:
     """Its methods raise OSError. `report` gets a line for each file that is removed or damaged."""
 
     def __init__(self, space: MemberSpace, report: Callable[[str], None]) -> None:
-        self._space, self._directory, self._report = space, space.directory, report
+        self._space = space
+        self._directory = space.directory
+        self._report = report
         self._dispensable: list[_File] = []
 
     @contextmanager
@@ -72,7 +74,8 @@ class Rotation:
 
     def make_room(self, count: int) -> None:
         """Remove old snapshots for a new one of `count` bytes. None is given up for one that cannot fit anyway."""
-        need, free = self._space.need, self._space.free_bytes()
+        need = self._space.need
+        free = self._space.free_bytes()
         fits = free + sum(one.freed_bytes for one in self._dispensable) - count >= need.least
         self._free(self._dispensable, need.wanted + (count if fits else 0) - free)
         self._space.check(count)

@@ -70,11 +70,15 @@ class Service:
         metrics: BackupMetrics,
         space: MemberSpace | None = None,
     ) -> None:
-        self._agent, self._store, self._source, self._retention = agent, archive.store, source, retention
+        self._agent = agent
+        self._store = archive.store
+        self._source = source
+        self._retention = retention
         self._reports = Failures(metrics, time.monotonic)
         self._clock = SteadyClock(time.time, time.monotonic)
         self._retention_pause = min(RETENTION_SECONDS, max(retention.seconds / 10, 1.0))
-        self._space, self._retention_due = space, 0.0
+        self._space = space
+        self._retention_due = 0.0
         self._following = threading.Event()
         self._stopping = threading.Event()
         self._failures: list[BaseException] = []
@@ -100,7 +104,8 @@ class Service:
             raise self._failures[0]
 
     def _tasks(self) -> list[Callable[[], None]]:
-        agent, pause = self._agent, min(self._retention_pause, SPACE_SECONDS)
+        agent = self._agent
+        pause = min(self._retention_pause, SPACE_SECONDS)
         return [
             self._follow,
             lambda: self._once_following("snapshot", agent.take_snapshot, POLL_SECONDS, RETRY_SECONDS_MAX),
@@ -176,7 +181,8 @@ class Service:
 
     def _repeat(self, task: Task, step: Callable[[], float], retry_seconds_max: float) -> None:
         """Call `step`, which returns the pause before its next call, until the service stops."""
-        pause = retry_seconds = 0.0
+        pause = 0.0
+        retry_seconds = 0.0
         while not self._stopping.wait(pause):
             try:
                 pause = step()

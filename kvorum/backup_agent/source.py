@@ -29,7 +29,8 @@ class ClusterSource:
     """The members that the cluster advertises are added to `endpoints`."""
 
     def __init__(self, endpoints: Sequence[str], connector: Connector) -> None:
-        self._given, self._endpoints = list(endpoints), list(endpoints)
+        self._given = list(endpoints)
+        self._endpoints = list(endpoints)
         self._connect = connector.connect
         self._client: Client | None = None
         self._timeout = POLL_TIMEOUT
@@ -89,8 +90,10 @@ class ClusterSource:
 
 class ClusterMember:
     def __init__(self, client: Client, stopping: threading.Event) -> None:
-        self._client, self._stopping = client, stopping
-        self._scan, self._reader = SnapshotScan(), SnapshotReader(TIMEOUT)
+        self._client = client
+        self._stopping = stopping
+        self._scan = SnapshotScan()
+        self._reader = SnapshotReader(TIMEOUT)
         self._read_at = 0.0
         self._calling = threading.Lock()
         self._closed = threading.Event()

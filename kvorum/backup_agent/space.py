@@ -69,8 +69,10 @@ class MemberSpace:
     def __init__(
         self, directory: Path, endpoints: Sequence[str], connect: Callable[[], AbstractContextManager[Ask]]
     ) -> None:
-        self.directory, self._connect = directory, connect
-        self._given, self._endpoints = list(endpoints), list(endpoints)
+        self.directory = directory
+        self._connect = connect
+        self._given = list(endpoints)
+        self._endpoints = list(endpoints)
         self.need = Need()
 
     def measure(self) -> None:
@@ -124,7 +126,8 @@ class MemberSpace:
 
     def check(self, count: int) -> None:
         """Raise OSError unless `count` more bytes fit, and leave the members what they need."""
-        free, least = self.free_bytes(), self.need.least
+        free = self.free_bytes()
+        least = self.need.least
         if free - count < least:
             kept = f", of which a member on this disk needs {size(least)}" if least else ""
             raise OSError(errno.ENOSPC, f"no space for {size(count)}: {size(free)} are free{kept}")

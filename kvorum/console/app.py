@@ -35,7 +35,8 @@ def create(console: Console, secret: str) -> Guard:
     app.register_error_handler(errors.KvorumError, _cluster_error)
     app.register_error_handler(NeedsKvorum, _needs_kvorum)
     app.register_error_handler(HTTPException, _bad_request)
-    app.jinja_env.trim_blocks = app.jinja_env.lstrip_blocks = True
+    app.jinja_env.trim_blocks = True
+    app.jinja_env.lstrip_blocks = True
     app.jinja_env.globals.update(
         console=console,
         link=context.link,

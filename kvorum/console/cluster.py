@@ -35,7 +35,8 @@ def chart(title: str, samples: Sequence[Sample], field: str, show: Callable[[flo
     if not known:
         return Chart(title, "-", "", [])
     began = points[0][0]
-    seconds, highest = max(points[-1][0] - began, 1), max(known)
+    seconds = max(points[-1][0] - began, 1)
+    highest = max(known)
     lines = []
     for is_known, run in groupby(points, lambda point: point[1] is not None):
         if is_known:

@@ -76,7 +76,9 @@ def _versions(client: Client, key: bytes, revision: int, check: Callable[[], Non
 @pages.get("/versions")
 def versions() -> str:
     require_kvorum("The history of a key")
-    shared, key, revision = console(), required_key(), number("until")
+    shared = console()
+    key = required_key()
+    revision = number("until")
     found = throttled(("versions", key, revision), partial(_versions, shared.client, key, revision), WAIT_SECONDS)
     return render_template("versions.html", key=key, until=revision, found=found)
 
@@ -91,7 +93,9 @@ def _changes(client: Client, prefix: bytes, revision: int, check: Callable[[], N
 @pages.get("/history")
 def timeline() -> str:
     require_kvorum("The history of changes")
-    shared, prefix, revision = console(), raw("prefix"), number("until")
+    shared = console()
+    prefix = raw("prefix")
+    revision = number("until")
     read = partial(_changes, shared.client, prefix, revision)
     found = throttled(("changes", prefix, revision), read, WAIT_SECONDS)
     return render_template("timeline.html", prefix=prefix, until=revision, found=found)

@@ -54,7 +54,9 @@ def home() -> ResponseReturnValue:
 
 @pages.get("/keys")
 def level() -> str:
-    shared, prefix, revision = console(), raw("prefix"), number("rev")
+    shared = console()
+    prefix = raw("prefix")
+    revision = number("rev")
     page = _lister(shared.client, shared.is_etcd, epoch()).page(prefix, raw("from"), revision)
     usage = None
     if page.rows and not (shared.is_etcd or revision):
@@ -71,7 +73,9 @@ def _with_value(client: Client, key: bytes, mod_revision: int, revision: int, ep
 
 @pages.get("/key")
 def one() -> str:
-    client, key, revision = console().client, required_key(), number("rev")
+    client = console().client
+    key = required_key()
+    revision = number("rev")
     kv = next(iter(client.get_response(key, revision=revision, keys_only=True).kvs), None)
     if kv is not None:
         kv = _with_value(client, key, kv.mod_revision, revision, epoch())

@@ -148,7 +148,8 @@ def _level(
         except errors.PermissionDenied:
             if found or not request.folder:
                 raise
-            request.folder, request.cursor = False, b""
+            request.folder = False
+            request.cursor = b""
             continue
         yield page
         found = found or has_names(page)
@@ -163,7 +164,8 @@ class _Ranking:
     """Keeps the `limit` largest of a series of Usage in key order. Consecutive ones with one name are added up."""
 
     def __init__(self, limit: int, on_complete: Callable[[Usage], object] | None) -> None:
-        self._limit, self._on_complete = limit, on_complete
+        self._limit = limit
+        self._on_complete = on_complete
         self._heap: list[tuple[int, int, Usage]] = []
         self._last: Usage | None = None
         self.count = 0
@@ -182,7 +184,8 @@ class _Ranking:
         return [usage for _, _, usage in sorted(self._heap, reverse=True)]
 
     def _complete(self) -> None:
-        last, self._last = self._last, None
+        last = self._last
+        self._last = None
         if last is None:
             return
         self.count += 1
@@ -193,7 +196,8 @@ class _Ranking:
 
 
 def added(usage: Usage, other: Usage) -> Usage:
-    keys, live = usage.keys + other.keys, usage.live_bytes + other.live_bytes
+    keys = usage.keys + other.keys
+    live = usage.live_bytes + other.live_bytes
     return Usage(usage.name, keys, live, usage.history_bytes + other.history_bytes)
 
 
@@ -211,7 +215,8 @@ class UsageTotals:
     ) -> None:
         if limit < 0:
             raise ValueError("limit cannot be negative")
-        self._children, self._largest = _Ranking(limit, on_child), _Ranking(largest, None)
+        self._children = _Ranking(limit, on_child)
+        self._largest = _Ranking(largest, None)
         self._progress = progress
         self._total = Usage(to_bytes(prefix))
         self._expected = 0
@@ -223,13 +228,17 @@ class UsageTotals:
         self._largest.add(page.largest)
         name, keys, live, history = self._total
         for child in page.children:
-            keys, live, history = keys + child.keys, live + child.live_bytes, history + child.history_bytes
+            keys = keys + child.keys
+            live = live + child.live_bytes
+            history = history + child.history_bytes
         self._total = Usage(name, keys, live, history)
         self._expected = page.expected_keys or self._expected
         if self._progress is not None:
             self._progress(keys, max(keys, self._expected) if self._expected else 0)
 
     def finish(self) -> DiskUsage:
-        children, page = self._children.finish(), self._page
-        omitted, largest = self._children.count - len(children), self._largest.finish()
+        children = self._children.finish()
+        page = self._page
+        omitted = self._children.count - len(children)
+        largest = self._largest.finish()
         return DiskUsage(self._total, children, omitted, largest, page.partial, page.size_in_use, page.other_bytes)

@@ -152,7 +152,8 @@ class Channel:
         if self.login is not None:
             self.login.lost()
         carry_over(calls, self._session, self._backlog)
-        self.wake_at = self._sweep_at = now
+        self.wake_at = now
+        self._sweep_at = now
 
     def reseed(self, seed: bytes) -> None:
         """Make other random choices than the process from which this unused channel was inherited."""
@@ -193,13 +194,15 @@ class Channel:
     def submit(self, call: Call, now: float) -> None:
         """Queue a call for the next batch. Without a connection, the next tick() dials."""
         if self._avoided:
-            avoided, self._avoided = self._avoided, 0
+            avoided = self._avoided
+            self._avoided = 0
             if self.current is not None and self.current.member_id == avoided:
                 self._suspect(self.current, now, errors.NoLeader())
         if len(call.payload) > self._sender.request_bytes_max:
             self._finish(call, errors.RequestTooLarge())
             return
-        call.submitted_at = self._now = now
+        call.submitted_at = now
+        self._now = now
         stream = call.stream
         if stream is None or not (stream.id or stream.parts or stream.over):
             if not (self._remainders and self._continues_snapshot(call)):
@@ -750,7 +753,8 @@ class Channel:
             self._failed(connection, now, reason, refusal, again=not connection.direct)
         connection.phase = Phase.CLOSED
         self.closing.append(connection)
-        calls, connection.pending = connection.pending.values(), {}
+        calls = connection.pending.values()
+        connection.pending = {}
         for call in calls:
             if not (call.idempotent or call.session):
                 self._finish(call, errors.ConnectionLost())

@@ -43,7 +43,9 @@ class Chunks:
         self._pieces.append(memoryview(frame)[HEADER.size :])
         if more:
             return b""
-        pieces, self._pieces, self._size = self._pieces, [], 0
+        pieces = self._pieces
+        self._pieces = []
+        self._size = 0
         return b"".join(pieces)
 
 
@@ -63,7 +65,8 @@ class Parts:
         if length != len(piece) or first != (id not in self._replies) or (first and length < _LENGTH_BYTES):
             raise BrokenChunks("sent a malformed part")
         if first:
-            size, piece = int.from_bytes(piece[:_LENGTH_BYTES], "little"), piece[_LENGTH_BYTES:]
+            size = int.from_bytes(piece[:_LENGTH_BYTES], "little")
+            piece = piece[_LENGTH_BYTES:]
             if size > self._bytes_max:
                 raise BrokenChunks(f"sent a response of more than {self._bytes_max} bytes")
             self._replies[id] = size, [HEADER.pack(size, method, Kind.REPLY, 0, id)]

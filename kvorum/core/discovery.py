@@ -70,7 +70,8 @@ class Discovery:
 
     def confirm(self, connection: Connection, status: int, payload: bytes) -> None:
         """Handle the response to MemberList. After any other error, the list stays. Raises DecodeError."""
-        hello, self._unconfirmed = self._unconfirmed, None
+        hello = self._unconfirmed
+        self._unconfirmed = None
         if not status:
             if hello is not None and len(pb.MemberListResponse.FromString(payload).members) == 1:
                 self._follow(connection, hello)
@@ -82,7 +83,8 @@ class Discovery:
             return
         if renews(error, token) and needs_login(error, token):
             login.refused(token)
-            self.wants_login = self._has_logged_in = True
+            self.wants_login = True
+            self._has_logged_in = True
             self._is_refreshing = True  # the Hello after the login may list one member too
 
     def _follow(self, connection: Connection, hello: pb.HelloResponse) -> None:

@@ -125,11 +125,14 @@ class _Endpoint:
     __slots__ = ("address", "failed_at", "failures", "note", "proven", "reason", "refusal", "retry_at", "symptom")
 
     def __init__(self, address: str, *, proven: bool = False) -> None:
-        self.address, self.proven = address, proven
+        self.address = address
+        self.proven = proven
         self.failures = 0
         self.failed_at = -math.inf
         self.retry_at = 0.0
-        self.reason = self.note = self.symptom = ""
+        self.reason = ""
+        self.note = ""
+        self.symptom = ""
         self.refusal: KvorumError | None = None
 
 
@@ -222,8 +225,12 @@ class Endpoints:
     def succeeded(self, address: str, dial_seconds: float = 0.0) -> None:
         """Record that a node has responded, `dial_seconds` after the start of the handshake."""
         e = self._find(address)
-        e.failures, e.retry_at, e.reason, e.refusal = 0, 0.0, "", None
-        e.note = e.symptom = ""
+        e.failures = 0
+        e.retry_at = 0.0
+        e.reason = ""
+        e.refusal = None
+        e.note = ""
+        e.symptom = ""
         e.proven = True
         self._quickest_seconds = min(self._quickest_seconds, dial_seconds)
         self._has_timed_out = False
@@ -262,7 +269,8 @@ class Endpoints:
         backoff = 0.0 if again else min(BACKOFF_MIN * 2**e.failures, BACKOFF_MAX)
         e.failures = min(e.failures + 1, 16)
         e.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
-        e.reason, e.refusal = reason, refusal
+        e.reason = reason
+        e.refusal = refusal
         e.failed_at = now
         self._turn = self._list.index(e if again else self._successor(e, now))
 

@@ -33,7 +33,8 @@ class HeldLease:
     __slots__ = ("deadline", "ending", "id", "lost", "renew_at", "renewing", "ttl")
 
     def __init__(self, id: int, ttl: float, sent_at: float) -> None:
-        self.id, self.ttl = id, ttl
+        self.id = id
+        self.ttl = ttl
         self.deadline = sent_at + ttl
         self.renew_at = sent_at + ttl / 3
         self.renewing = False
@@ -49,7 +50,8 @@ def grant(
     After a late response, the lease may have been granted at any time since the call began. So it is renewed first, and
     granted again if it has expired. `timeout` is for all calls together.
     """
-    alive, began = 0, monotonic()
+    alive = 0
+    began = monotonic()
     for number in range(GRANT_CALLS_MAX):
         sent_at = monotonic()
         left = timeout if timeout is None or not number else max(began + timeout - sent_at, 0.001)
@@ -91,7 +93,8 @@ class KeepAlives:
 
     def add(self, lease: HeldLease) -> HeldLease | None:
         """Keep a lease alive. Returns the one with the same ID that it replaces."""
-        earlier, self._held[lease.id] = self._held.get(lease.id), lease
+        earlier = self._held.get(lease.id)
+        self._held[lease.id] = lease
         return earlier
 
     def drop(self, lease: HeldLease) -> None:
@@ -116,7 +119,8 @@ class KeepAlives:
             lease.deadline = max(lease.deadline, sent_at + ttl)
             lease.renew_at = sent_at + ttl / 3
         else:
-            lease.deadline = lease.renew_at = 0.0
+            lease.deadline = 0.0
+            lease.renew_at = 0.0
 
     def failed(self, lease: HeldLease, now: float) -> None:
         """Record a failed renewal and schedule an early retry, which can reach another node."""

@@ -63,7 +63,9 @@ class Login:
         self.due_at = 0.0  # idle: earliest next attempt; wanted, sent: the response's deadline; done: never
         self.is_given = isinstance(password, Token)
         if self.is_given:
-            self.token, self.state, self.due_at = password.encode(), State.DONE, NEVER
+            self.token = password.encode()
+            self.state = State.DONE
+            self.due_at = NEVER
 
     @classmethod
     def of(cls, user: str | None, password: str | None) -> Login | None:
@@ -82,7 +84,9 @@ class Login:
     def adopt(self, other: Login) -> None:
         """Use the token of another client of the same user, which saves the node a password check."""
         if other.state is State.DONE:
-            self.token, self.state, self.due_at = other.token, State.DONE, NEVER
+            self.token = other.token
+            self.state = State.DONE
+            self.due_at = NEVER
 
     def tick(self, now: float) -> bool:
         """Start a login if one is due; called while calls are waiting. Returns whether the last attempt timed out."""
@@ -91,14 +95,16 @@ class Login:
         silent = self.state is State.SENT
         if silent:
             self._timeout = min(2 * self._timeout, LOGIN_SECONDS_MAX)
-        self.state, self.due_at = State.WANTED, now + self._timeout
+        self.state = State.WANTED
+        self.due_at = now + self._timeout
         return silent
 
     def record(self, id: int) -> bytes:
         """The login request with this ID, to be sent in its own batch. Empty if no login is due."""
         if self.state is not State.WANTED:
             return b""
-        self.state, self.id = State.SENT, id
+        self.state = State.SENT
+        self.id = id
         return encode(Method.AUTHENTICATE, Kind.CALL, 0, id, self._request)
 
     def unsent(self) -> None:
@@ -108,7 +114,8 @@ class Login:
     def lost(self) -> None:
         """The connection has ended, or is no longer used."""
         if self.state is not State.DONE:
-            self.state, self.due_at = State.IDLE, self._paused_until
+            self.state = State.IDLE
+            self.due_at = self._paused_until
 
     def answered(self, status: int, payload: bytes, now: float, rng: Random) -> None:
         """Process the response to the login request.
@@ -118,7 +125,8 @@ class Login:
           Unavailable, Ambiguous: a temporary failure; the login is retried.
           DecodeError: the response is malformed.
         """
-        self.state, self.due_at = State.IDLE, now
+        self.state = State.IDLE
+        self.due_at = now
         error = errors.from_wire(status, payload.decode("utf-8", "replace")) if status else None
         if error is None:
             self.token = pb.AuthenticateResponse.FromString(payload).token.encode()
@@ -133,9 +141,11 @@ class Login:
                 self._pause = min(max(PAUSE_SECONDS, 2 * self._pause), PAUSE_SECONDS_MAX)
                 self._paused_until = self.due_at = now + self._pause * rng.uniform(0.5, 1.0)
             raise error
-        self._pause = self._paused_until = 0.0
+        self._pause = 0.0
+        self._paused_until = 0.0
         self._timeout = LOGIN_SECONDS
-        self.state, self.due_at = State.DONE, NEVER
+        self.state = State.DONE
+        self.due_at = NEVER
 
     def refused(self, token: bytes) -> None:
         """Discard a token that a node has refused, unless it is already replaced. Any thread may call it: at worst the

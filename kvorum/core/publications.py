@@ -17,15 +17,21 @@ JOINED_BYTES = 64 << 10
 def joined(frames: Iterable[bytes]) -> Iterator[bytes]:
     """The frames in order. Adjacent ones of a topic become one, if they have events and leave no gap."""
     run: list[bytes] = []
-    run_topic, run_first, run_last, size = b"", 0, 0, 0
+    run_topic = b""
+    run_first = 0
+    run_last = 0
+    size = 0
     for frame in frames:
         topic, first, last = HEAD.unpack_from(frame) if len(frame) > HEAD.size else (b"", 0, 0)
         size += len(frame)
         if run and not (topic == run_topic and run_first < first <= run_last + 1 <= last and size <= JOINED_BYTES):
             yield _as_one(run, run_last)
-            run, size = [], len(frame)
+            run = []
+            size = len(frame)
         run.append(frame)
-        run_topic, run_first, run_last = topic, first, last
+        run_topic = topic
+        run_first = first
+        run_last = last
     if run:
         yield _as_one(run, run_last)
 

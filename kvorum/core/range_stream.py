@@ -97,7 +97,8 @@ class Streams:
 
     def abandon(self) -> list[bytes]:
         """Take the records that close all streams at the node, because the client leaves their connection."""
-        unsent, self.controls = self.controls, []
+        unsent = self.controls
+        self.controls = []
         return unsent + [_record(id, Kind.STREAM_CLOSE, b"") for id in self._open]
 
     def unopened(self, stream: Stream) -> None:
@@ -116,7 +117,9 @@ class Streams:
     def closed(self, stream: Stream, error: KvorumError | None) -> None:
         """The node has closed the stream."""
         del self._open[stream.id]
-        stream.id, stream.over, stream.error = 0, True, error
+        stream.id = 0
+        stream.over = True
+        stream.error = error
 
     def close(self, stream: Stream) -> None:
         """The reader has stopped: drop the unread parts and send stream-close."""

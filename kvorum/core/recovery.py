@@ -30,7 +30,8 @@ def carry_over(calls: Iterable[Call], session: Session, backlog: Backlog) -> Non
             call.session = b""
             backlog.outbox.append(call)
         elif call.session:
-            call.in_doubt, call.renewed = True, False
+            call.in_doubt = True
+            call.renewed = False
             if call.session == session.id:
                 session.writes.append(call)
             backlog.outbox.append(call)

@@ -25,12 +25,14 @@ class Remainder:
     """Takes over all of the open `streams`."""
 
     def __init__(self, connection: Connection, streams: Streams, backlog: Backlog) -> None:
-        self.connection, self._backlog = connection, backlog
+        self.connection = connection
+        self._backlog = backlog
         self._snapshots: set[int] = set()
         self._ids = itertools.count(_FIRST_ID)
         self.streams = Streams()
         self.parts = StreamCalls(self.streams, backlog)
-        self.streams.controls, streams.controls = streams.controls, []
+        self.streams.controls = streams.controls
+        streams.controls = []
         for stream in streams.all_open():
             id = stream.id
             streams.unopened(stream)

@@ -55,7 +55,8 @@ class RetryPolicy:
             return
         if isinstance(error, errors.Ambiguous):
             error = errors.Unavailable(f"kvorum: the write was not sent: no session could be opened: {error.text}")
-        held, backlog.held = backlog.held, []
+        held = backlog.held
+        backlog.held = []
         for call in held:
             if renew:
                 self._send_with_new_token(token, call, error, now)
@@ -67,7 +68,8 @@ class RetryPolicy:
     def _write_failed(self, call: Call, error: KvorumError, now: float) -> None:
         backlog = self._backlog
         if isinstance(error, errors.Ambiguous) and error.code is Code.UNAVAILABLE:
-            call.in_doubt, call.renewed = True, False
+            call.in_doubt = True
+            call.renewed = False
             backlog.retry(call, error, now)
         elif isinstance(error, errors.NoLeader):
             # A definite error is better than an attempt that the deadline cuts short, which would be ambiguous.
@@ -108,7 +110,8 @@ class RetryPolicy:
         if call.renewed:
             self._backlog.retry(call, error, now)
         else:
-            call.renewed, call.error = True, error
+            call.renewed = True
+            call.error = error
             self._backlog.outbox.append(call)
 
 

@@ -49,11 +49,13 @@ class Sender:
                 return b""
             connection.phase = Phase.HELLO_SENT
             return self._hello(connection, 0)
-        login, slot = self._login, 0
+        login = self._login
+        slot = 0
         if login is not None and login.state is not State.DONE:
             self._next_id += 1
             return login.record(self._next_id)
-        parts, self._streams.controls = self._streams.controls, []
+        parts = self._streams.controls
+        self._streams.controls = []
         if login is not None:
             slot = TOKEN_SLOT if login.token else 0
             if connection.token != login.token:
@@ -75,12 +77,16 @@ class Sender:
         if backlog.outbox:
             self._add_calls(parts, connection, slot, now)
         if backlog.held and (not connection.open_id or now >= connection.open_sent_at + OPEN_SECONDS):
-            connection.open_id, connection.open_sent_at = self._new_id(), now
+            connection.open_id = self._new_id()
+            connection.open_sent_at = now
             parts.append(encode(Method.SESSION_OPEN, CALL, slot, connection.open_id, b""))
         return b"".join(parts)
 
     def _add_calls(self, parts: list[bytes], connection: Connection, slot: int, now: float) -> None:
-        outbox, pending, pack, id = self._backlog.outbox, connection.pending, HEADER.pack, self._next_id
+        outbox = self._backlog.outbox
+        pending = connection.pending
+        pack = HEADER.pack
+        id = self._next_id
         session = self._session
         usable = session.id if session is not None and connection.sessions else _PLAIN
         token = connection.token or b""
@@ -159,7 +165,8 @@ class Sender:
         if self._login is not None and self._login.state is State.SENT:
             self._login.unsent()
             return
-        at, calls = 0, []
+        at = 0
+        calls = []
         while at < len(batch):
             length, _, kind, _, id = HEADER.unpack_from(batch, at)
             if kind == Kind.TOKEN:

@@ -50,7 +50,8 @@ class Session:
         """Take a write that was certainly not applied out of its session. It gets a new ID when it is sent again."""
         if call.session == self.id:
             self.writes.remove(call)
-        call.session, call.in_doubt = b"", False
+        call.session = b""
+        call.in_doubt = False
 
     def ended(self, id: bytes) -> None:
         """The cluster no longer knows the session `id`."""

@@ -26,7 +26,8 @@ class SnapshotReader:
     first."""
 
     def __init__(self, timeout: float = TIMEOUT_SECONDS, prepare_timeout: float = PREPARE_SECONDS) -> None:
-        self._timeout, self._prepare_timeout = timeout, prepare_timeout
+        self._timeout = timeout
+        self._prepare_timeout = prepare_timeout
         self._waited = 0.0  # since the last chunk
         self.bytes = 0
         """How many bytes have been read."""

@@ -63,9 +63,11 @@ class StreamCalls:
     def finish_part(self, call: Call, stream: Stream) -> None:
         """Finish a waiting call with the stream's next part, or with its end."""
         if stream.parts:
-            call.reply, call.error = self._streams.read(stream), None
+            call.reply = self._streams.read(stream)
+            call.error = None
         else:
-            call.error, stream.ended = stream.error, True
+            call.error = stream.error
+            stream.ended = True
         call.finished = True
         self._backlog.finished.append(call)
 

@@ -170,7 +170,8 @@ class Watch:
             self._fragments += response.events
             self._fragment_bytes += size
             return None
-        header, events = response.header, response.events
+        header = response.header
+        events = response.events
         self.seen = max(self.seen, header.revision)
         if self._fragments:
             whole = WatchResponse(header, [*self._fragments, *events]), size + self._fragment_bytes
@@ -186,7 +187,8 @@ class Watch:
 
     def progress(self, revision: int) -> None:
         """Everything up to `revision` has been delivered."""
-        self.next, self.seen = max(self.next, revision + 1), max(self.seen, revision)
+        self.next = max(self.next, revision + 1)
+        self.seen = max(self.seen, revision)
 
 
 class Delivery(NamedTuple):

@@ -17,7 +17,8 @@ class Refusals:
     """The latest series of refused handshakes."""
 
     def __init__(self) -> None:
-        self._first_at = self._last_at = -math.inf
+        self._first_at = -math.inf
+        self._last_at = -math.inf
         self.endpoints: set[str] = set()
         """Those that have refused the latest handshake of the watches' own connection."""
 

@@ -60,7 +60,8 @@ class Routes:
         if isinstance(via, ClientUrl):
             self._use_client_urls(via)
         elif this.native and (not own or has_served or _is_forwarded(via, this.native)):
-            self._knows_all, self._fallback = False, {}
+            self._knows_all = False
+            self._fallback = {}
             self._use_request_port(via)
         else:
             self._knows_all, self._fallback = others, dict.fromkeys(own if this.native else (), via)

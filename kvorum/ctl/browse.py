@@ -149,7 +149,8 @@ def _print_summary(out: PagedOutput, found: DiskUsage) -> None:
         for key in found.largest:
             out.line(_usage_line(key, out.text(key.name)))
     if found.size_in_use:
-        in_use, other = go_format.size(found.size_in_use), go_format.size(found.other_bytes)
+        in_use = go_format.size(found.size_in_use)
+        other = go_format.size(found.other_bytes)
         out.line(f"\nThe quota counts {in_use} in use: this total, and {other} for leases and mass deletions.")
     if found.partial:
         out.note(PARTIAL)

@@ -145,12 +145,14 @@ def defrag(settings: Settings, cluster: bool | None) -> None:
     failed = False
     chosen = targets(settings, cluster)
     for one in chosen.all:
-        begun, error = perf_counter_ns(), ""
+        begun = perf_counter_ns()
+        error = ""
         try:
             with one.client(settings) as client:
                 long_calls.call(settings, client, api.defragment(), f"Defragmenting {one.endpoint}")
         except errors.KvorumError as failure:
-            failed, error = True, failure.text
+            failed = True
+            error = failure.text
         took = go_format.duration(perf_counter_ns() - begun)
         if error:
             print(f"Failed to defragment etcd member[{one.endpoint}]. took {took}. ({error})", file=sys.stderr)

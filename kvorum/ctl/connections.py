@@ -20,7 +20,9 @@ class Connections:
     new client, before that timeout begins."""
 
     def __init__(self, settings: Settings, seconds: float, prepare: Callable[[Client], None] | None = None) -> None:
-        self._settings, self._seconds, self._prepare = settings, seconds, prepare
+        self._settings = settings
+        self._seconds = seconds
+        self._prepare = prepare
         self._clients: dict[str, Client] = {}
         self._lock = threading.Lock()
 

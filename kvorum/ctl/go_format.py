@@ -127,7 +127,8 @@ def size(count: int) -> str:
     """Format a byte count in powers of 1000, with one decimal for values below 10: 20 kB, 2.1 GB."""
     if count < 10:
         return f"{count} B"
-    value, unit = float(count), 0
+    value = float(count)
+    unit = 0
     while value >= 1000 and unit < 6:
         value /= 1000
         unit += 1

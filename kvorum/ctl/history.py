@@ -122,7 +122,9 @@ class _Versions:
     """Prints a key's versions, newest first: those of the cluster, and then the older ones of an archive."""
 
     def __init__(self, out: PagedOutput, limit: int, full: bool) -> None:
-        self._out, self._limit, self._full = out, limit, full
+        self._out = out
+        self._limit = limit
+        self._full = full
         self.more = False
         self.compact_revision = 0
         self._oldest = 0  # the revision that was listed last
@@ -135,7 +137,8 @@ class _Versions:
         for page in pages(client.call, browse.history_pages(key, revision, self._limit, None)):
             for one in page.versions:
                 self._print(one)
-            self.more, self.compact_revision = page.more, page.compact_revision
+            self.more = page.more
+            self.compact_revision = page.compact_revision
 
     def add_archive(self, backup: ArchiveBackup, key: bytes, revision: int, live: bytes) -> None:
         compacted = self.compact_revision  # 0 without the cluster
@@ -161,7 +164,8 @@ class _Versions:
         self._archive_end = 0 if compacted or revision else end
 
     def _print(self, one: Version) -> None:
-        out, self._oldest = self._out, one.revision
+        out = self._out
+        self._oldest = one.revision
         if one.time is not None:
             if one.time > min(self._newer_time + BACK_MS / 1000, time.time() + SKEW_SECONDS):
                 self._wrong_clock = self._wrong_clock or one.revision
@@ -178,7 +182,8 @@ class _Versions:
             out.row(header, _history_line(one.revision, when, "PUT", one.version, value))
 
     def end(self, key: bytes, revision: int, *, has_archive: bool) -> None:
-        out, compacted = self._out, self.compact_revision
+        out = self._out
+        compacted = self.compact_revision
         if out.json:
             gaps = {"gaps": self._gaps} if has_archive else {}
             out.end(key=to_base64(key), more=self.more, compact_revision=compacted, **gaps)

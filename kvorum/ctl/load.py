@@ -74,8 +74,11 @@ def write(
       due: called with the elapsed seconds and the number of puts started. Returns how many should have been started by
         now, or None to stop.
     """
-    report, random, value = Report(), Random(), bytes(sizes[1])
-    began, begun = monotonic(), 0
+    report = Report()
+    random = Random()
+    value = bytes(sizes[1])
+    began = monotonic()
+    begun = 0
     while (wanted := due(monotonic() - began, begun)) is not None:
         for _ in range(min(wanted - begun, clients - client.inflight)):
             _put(client, prefix.encode() + random.randbytes(8).ljust(sizes[0], b"\0"), value, report)
@@ -203,8 +206,12 @@ def verdict(report: Report, limit: int) -> bool:
     """Print the verdict. True if everything passed."""
     report.print_errors()
     done = report.seconds or [0.0]
-    rate, slowest, deviation = len(report.seconds) / report.took, max(done), statistics.pstdev(done)
-    fast, steady, even = rate / limit > 0.9, slowest <= 0.5, deviation <= 0.1
+    rate = len(report.seconds) / report.took
+    slowest = max(done)
+    deviation = statistics.pstdev(done)
+    fast = rate / limit > 0.9
+    steady = slowest <= 0.5
+    even = deviation <= 0.1
     shown = f"{int(rate) + 1} writes/s"
     print(f"PASS: Throughput is {shown}" if fast else f"FAIL: Throughput too low: {shown}")
     print(f"PASS: Slowest request took {slowest:f}s" if steady else f"Slowest request took too long: {slowest:f}s")
@@ -237,7 +244,8 @@ def datascale(settings: Settings, load: str, prefix: str, auto_compact: bool, au
         Connections(settings, settings.command_timeout) as connections,
         _empty_prefix(settings, client, prefix, auto_compact=auto_compact, auto_defrag=auto_defrag),
     ):
-        measured, url = client.via, client._channel.address
+        measured = client.via
+        url = client._channel.address
         before = _memory(connections, measured, url, "before")
         what = f"{chosen.limit} key-value pairs, 1024 bytes per key-value, {chosen.clients} concurrent clients"
         print(f"Start data scale check for work load [{what}].", flush=True)

@@ -93,7 +93,8 @@ def add(settings: Settings, words: tuple[str, ...], peer_urls: str, learner: boo
     """Adds the member NAME to the cluster, and prints the environment variables to start it with."""
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "too many arguments" if words else "member name not provided")
-    printer, urls = _printer(settings), _urls(peer_urls)
+    printer = _printer(settings)
+    urls = _urls(peer_urls)
     with settings.connected() as client:
         prefix = "ETCD" if is_etcd(client.hello()) else "KVORUM"
         answer = client.add_member_response(urls, learner)
@@ -205,7 +206,8 @@ def replace(settings: Settings, words: tuple[str, ...], peer_urls: str, name: st
     The command is safe to interrupt: run it again to resume. With an output format other than simple, progress goes to
     standard error, and the new member list is printed at the end.
     """
-    word, urls = _member_word(words), _urls(peer_urls)
+    word = _member_word(words)
+    urls = _urls(peer_urls)
     printer = settings.printer()
     simple = printer.format == "simple"
     with settings.connected() as client, redirect_stdout(sys.stdout if simple else sys.stderr):

@@ -210,7 +210,8 @@ def _run(copier: Copier, overwrite: bool, finishing: bool, quiet: float, display
 
 def _hold(leases: Leases, seconds: float, display: StatusLine) -> None:
     """Keep the leases alive until their clients renew them at the target. If one is lost, the others are still kept."""
-    end, reported = monotonic() + seconds, 0
+    end = monotonic() + seconds
+    reported = 0
     while (left := end - monotonic()) > 0:
         display.state(f"Move the clients now. Their leases are kept alive for {left:.0f} s, or until Ctrl-C")
         try:

@@ -106,8 +106,11 @@ class Mirror:
     """`copied` counts the puts and deletions that the destination has confirmed."""
 
     def __init__(self, source: Client, destination: Client, prefix: bytes, new_prefix: bytes, ops_max: int) -> None:
-        self._source, self._destination = source, destination
-        self._prefix, self._new_prefix, self._ops_max = prefix, new_prefix, ops_max
+        self._source = source
+        self._destination = destination
+        self._prefix = prefix
+        self._new_prefix = new_prefix
+        self._ops_max = ops_max
         self.copied = 0
 
     def copy(self) -> int:
@@ -175,17 +178,23 @@ class Mirror:
 
 def transactions(revisions: Iterable[list[pb.RequestOp]], ops_max: int) -> Iterator[list[pb.RequestOp]]:
     """Group whole revisions into transactions that respect the limits and change no key twice."""
-    batch, keys, size = list[pb.RequestOp](), set[bytes](), 0
+    batch = list[pb.RequestOp]()
+    keys = set[bytes]()
+    size = 0
     for operations in revisions:
-        changed, more = {_key(one) for one in operations}, sum(one.ByteSize() for one in operations)
+        changed = {_key(one) for one in operations}
+        more = sum(one.ByteSize() for one in operations)
         if len(batch) + len(operations) > ops_max or size + more > TXN_BYTES_MAX or changed & keys:
             if batch:
                 yield batch
-            batch, keys, size = [], set(), 0
+            batch = []
+            keys = set()
+            size = 0
         for one in operations:
             if batch and (len(batch) == ops_max or size + one.ByteSize() > TXN_BYTES_MAX):  # a very large revision
                 yield batch
-                batch, size = [], 0
+                batch = []
+                size = 0
             batch.append(one)
             size += one.ByteSize()
         keys |= changed

@@ -36,7 +36,8 @@ from kvorum.sync.client import Client
 F = TypeVar("F", bound=Callable[..., Any])
 
 _OF_THE_SERVER = {("snapshot", "restore"), ("backup", "restore")}
-_FLAGS_GIVEN, _ENDPOINTS_GIVEN = "the global flags on the command line", "the endpoints are given"
+_FLAGS_GIVEN = "the global flags on the command line"
+_ENDPOINTS_GIVEN = "the endpoints are given"
 _TIMEOUT_GIVEN = "the command timeout is given"
 _NEED_KVORUM = {"undo", "diff", "history", "ls", "du", "top", "migrate"}
 _NEED_KVORUM |= {"check health", "backup run", "snapshot rotate", "member replace", "user import"}
@@ -342,7 +343,8 @@ def global_options(*, top: bool) -> list[click.Parameter]:
 
 def settings(ctx: click.Context) -> Settings:
     """The global flags of the running command. Warns of the environment variables that have no effect."""
-    values, given = dict(ctx.find_root().obj), ctx.meta.get(_FLAGS_GIVEN, set())
+    values = dict(ctx.find_root().obj)
+    given = ctx.meta.get(_FLAGS_GIVEN, set())
     for text in environment.unused(os.environ, values):
         warn(text)
     protocols = _protocols(values, given, needs_kvorum=ctx.command_path.partition(" ")[2] in _NEED_KVORUM)

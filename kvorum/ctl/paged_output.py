@@ -18,7 +18,8 @@ class PagedOutput:
     def __init__(self, settings: Settings, field: str) -> None:
         settings.printer().refuse("fields", "protobuf", "table")
         self.json = settings.write_out == "json"
-        self._hex, self._opening = settings.hex, f'{{"{field}":['
+        self._hex = settings.hex
+        self._opening = f'{{"{field}":['
         self.items = 0
 
     def text(self, raw: bytes, limit: int | None = None) -> str:

@@ -93,7 +93,8 @@ def hide(args: Sequence[str]) -> None:
 def without_passwords(args: Sequence[str]) -> list[str]:
     """The same arguments, with *** for each password. `user add` may have NAME:PASSWORD as an argument."""
     shown: list[str] = []
-    before, adds_user = "", False
+    before = ""
+    adds_user = False
     for arg in args:
         name, equals, value = arg.partition("=") if arg.startswith("--") else (before, "", arg)
         if name in _PASSWORDS and value:

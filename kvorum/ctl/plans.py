@@ -79,7 +79,8 @@ class Output:
 
     def __init__(self, settings: Settings) -> None:
         settings.printer().refuse("fields", "protobuf", "table")
-        self.json, self._hex = settings.write_out == "json", settings.hex
+        self.json = settings.write_out == "json"
+        self._hex = settings.hex
 
     def line(self, text: str) -> None:
         sys.stdout.buffer.write(text.encode(errors="backslashreplace") + b"\n")

@@ -76,7 +76,8 @@ def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:
 
 
 def decide(release: Release, pods: int, reports: Sequence[Report]) -> Verdict:
-    name, replicas = release.name, release.replicas
+    name = release.name
+    replicas = release.replicas
     if not reports and pods <= replicas:
         return Verdict(Answer.YES, f"No member responds, and {name} has no pod that would be deleted.")
     if not reports:
@@ -105,7 +106,9 @@ def _ignored_restore(release: Release, reports: Sequence[Report]) -> str:
 
 
 def _members_without_pods(release: Release, reports: Sequence[Report]) -> str:
-    name, kubectl, replicas = release.name, release.kubectl, release.replicas
+    name = release.name
+    kubectl = release.kubectl
+    replicas = release.replicas
     newest = max(reports, key=lambda report: report.applied)
     dropped = []
     for member, member_id in newest.members:

@@ -231,7 +231,10 @@ def _status_of(database: Database, show: progress.Update) -> SnapshotStatus:
     import google_crc32c  # lazily: without its C extension, the import prints a warning
 
     extend: Callable[[int, bytes], int] = google_crc32c.extend
-    crc, revision, keys, version = 0, 0, set[bytes](), ""
+    crc = 0
+    revision = 0
+    keys = set[bytes]()
+    version = ""
     for name in database.buckets:
         crc = extend(crc, name)
         for leaf in database.leaves(name):

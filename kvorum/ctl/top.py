@@ -25,7 +25,9 @@ from kvorum.overview.report import report
 from kvorum.overview.survey import CHANGES, Survey, Surveyor
 from kvorum.overview.tables import Table, View, view
 
-HOME, REST_OF_LINE, REST_OF_SCREEN = "\x1b[H", "\x1b[K", "\x1b[J"
+HOME = "\x1b[H"
+REST_OF_LINE = "\x1b[K"
+REST_OF_SCREEN = "\x1b[J"
 ONCE_SECONDS = 1.0
 """Rates need two surveys. This is the time between them for --once, unless --interval is given."""
 NAME_COLUMNS_MIN = 8
@@ -86,7 +88,8 @@ def top(settings: Settings, once: bool, interval: float) -> None:
                     raise click.exceptions.Exit(Exit.BAD_CONNECTION)
                 raise click.exceptions.Exit(Exit.OK if now.complete else Exit.ERROR)
             _draw(shown)
-            before, pause = now or before, interval
+            before = now or before
+            pause = interval
 
 
 def _survey(surveyor: Surveyor) -> Survey:

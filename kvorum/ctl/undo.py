@@ -65,7 +65,8 @@ def diff(
     values: one KEY, or those under --prefix. A key has changed if its value or its lease differs.
     A time before the cluster's first write stands for the empty cluster. Compacted revisions need --archive, with which
     the command also works without the cluster."""
-    keys, out = selection(one_key, prefix), Output(settings)
+    keys = selection(one_key, prefix)
+    out = Output(settings)
     ends = {"--from": first, "--to": last or Moment()}
     for flag, moment in ends.items():
         _check_revisions(moment.revision)
@@ -80,7 +81,8 @@ def diff(
         if found.backup or any(moment.time for moment in ends.values()):
             newest = "" if found.client or last else ", the newest in the archive"
             print(f"Comparing revision {old.revision} with {new.revision}{newest}", file=sys.stderr, flush=True)
-        merge, is_unchanged = Merge(old.page, new.page), True
+        merge = Merge(old.page, new.page)
+        is_unchanged = True
         while page := run(client, merge.differences()):
             is_unchanged = False
             for difference in page:

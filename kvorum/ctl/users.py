@@ -110,7 +110,8 @@ def _new_password(name: str, interactive: bool) -> str:
 def add(settings: Settings, words: tuple[str, ...], interactive: bool, given: str, no_password: bool) -> None:
     """Adds the user NAME, without any roles. Prompts for the password if none is given."""
     (name,) = _words(words, 1, "user add command requires user name as its argument")
-    printer, password = _printer(settings), given
+    printer = _printer(settings)
+    password = given
     if no_password and given:
         warn("--new-user-password has no effect with --no-password")
     if not (no_password or given):
@@ -167,7 +168,8 @@ def import_users(settings: Settings, filename: tuple[Path, ...]) -> None:
     printer = settings.printer()
     with open_snapshot(filename[0]) as database:
         roles, users = _auth_of(database)
-    known, refused = 0, []
+    known = 0
+    refused = []
     with settings.connected() as client:
         for name, permissions in roles.items():
             with suppress(errors.RoleExists):
@@ -232,7 +234,8 @@ def list_users(settings: Settings, words: tuple[str, ...]) -> None:
 def passwd(settings: Settings, words: tuple[str, ...], interactive: bool) -> None:
     """Changes the password of the user NAME. This invalidates the user's auth tokens."""
     (name,) = _words(words, 1, "user passwd command requires user name as its argument")
-    printer, password = _printer(settings), _new_password(name, interactive)
+    printer = _printer(settings)
+    password = _new_password(name, interactive)
     with settings.connected() as client:
         printer.answer(client.change_password(name, password), "Password updated")
 
@@ -335,7 +338,8 @@ def grant_permission(settings: Settings, words: tuple[bytes, ...], prefix: bool,
     if len(words) < 3:
         text = "role grant command requires role name, permission type, and key [endkey] as its argument"
         raise Failure(Exit.BAD_ARGS, text)
-    name, kind = words[0].decode(), words[1].decode()
+    name = words[0].decode()
+    kind = words[1].decode()
     if kind.lower() not in PERMISSIONS:
         raise Failure(Exit.BAD_ARGS, f"invalid permission type: {kind}")
     key, end = _range(words[2:], prefix, from_key)
@@ -385,7 +389,8 @@ def _print_role(printer: Printer, name: str, answer: pb.AuthRoleGetResponse) -> 
     permissions = list(answer.perm)
     if name == ROOT and not permissions:
         permissions = [pb.Permission(permType=pb.Permission.READWRITE, range_end=b"\0")]
-    simple, fields = [f"Role {name}"], list[str]()
+    simple = [f"Role {name}"]
+    fields = list[str]()
     for title, others in (("KV Read:", pb.Permission.WRITE), ("KV Write:", pb.Permission.READ)):
         simple += [title, *(f"\t{_shown(one)}" for one in permissions if one.permType != others)]
     for one in answer.perm:

@@ -124,7 +124,8 @@ def _from_environment() -> tuple[bytes, bytes]:
 def _words(words: Sequence[bytes]) -> Sequence[bytes]:
     """The key and perhaps the range end, from the command line or the environment."""
     if words and not any(os.environ.get(f"KVORUMCTL_WATCH_{name}") for name in ("KEY", "RANGE_END")):
-        key = end = b""
+        key = b""
+        end = b""
         for variable in filter(os.environ.get, ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")):
             warn(
                 f"{variable} is ignored: a key is given"
@@ -209,7 +210,8 @@ class _Session:
     A failure there ends the program."""
 
     def __init__(self, client: Client, printer: Printer) -> None:
-        self._client, self._printer = client, printer
+        self._client = client
+        self._printer = printer
         self._failure: BaseException | None = None
         self._failed = Wakeup()
 

@@ -12,7 +12,8 @@ from kvorum.recipes import Election
 
 def main(**options: Any) -> None:
     with kvorum.client(**options) as client:
-        first, second = Election(client, "example/leader", ttl=10), Election(client, "example/leader", ttl=10)
+        first = Election(client, "example/leader", ttl=10)
+        second = Election(client, "example/leader", ttl=10)
         first.campaign("ada")
         print("leader", (who := first.leader()) and who.value.decode())
         successor = threading.Thread(target=second.campaign, args=("bob",))

@@ -41,7 +41,8 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
     values: dict[bytes, bytes] = {}
     leased = []
     lists = set()
-    flagged = size = 0
+    flagged = 0
+    size = 0
     has_only_empty_collections = True
     has_only_lists = True
     root, warnings = _parse(_decode(raw), document)

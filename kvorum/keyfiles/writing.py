@@ -25,7 +25,8 @@ _SIMPLE_KEY_MAX = 200
 def json_parts(pairs: Pairs) -> Iterator[str]:
     separator = "{\n"
     for key, value in pairs:
-        name, text = _key_text(key), _text(value)
+        name = _key_text(key)
+        text = _text(value)
         shown_name = _json_string(tree.BINARY_KEY + _base64(key) if name is None else name)
         shown_value = json.dumps({tree.BINARY_VALUE: _base64(value)}) if text is None else _json_string(text)
         yield f"{separator}  {shown_name}: {shown_value}"

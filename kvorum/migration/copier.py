@@ -110,7 +110,8 @@ class Copier:
     """
 
     def __init__(self, source: Store, target: Store, prefix: bytes, writer: str, clock: Callable[[], float]) -> None:
-        self.source, self.target = source, target
+        self.source = source
+        self.target = target
         self.start, self.end = txn.prefix_range(prefix)
         self.leases = Leases(source, target, clock)
         self.position = Position(0, 0, self.start, writer)
@@ -120,7 +121,8 @@ class Copier:
         """How many changes of keys were written."""
         self.on_event: Callable[[Event], None] = lambda event: None
         """Called with each change of the source within the prefix."""
-        self._key, self.clock = KEY + prefix, clock
+        self._key = KEY + prefix
+        self.clock = clock
         self._pages = Pages(source, target, self.end)
         self._began = False
         self._saved: bytes | None = None  # the position as it is in the target
@@ -248,7 +250,8 @@ class Copier:
 
     def _follow(self, wait: float) -> None:
         changes: dict[bytes, pb.KeyValue | None] = {}
-        position, size = self.position, 0
+        position = self.position
+        size = 0
         for _ in range(STEP_KEYS):
             if not self._has_arrived(wait):
                 break
@@ -266,7 +269,8 @@ class Copier:
                 if self._is_in_range(event.key):
                     self.on_event(event)
             changes |= news
-            position, wait = position._replace(revision=revision), 0
+            position = position._replace(revision=revision)
+            wait = 0
         if changes or self.clock() > self._saved_at + SAVE_SECONDS:
             self._write(changes, position)
         else:
@@ -319,7 +323,8 @@ class Copier:
             size += len(key) + (len(kv.value) if kv else 0)
             if size > STEP_BYTES or len(changes) == STEP_KEYS:
                 self._write(changes, self.position._replace(next=key + b"\0"))
-                changes, size = {}, 0
+                changes = {}
+                size = 0
         self._write(changes, self.position._replace(next=piece.next))
         self.left = piece.left - len(piece.source)
 

@@ -49,10 +49,13 @@ class _Writes:
     """The changes of the source since the target first caught up."""
 
     def __init__(self, copier: Copier, warn: Callable[[str], None]) -> None:
-        self._name, self._clock, self._warn = copier.source.name, copier.clock, warn
+        self._name = copier.source.name
+        self._clock = copier.clock
+        self._warn = warn
         self._counts = Counter[bytes]()
         self._first_put_at: float | None = None
-        self._warned = self._overdue = False
+        self._warned = False
+        self._overdue = False
         self.last_at = self._clock()
 
     def note(self, event: Event) -> None:
@@ -128,8 +131,10 @@ def _compare(copier: Copier, show: Callable[[str], None]) -> Report | None:
 
     While the source changes, there may be differences that the next changes remove: a key whose lease has ended since.
     """
-    position, hashes = copier.position, (hashlib.blake2b(digest_size=16), hashlib.blake2b(digest_size=16))
-    pages, keys = Pages(copier.source, copier.target, copier.end), 0
+    position = copier.position
+    hashes = (hashlib.blake2b(digest_size=16), hashlib.blake2b(digest_size=16))
+    pages = Pages(copier.source, copier.target, copier.end)
+    keys = 0
     start: bytes | None = copier.start
     target_revision = copier.count(copier.target).header.revision
     differences: list[str] = []
@@ -141,7 +146,8 @@ def _compare(copier: Copier, show: Callable[[str], None]) -> Report | None:
         for half, digest in zip((piece.source, piece.target), hashes, strict=True):
             digest.update(b"".join(_record(kv) for kv in half.values()))
         differences += _differences(piece.source, piece.target)
-        keys, start = keys + len(piece.source), piece.next
+        keys = keys + len(piece.source)
+        start = piece.next
         copier.keep_leases()
         if copier.position != position:  # a lease was lost, so keys are being copied again
             return None
@@ -160,7 +166,8 @@ def _record(kv: pb.KeyValue) -> bytes:
 
 def _differences(source: Keys, target: Keys) -> Iterator[str]:
     for key in sorted(source.keys() | target.keys()):
-        ours, theirs = source.get(key), target.get(key)
+        ours = source.get(key)
+        theirs = target.get(key)
         if same(ours, theirs):
             continue
         if ours is None:

@@ -206,7 +206,9 @@ class _Feed:
         on_error: Callable[[KvorumError], KvorumError],
     ) -> None:
         self._on_error = on_error
-        self._watch, self._socket, self._response = watch, sock, response
+        self._watch = watch
+        self._socket = sock
+        self._response = response
         sock.settimeout(None)
         self._has_received = False  # a piece of an unfinished line, since get() last reported one
         self._unread: queue.Queue[WatchResponse | KvorumError] = queue.Queue(UNREAD_MAX)

@@ -25,7 +25,9 @@ class Leases:
     """The copied leases. `id in leases` is true if the lease was granted at the target."""
 
     def __init__(self, source: Store, target: Store, clock: Callable[[], float]) -> None:
-        self._source, self._target, self._clock = source, target, clock
+        self._source = source
+        self._target = target
+        self._clock = clock
         self._renew_at: dict[int, float] = {}
         self._safe_until: dict[int, float] = {}  # the earliest time at which each can expire at the target
         self._list_at = 0.0
@@ -89,7 +91,8 @@ class Leases:
 
     def renew(self, *, everything: bool = False) -> None:
         """Renew the leases that are due, or all. Those that the target has lost go into `expired` or `revoked`."""
-        sent_at, lost = self._clock(), self.expired | self.revoked
+        sent_at = self._clock()
+        lost = self.expired | self.revoked
         due = [id for id, at in self._renew_at.items() if (everything or at <= sent_at) and id not in lost]
         responses = _responses(self._target, Method.LEASE_KEEP_ALIVE, [pb.LeaseKeepAliveRequest(ID=id) for id in due])
         received_at = self._clock()

@@ -38,7 +38,9 @@ class Pages:
     """Reads the keys below `end`."""
 
     def __init__(self, source: Store, target: Store, end: bytes) -> None:
-        self._source, self._target, self._end = source, target, end
+        self._source = source
+        self._target = target
+        self._end = end
         self._limit = KEYS_FIRST
 
     def read(self, start: bytes, source_revision: int, target_revision: int = 0) -> Piece:

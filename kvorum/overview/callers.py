@@ -40,7 +40,8 @@ def busiest_callers(survey: Survey) -> Callers:
 
 
 def _ranked(counts: Iterable[tuple[pb.CallersResponse, pb.CallerCount]]) -> list[Rates]:
-    calls, seconds = defaultdict[bytes, float](float), defaultdict[bytes, float](float)
+    calls = defaultdict[bytes, float](float)
+    seconds = defaultdict[bytes, float](float)
     for report, each in counts:
         calls[each.name] += each.calls / report.seconds
         if report.timed:

@@ -395,5 +395,6 @@ def size(count: float) -> str:
     """Format a byte count in powers of 1000: 1.5 GB, 20 MB."""
     unit = 0
     while count >= 1000 and unit < 5:
-        count, unit = count / 1000, unit + 1
+        count = count / 1000
+        unit = unit + 1
     return f"{count:.{1 if 0 < count < 9.95 and unit else 0}f} {('B', 'kB', 'MB', 'GB', 'TB', 'PB')[unit]}"

@@ -52,9 +52,11 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
         return Verdict(Answer.ONLY_VOTER, f"{member.name} is the only voter: the cluster stops with it.")
 
     serves = any(one.status is not None and one.status.leader and not one.read_error for one in voters)
-    others, needed = [one for one in voters if one is not member], len(voters) // 2 + 1
+    others = [one for one in voters if one is not member]
+    needed = len(voters) // 2 + 1
     unfit = [one for one in others if _ailment(one) and not (serves and one.status is None and one.id in in_contact)]
-    remaining, reasons = len(others) - len(unfit), [f"{one.name} {_ailment(one)}" for one in unfit]
+    remaining = len(others) - len(unfit)
+    reasons = [f"{one.name} {_ailment(one)}" for one in unfit]
     count = f"the quorum is {needed} of {len(voters)} voters, and {remaining} would remain"
     if remaining >= needed:
         return Verdict(Answer.YES, f"{member.name} can stop: {count}.")

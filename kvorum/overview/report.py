@@ -13,7 +13,8 @@ from kvorum.overview.tables import Change, prefix_changes, role
 
 def report(before: Survey, now: Survey) -> dict[str, object]:
     """`before` is an earlier survey of the same cluster."""
-    earlier, callers = {one.id: one for one in before.members}, busiest_callers(now)
+    earlier = {one.id: one for one in before.members}
+    callers = busiest_callers(now)
     return {
         "cluster_id": f"{now.cluster_id:x}",
         "revision": now.revision,
@@ -37,7 +38,8 @@ def _rates(rates: Sequence[Rates]) -> list[dict[str, object]]:
 
 
 def _member(now: Survey, change: Change) -> dict[str, object]:
-    one, status = change.now, change.now.status
+    one = change.now
+    status = change.now.status
     identity: dict[str, object] = {"name": one.name, "id": f"{one.id:x}", "role": role(now, one)}
     if status is None:
         return identity

@@ -105,7 +105,9 @@ class RollCall:
     """
 
     def __init__(self, ask: Ask, endpoints: Iterable[str], *, client_urls: bool = False) -> None:
-        self._ask, self._given, self._client_urls = ask, list(endpoints), client_urls
+        self._ask = ask
+        self._given = list(endpoints)
+        self._client_urls = client_urls
         self._reached: dict[int, str] = {}  # the address that has last led to each member
         self._advertised: list[str] = []
         self._cluster_id: int | None = None
@@ -271,7 +273,8 @@ def _entry(member: pb.Member, endpoint: str, nodes: _Nodes, first: _Node, instan
         return Entry(member, endpoint, f"its endpoint {_address(endpoint)} leads to {_described(node)}", True)
     if not member.name:  # only the member itself knows a name that it has not published yet
         member = pb.Member(ID=member.ID, name=node.hello.name, peerURLs=member.peerURLs, isLearner=member.isLearner)
-    own, expected = _member_ids(node), _member_ids(first)
+    own = _member_ids(node)
+    expected = _member_ids(first)
     if own != expected and node.refusal is None:
         lists = f"lists the members {own}, but {first.hello.name or 'another node'} lists {expected}"
         return Entry(member, endpoint, disagreement=f"{lists} (at {_address(endpoint)} and {_address(first.endpoint)})")

@@ -30,7 +30,9 @@ class Seen:
     """The survey's result for one member. If it did not respond, `status` is None and `error` is the reason."""
 
     def __init__(self, member: pb.Member, endpoint: str) -> None:
-        self.id, self.is_learner, self.endpoint = member.ID, member.isLearner, endpoint
+        self.id = member.ID
+        self.is_learner = member.isLearner
+        self.endpoint = endpoint
         self.name = member.name or f"{member.ID:x}"
         self.has_started = bool(member.name or endpoint)
         self.is_founder = False
@@ -78,7 +80,9 @@ class Survey:
         committed: int = 0,
         splits: Iterable[str] = (),
     ) -> None:
-        self.cluster_id, self.outsiders, self.committed = cluster_id, list(outsiders), committed
+        self.cluster_id = cluster_id
+        self.outsiders = list(outsiders)
+        self.committed = committed
         self.splits = list(splits)
         self.members = sorted(members, key=lambda one: (one.name, one.id))
 
@@ -124,7 +128,9 @@ class Surveyor:
     """
 
     def __init__(self, ask: Ask, endpoints: Iterable[str], *, changes: int = 0, callers: bool = False) -> None:
-        self._ask, self._roll_call, self._changes = ask, RollCall(ask, endpoints), changes
+        self._ask = ask
+        self._roll_call = RollCall(ask, endpoints)
+        self._changes = changes
         self._callers = callers
 
     def survey(self) -> Survey:
@@ -133,7 +139,9 @@ class Surveyor:
         members = []
         for entry in roster.entries:
             seen = Seen(entry.member, entry.endpoint)
-            seen.error, seen.misdirected, seen.disagreement = entry.error, entry.misdirected, entry.disagreement
+            seen.error = entry.error
+            seen.misdirected = entry.misdirected
+            seen.disagreement = entry.disagreement
             seen.is_founder = entry.is_founder
             members.append(seen)
         with ThreadPoolExecutor(max(len(members), 1)) as pool:
@@ -171,7 +179,8 @@ class Surveyor:
     def _look(self, seen: Seen) -> None:
         if not seen.endpoint or seen.error:
             return
-        began, clock = time.monotonic(), time.time()
+        began = time.monotonic()
+        clock = time.time()
         try:
             seen.status = status = self._status(seen)
         except errors.KvorumError as error:

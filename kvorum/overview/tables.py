@@ -17,7 +17,8 @@ from kvorum.overview.diagnosis import Problem, disk_free, lag, problems, size
 from kvorum.overview.quorum import spare_voters
 from kvorum.overview.survey import Seen, Survey
 
-PREFIXES_MAX = CALLERS_MAX = 5
+PREFIXES_MAX = 5
+CALLERS_MAX = 5
 
 
 class Table(NamedTuple):
@@ -105,7 +106,8 @@ class Change:
         return self.per_second(*names) if names else None
 
     def mean_ms(self, histogram: str) -> float | None:
-        count, total = self.rose(f"{histogram}_count"), self.rose(f"{histogram}_sum")
+        count = self.rose(f"{histogram}_count")
+        total = self.rose(f"{histogram}_sum")
         return 1000 * total / count if count and total is not None else None
 
 
@@ -153,7 +155,8 @@ def role(now: Survey, member: Seen) -> str:
 
 
 def _member_row(now: Survey, change: Change) -> list[str]:
-    one, status = change.now, change.now.status
+    one = change.now
+    status = change.now.status
     if status is None:
         return [one.name, role(now, one), *["-"] * (len(MEMBERS) - 2)]
     return [
@@ -171,7 +174,8 @@ def _member_row(now: Survey, change: Change) -> list[str]:
 
 def _combined_row(now: Survey, change: Change) -> list[str]:
     """Members before 0.3.0 report neither their version nor their start."""
-    one, member = change.now, _member_row(now, change)
+    one = change.now
+    member = _member_row(now, change)
     version = next((labels.get("version") for _, labels, _ in setup.labelled(one, "kvorum_version")), None)
     start = one.metrics.get("process_start_time_seconds")
     uptime = _duration(one.metrics["kvorum_time_seconds"] - start) if start else "-"

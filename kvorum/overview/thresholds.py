@@ -6,7 +6,8 @@ ops/prometheus/rules.yml, the dashboards and the table in docs/monitoring.md. Pu
 
 from __future__ import annotations
 
-_HOUR, _DAY = 3600, 86400
+_HOUR = 3600
+_DAY = 86400
 
 LAG_ENTRIES = 5000
 """A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
@@ -16,8 +17,11 @@ HANG_SECONDS = 15
 """Every process runs its event loop at least once per heartbeat interval. Prometheus sees that a loop has not run
 between two scrapes, so this is also the interval of ops/prometheus/prometheus.yml."""
 
-DISK_QUANTILE, WAL_FSYNC_SECONDS, STORE_COMMIT_SECONDS = 0.99, 0.5, 0.25
-READ_QUANTILE, READ_DELAY_SECONDS = 0.9, 0.25
+DISK_QUANTILE = 0.99
+WAL_FSYNC_SECONDS = 0.5
+STORE_COMMIT_SECONDS = 0.25
+READ_QUANTILE = 0.9
+READ_DELAY_SECONDS = 0.25
 REJECTIONS_PER_SECOND = 0
 ROUND_TRIP_SECONDS = 0.15
 FAILED_CALLS_SHARE, FAILED_CALLS_RATE_MIN = 0.05, 0.1
@@ -27,7 +31,8 @@ FILE_DESCRIPTORS_SHARE = 0.8
 RECENT_MINUTES, ELECTIONS, RESTARTS = 15, 4, 3
 """This many leader changes, or restarts of one process, within that time are too many."""
 
-QUOTA_SHARE, QUOTA_URGENT_SHARE = 0.8, 0.95
+QUOTA_SHARE = 0.8
+QUOTA_URGENT_SHARE = 0.95
 DISK_SPARE_BYTES = 512 << 20
 """A disk is reported when less is left until its member refuses writes or lacks the space for a peer's snapshot."""
 DISK_EARLY_SHARE, DISK_EARLY_BYTES = 0.1, 20 * 10**9

@@ -124,8 +124,12 @@ class BaseDoubleBarrier:
 
     def __init__(self, keeper: Keeper, name: Key, count: int, lease: KeptLease) -> None:
         prefix = queue_prefix(name)
-        self._joining, self._waiting, self._ready = prefix + b"joining/", prefix + b"waiting/", prefix + b"ready"
-        self._keeper, self._count, self._lease = keeper, count, lease
+        self._joining = prefix + b"joining/"
+        self._waiting = prefix + b"waiting/"
+        self._ready = prefix + b"ready"
+        self._keeper = keeper
+        self._count = count
+        self._lease = lease
         self._entry: QueueEntry | None = None
 
     def _entering(self, timeout: float | None) -> tuple[Steps[bool], Callable[[], None]]:

@@ -44,7 +44,8 @@ def pool_job() -> ref[object] | None:
     frame: FrameType | None = sys._getframe()
     while frame is not None:
         if frame.f_code.co_name == "_worker" and frame.f_globals.get("__name__") == "concurrent.futures.thread":
-            job, pool = frame.f_locals.get("work_item"), frame.f_locals["executor_reference"]()
+            job = frame.f_locals.get("work_item")
+            pool = frame.f_locals["executor_reference"]()
             return None if job is None or getattr(pool, "_max_workers", 0) == 1 else ref(job.future)
         frame = frame.f_back
     return None

@@ -64,7 +64,8 @@ class BaseElection:
             with contextlib.suppress(NotLeading):
                 yield from self._proclaim(value)
                 return True
-        earlier, self._entry = self._entry, entry
+        earlier = self._entry
+        self._entry = entry
         if earlier is not None:
             earlier.ending.lose()  # another thread's campaign may have won just now
             earlier.abandon()
@@ -258,7 +259,8 @@ class Observed:
     _kv: pb.KeyValue | None = None
 
     def is_new(self, found: pb.RangeResponse) -> bool:
-        before, self._kv = self._kv, found.kvs[0]
+        before = self._kv
+        self._kv = found.kvs[0]
         return before != self._kv
 
 

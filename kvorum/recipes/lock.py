@@ -96,7 +96,8 @@ class Hold(SyncHolder):
     """One acquisition of a lock, from Lock.take(). Any thread may use it. A `with` releases it at the end."""
 
     def __init__(self, client: SyncClient, entry: QueueEntry) -> None:
-        self._client, self._own = client, entry
+        self._client = client
+        self._own = entry
 
     def _entry(self) -> QueueEntry:
         return self._own

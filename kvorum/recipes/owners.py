@@ -122,7 +122,8 @@ class Owners:
         """An owner whose acquisition was passed on intact may in turn be passed another's."""
         if not entry.granted or (attempt := self._attempts.get(entry)) is None:
             return
-        owner, has_lost = attempt.caller(), not entry.holds
+        owner = attempt.caller()
+        has_lost = not entry.holds
         if owner is caller:
             self._exclude(caller, has_lost=has_lost)
             self.act_for(None)

@@ -70,15 +70,19 @@ class QueueEntry:
     """
 
     def __init__(self, keeper: Keeper, prefix: bytes, ttl: int, lease: KeptLease | None) -> None:
-        self._keeper, self._prefix, self._ttl = keeper, prefix, ttl
-        self._lease, self._owns_lease = lease, lease is None
+        self._keeper = keeper
+        self._prefix = prefix
+        self._ttl = ttl
+        self._lease = lease
+        self._owns_lease = lease is None
         self._lease_ending = Ending()
         self._join: Write | None = None
         self._modified = 0  # the key's last known mod revision
         self._joins_seen = 0  # attempts whose outcome is recorded in `revision`
         self._removed = False
         self._joined_value = b""
-        self.key, self.revision = b"", 0
+        self.key = b""
+        self.revision = 0
         self.left_at = 0
         """The revision of leave(). If its response is lost, an estimate that the owner has stored here stays."""
         self.ending = Ending()
@@ -291,7 +295,9 @@ class QueueEntry:
         self._give_up()
         if self._removed or self._lease is None:
             return
-        lease, since, renewals = self._lease, monotonic(), self._lease_ending
+        lease = self._lease
+        since = monotonic()
+        renewals = self._lease_ending
         if self._owns_lease:
             cleanup = Cleanup(api.revoke_lease(lease.id), _is_revoked, lambda: monotonic() < since + lease.ttl)
         elif self.revision:

@@ -90,7 +90,10 @@ class Instance:
     """One registered instance."""
 
     def __init__(self, client: SyncClient, key: bytes, metadata: Key, ttl: int) -> None:
-        self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
+        self._client = client
+        self.key = key
+        self._metadata = metadata
+        self._ttl = ttl
         self._closed = threading.Event()
         self._register()
 

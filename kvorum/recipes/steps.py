@@ -150,7 +150,9 @@ def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = N
 
 
 def _run(client: SyncClient, steps: Steps[T]) -> T:
-    resume, what, deadline = steps.send, None, Deadline()
+    resume = steps.send
+    what = None
+    deadline = Deadline()
     while True:
         try:
             step = resume(what)
@@ -161,7 +163,8 @@ def _run(client: SyncClient, steps: Steps[T]) -> T:
         try:
             resume, what = steps.send, _do(client, step, deadline)
         except BaseException as error:
-            resume, what = steps.throw, error
+            resume = steps.throw
+            what = error
 
 
 def _do(client: SyncClient, step: Step, deadline: Deadline) -> Any:

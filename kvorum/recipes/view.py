@@ -43,7 +43,8 @@ class _State(Mapping[bytes, bytes]):
     """The keys at one revision. It never changes."""
 
     def __init__(self, kvs: dict[bytes, pb.KeyValue], revision: int) -> None:
-        self.kvs, self.revision = kvs, revision
+        self.kvs = kvs
+        self.revision = revision
 
     def __getitem__(self, key: Key) -> bytes:
         return self.kvs[to_bytes(key)].value
@@ -74,7 +75,8 @@ class _Keys(KeysView[bytes]):
     _mapping: BaseView
 
     def __iter__(self) -> Iterator[bytes]:
-        state, copy = self._mapping._current(), self._mapping._copy
+        state = self._mapping._current()
+        copy = self._mapping._copy
         copy.instruction, copy.state, copy.lookups_left = _calling_instruction(), state, len(state)
         return iter(state)
 
@@ -127,7 +129,8 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
 
     def _load(self, found: pb.RangeResponse) -> Changes:
         """Replace the contents with the keys that were read."""
-        cut, before = len(self._prefix), self._state
+        cut = len(self._prefix)
+        before = self._state
         fresh = {kv.key[cut:]: kv for kv in found.kvs}
         changed: Changes = dict.fromkeys(before.kvs.keys() - fresh.keys())
         changed |= {key: kv.value for key, kv in fresh.items() if before.kvs.get(key) != kv}

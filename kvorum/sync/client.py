@@ -352,7 +352,9 @@ class Client(WatchMethods, BrowseMethods):
     def read_stream(self, request: Request[T]) -> Iterator[T]:
         """Send a streaming request and yield each part of the response."""
         timeout = self.timeout if request.timeout is None else positive(request.timeout)
-        stream, first, engine = Stream(), True, self._engine.available()
+        stream = Stream()
+        first = True
+        engine = self._engine.available()
         try:
             while True:
                 if self._closed:

@@ -78,7 +78,8 @@ class Engine:
         self._in_callback = False
         self._spare: Engine | None = None
         self._idle_pump: idle_engines.Pump | None = None
-        self._closed = self._ended = False
+        self._closed = False
+        self._ended = False
         self._created_in = os.getpid()
         self._pid = 0  # of the process that has used it
 
@@ -143,7 +144,8 @@ class Engine:
         if self._lock and self._holds_lock():
             return 0
         ticket = Call(0, b"", monotonic() + timeout)  # only holds the bell of this thread
-        claim, done = (threading.get_ident(), ticket), 0
+        claim = (threading.get_ident(), ticket)
+        done = 0
         try:
             if self._lock.setdefault(0, claim) is claim or self._queue_for_lock(claim, ticket.deadline):
                 done = self._turn()
@@ -251,7 +253,8 @@ class Engine:
         """Release the I/O lock if `claim` holds it, and wake a thread to take over. Repeating this is harmless."""
         self._calls.pop(claim[1], None)
         if self._lock.get(0) is claim:
-            self._sleeping = self._in_callback = False
+            self._sleeping = False
+            self._in_callback = False
             del self._lock[0]
             if self._closed and not self._ended:  # close() could not get the lock
                 self._ended = True
@@ -277,7 +280,8 @@ class Engine:
         self._sound = False
         assert self._io is not None
         poller, transport = self._io
-        channel, inbox = self.channel, self._inbox
+        channel = self.channel
+        inbox = self._inbox
         now = monotonic()
         while inbox:
             channel.submit(inbox[0], now)
@@ -296,7 +300,9 @@ class Engine:
             if self._idle_pump is None and channel.discovery.refresh_at != NEVER:
                 self._idle_pump = weakref.WeakMethod(self._pump_if_idle)
                 idle_engines.add(self._idle_pump)
-        finished, submitted, done = channel.finished, self._submitted, 0
+        finished = channel.finished
+        submitted = self._submitted
+        done = 0
         while finished:
             call = finished.popleft()
             done += 1
@@ -305,13 +311,15 @@ class Engine:
             if submitted and submitted.pop(call, False) is None and call.callback is not None:
                 self._sound = self._in_callback = True  # an exception of the callback damages nothing
                 call.callback(call)
-                self._sound = self._in_callback = False
+                self._sound = False
+                self._in_callback = False
         self._sound = True
         return done
 
     def _start_afresh(self) -> None:
         """Open the poller and the transport: for the first call, or after an exception has interrupted a turn."""
-        old, poller = self._io, Poller()
+        old = self._io
+        poller = Poller()
         self._io = poller, FallbackTransport(self.channel, poller.watch, poller.unwatch, self._keys)
         if old is None and self._created_in != self._pid:
             self.channel.reseed(os.urandom(16))

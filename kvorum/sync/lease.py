@@ -88,7 +88,8 @@ class BaseKeeper:
     """A client's access to its renewer. A namespace has a keeper of its own, with the same renewer."""
 
     def __init__(self, renewer: Renewer, prefix: bytes) -> None:
-        self.renewer, self.prefix = renewer, prefix
+        self.renewer = renewer
+        self.prefix = prefix
 
     def refreshed(self, held: HeldLease, ttl: int, sent_at: float) -> None:
         self.renewer.refreshed(held, ttl, sent_at)

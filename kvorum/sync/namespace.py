@@ -106,7 +106,8 @@ class _ViewCall:
     """A Call whose reply has no prefixes."""
 
     def __init__(self, call: Call, namespace: Namespace) -> None:
-        self.call, self._namespace = call, namespace
+        self.call = call
+        self._namespace = namespace
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.call, name)
@@ -124,7 +125,8 @@ class _ViewCall:
 
 class _ViewResponses(Responses):
     def __init__(self, responses: Responses, namespace: Namespace) -> None:
-        self._responses, self._namespace = responses, namespace
+        self._responses = responses
+        self._namespace = namespace
 
     def cancel(self) -> None:
         self._responses.cancel()

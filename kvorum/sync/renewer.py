@@ -215,7 +215,8 @@ class Renewer:
             earlier.ending.lose()
 
     def _renew(self, renewal: Renewal) -> None:
-        lease, sent_at = renewal.lease, monotonic()
+        lease = renewal.lease
+        sent_at = monotonic()
 
         def then(outcome: Any) -> None:
             if isinstance(outcome, errors.KvorumError):
@@ -257,7 +258,8 @@ class Renewer:
         def cancel() -> None:
             self._post(lambda: client.cancel_watch(watch))
 
-        client, revision = self._client, seen
+        client = self._client
+        revision = seen
         if ending.happened:
             return
         try:

@@ -107,7 +107,9 @@ class WatchMethods:
         other callbacks, but no iterator or lock. A callback may use the client. If it raises, its watch ends with
         Refused, and threading.excepthook gets the exception. close() waits at most a second for a running callback.
         """
-        watch, thread, number = Watch(key, **options), self._watch_thread(), next(self._watch_ids)
+        watch = Watch(key, **options)
+        thread = self._watch_thread()
+        number = next(self._watch_ids)
 
         def run(delivery: Delivery, what: WatchResponse | KvorumError) -> None:
             if number not in self._callbacks:

@@ -83,7 +83,8 @@ class WatchThread:
         )
         self._commands: deque[Callable[[float], None]] = deque()
         self._receivers: dict[Watch, Receiver] = {}
-        self._hello_at = self._check_at = 0.0
+        self._hello_at = 0.0
+        self._check_at = 0.0
         self._closed = False
         self._worker = Worker("kvorum-watch")
         self._pid = os.getpid()
@@ -228,7 +229,8 @@ class WatchThread:
 
     def _ask_at(self) -> float:
         """When _ask() is due."""
-        channel, never = self._channel, float("inf")
+        channel = self._channel
+        never = float("inf")
         hello_at = self._hello_at if channel.needs_hello and self._receivers else never
         return min(hello_at, self._check_at if channel.doubts and self._call is not None else never)
 

@@ -29,7 +29,9 @@ class _Launcher:
     def __init__(self, command: list[str], log: IO[bytes], timeout: float) -> None:
         # The application's settings for its own cluster must not configure this one.
         environment = {name: text for name, text in os.environ.items() if not name.startswith("KVORUM_")}
-        self._log, self._timeout, self._output = log, timeout, b""
+        self._log = log
+        self._timeout = timeout
+        self._output = b""
         pipe = subprocess.PIPE
         try:
             self._process = subprocess.Popen(
@@ -83,7 +85,9 @@ class Member:
 
     def __init__(self, launcher: _Launcher, name: str, endpoint: str, etcd_endpoint: str) -> None:
         self._launcher = launcher
-        self.name, self.endpoint, self.etcd_endpoint = name, endpoint, etcd_endpoint
+        self.name = name
+        self.endpoint = endpoint
+        self.etcd_endpoint = etcd_endpoint
 
     def stop(self) -> None:
         """Stop the member, which keeps its data and ports. Returns when the others serve, if they are a majority."""
@@ -101,7 +105,8 @@ class Cluster:
     """
 
     def __init__(self, launcher: _Launcher, cleanup: contextlib.ExitStack) -> None:
-        self._launcher, self._cleanup = launcher, cleanup
+        self._launcher = launcher
+        self._cleanup = cleanup
         self.etcd_endpoints = launcher.expect("ETCDCTL_ENDPOINTS=", "starting the cluster").split(",")
         self.endpoints = launcher.expect("KVORUMCTL_ENDPOINTS=", "starting the cluster").split(",")
         self.members = [

@@ -69,7 +69,9 @@ class Applier:
     """One run of a plan."""
 
     def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool, guarded: Guarded) -> None:
-        self._file, self._limits, self._skip_conflicts = file, limits, skip_conflicts
+        self._file = file
+        self._limits = limits
+        self._skip_conflicts = skip_conflicts
         self._start, self._end, self._only_planned = guarded
         self._checked = self._head.base_revision  # up to this revision, nobody else has changed the range
         self._ends = leases.Ends(file.leases(), self._head.revision, self._head.base_revision - 1)
@@ -86,7 +88,10 @@ class Applier:
         yield from self.settle()
         yield from self.check()
         yield from self._discount_lost_writes()
-        after, done, last, check_due = 0, file.count(WRITTEN), file.last_unwritten(), False
+        after = 0
+        done = file.count(WRITTEN)
+        last = file.last_unwritten()
+        check_due = False
         total = done + file.count(UNWRITTEN)
         while batch := self._next_batch(after):
             if progress is not None:
@@ -116,7 +121,8 @@ class Applier:
 
     def _write(self, batch: list[Row]) -> Steps[bool]:
         """Send one transaction. False if the plan or the limits have been adjusted instead."""
-        file, repeated = self._file, self._head.pending is not None
+        file = self._file
+        repeated = self._head.pending is not None
         if any(row.attached for row in batch):
             yield from self._ends.update()
             if repeated and self._ends.found and (yield from self.settle()):
@@ -234,7 +240,8 @@ class Applier:
 
         whole_range = Stream(self._start, self._end, revision, keys_only=True).page
         merge = Merge(expected, only_planned if self._only_planned else whole_range)
-        absent, expired = pb.KeyValue(), 0
+        absent = pb.KeyValue()
+        expired = 0
         while pairs := (yield from merge.page()):
             for key, planned, found in pairs:
                 old, new = planned or absent, found or absent

@@ -63,8 +63,10 @@ class ArchiveBackup:
     ) -> None:
         from kvorum.backup import point
 
-        self.location, self._identities = os.fspath(location), [os.fspath(path) for path in identities]
-        self._history, self._choice = history, point.Target().within(history)
+        self.location = os.fspath(location)
+        self._identities = [os.fspath(path) for path in identities]
+        self._history = history
+        self._choice = point.Target().within(history)
         self._warn = functools.cache(warn)  # the archive can be read several times
 
     @contextmanager
@@ -172,7 +174,8 @@ def pages(state: State) -> Pages:
     kvs = state.kvs()
 
     def take() -> list[pb.KeyValue] | None:
-        page, size = [], 0
+        page = []
+        size = 0
         while size < _PAGE_BYTES and (kv := next(kvs, None)) is not None:
             page.append(kv)
             size += kv.ByteSize() + 256

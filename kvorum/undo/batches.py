@@ -35,7 +35,8 @@ def operation(row: Row, value: bytes) -> pb.RequestOp:
 def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnResponse]:
     """Writes the rows if none of their keys has changed. Its messages are built in place, which saves copies."""
     request = pb.TxnRequest()
-    add_compare, add_operation = request.compare.add, request.success.add
+    add_compare = request.compare.add
+    add_operation = request.success.add
     for row, value in zip(rows, values, strict=True):
         add_compare(key=row.key, target=pb.Compare.MOD, mod_revision=row.mod_revision)
         if row.action == "delete":
@@ -69,13 +70,17 @@ def _varint_bytes(number: int) -> int:
 
 def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
     batch: list[Row] = []
-    size = examined = 0
+    size = 0
+    examined = 0
     for row in rows:
         cost = 2 * (row.stored_bytes + KEY_COST_BYTES)
-        size, examined = size + row.request_bytes, examined + cost
+        size = size + row.request_bytes
+        examined = examined + cost
         if batch and (len(batch) >= limits.operations or size > limits.request_bytes or examined > EXAMINED_BYTES_MAX):
             yield batch
-            batch, size, examined = [], row.request_bytes, cost
+            batch = []
+            size = row.request_bytes
+            examined = cost
         batch.append(row)
     if batch:
         yield batch
@@ -84,7 +89,9 @@ def pack(rows: Iterable[Row], limits: Limits) -> Iterator[list[Row]]:
 def operations_max(key: bytes, wanted: int) -> Steps[int]:
     """The member's --max-txn-ops, or `wanted` if that is less. No response reports the setting, so this tries
     transactions that read `key` in a branch that does not run."""
-    fits, too_many, size = 1, wanted + 1, min(wanted, 128)
+    fits = 1
+    too_many = wanted + 1
+    size = min(wanted, 128)
     while size > fits:
         try:
             yield api.transaction(failure=[txn.get(key)] * size)

@@ -25,7 +25,8 @@ class Side:
 
     def __init__(self, keys: Selection, backup: Backup | None, stack: ExitStack) -> None:
         self._start, self._end = keys.range
-        self._backup, self._stack = backup, stack
+        self._backup = backup
+        self._stack = stack
         self._source: Stream | Pages | None = None
         self._live = b""
         self.revision = 0

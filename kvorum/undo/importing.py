@@ -181,7 +181,8 @@ class ImportPlan(Plan):
         merge = Merge(wanted.pages(), _present(wanted, revision))
         count = 0
         while pairs := (yield from merge.page()):
-            rows, values = [], []
+            rows = []
+            values = []
             for pair in pairs:
                 if pair.old is None and not wanted.prune:
                     continue

@@ -31,7 +31,9 @@ class Ends:
 
     def __init__(self, leases: set[int], revision: int, start: int) -> None:
         self.found: set[int] = set()
-        self._leases, self._revision, self._start = leases, revision, start
+        self._leases = leases
+        self._revision = revision
+        self._start = start
         self._position: pb.ChangePosition | None = None
         self._available = True
 
@@ -41,14 +43,16 @@ class Ends:
             return
         try:
             now: pb.ChangePosition = (yield changes.changes()).position
-            position, more = self._position or pb.ChangePosition(history=now.history, revision=self._start), True
+            position = self._position or pb.ChangePosition(history=now.history, revision=self._start)
+            more = True
             while more and position.revision <= now.revision:
                 response: pb.ChangesResponse = yield changes.changes(position)
                 for change in pb.ChangeList.FromString(response.changes).changes:
                     # A lease with keys makes a revision when it ends, so an end at `revision` is an earlier lease's.
                     if change.lease_ended in self._leases and change.revision > self._revision:
                         self.found.add(change.lease_ended)
-                position, more = response.position, response.more
+                position = response.position
+                more = response.more
             self._position = position
         except errors.ChangesDropped:
             self._position = now

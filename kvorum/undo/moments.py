@@ -47,7 +47,8 @@ def revision_at(seconds: float, flag: str, warn: Callable[[str], None], *, has_a
         if error.text.startswith(errors.Unimplemented.text):
             raise UnknownTime(f"this member's release does not record the times of revisions: {advice}") from None
         raise UnknownTime(f"cannot look up the revision of a time ({error.text}): {advice}") from None
-    ahead, behind = found.now_ms / 1000 - time.time(), sent - found.now_ms / 1000
+    ahead = found.now_ms / 1000 - time.time()
+    behind = sent - found.now_ms / 1000
     if found.now_ms and max(ahead, behind) > SKEW_SECONDS:
         skew = f"{durations.show(max(ahead, behind))} {'ahead of' if ahead > 0 else 'behind'}"
         warn(f"the cluster's clock is {skew} this machine's, and the times of its revisions may be wrong by as much")

@@ -69,7 +69,8 @@ class UndoOptions(TypedDict, total=False):
 def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     if unknown := options.keys() - UndoOptions.__annotations__.keys():
         raise TypeError(f"unknown option {min(unknown)!r}")
-    revision, moment = options.get("to_revision"), options.get("to_time")
+    revision = options.get("to_revision")
+    moment = options.get("to_time")
     reverted = None
     if (chosen := options.get("revision")) is not None:
         if revision is not None or moment is not None:
@@ -91,7 +92,8 @@ def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
     live_leases = options.get("live_leases", "skip")
     if live_leases not in ("skip", "overwrite"):
         raise ValueError(f"live_leases is one of skip, overwrite, not {live_leases!r}")
-    archive, snapshot = options.get("archive"), options.get("snapshot")
+    archive = options.get("archive")
+    snapshot = options.get("snapshot")
     backup: Backup | None = None
     if archive is not None and snapshot is not None:
         raise ValueError("give an archive or a snapshot, not both")
@@ -130,7 +132,8 @@ class BasePlan:
         self._file = PlanFile(state_file)
         self._limits = batches.Limits(1, 0)
         self._guarded = Guarded(b"", b"")
-        self._finished = self._closed = False
+        self._finished = False
+        self._closed = False
         self._is_partial = False  # the user may not read all selected keys
         self._selects_nothing = False  # the reverted revisions have written none of the keys
         self.resumed = False

@@ -151,7 +151,8 @@ class PlanFile:
         with self._errors(), self._db:
             for table in ("head", "keys", "contents"):
                 self._db.execute(f"DELETE FROM {table}")
-        self.head = self._saved_head = None
+        self.head = None
+        self._saved_head = None
 
     def add(self, rows: Iterable[Row], values: Iterable[tuple[int, bytes]]) -> None:
         """Add to an incomplete plan. save() makes it durable."""
@@ -165,7 +166,8 @@ class PlanFile:
         with self._errors(), self._db:
             self._db.execute("REPLACE INTO head (rowid, json) VALUES (1, ?)", (json.dumps(vars(head)),))
             self._db.executemany("REPLACE INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
-        self.head = self._saved_head = head
+        self.head = head
+        self._saved_head = head
 
     def update(self, rows: Iterable[Row] = (), **fields: Any) -> None:
         """Replace these rows and these fields of the head."""

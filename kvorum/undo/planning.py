@@ -75,7 +75,8 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
 def open_backup(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
     """A range of the backup at `revision`, or else at the target's time."""
     assert target.backup is not None
-    time, live = target.time if revision is None else None, (yield from backups.live_history())
+    time = target.time if revision is None else None
+    live = yield from backups.live_history()
     return (yield from backups.load(stack, target.backup, start, end, revision, time, live))
 
 
@@ -139,8 +140,12 @@ class Planner:
         state: State | None,
         request_bytes_max: int,
     ) -> None:
-        self._file, self._target, self._revision, self._header = file, target, revision, header
-        self._state, self._request_bytes_max = state, request_bytes_max
+        self._file = file
+        self._target = target
+        self._revision = revision
+        self._header = header
+        self._state = state
+        self._request_bytes_max = request_bytes_max
         self._source = target.backup.location if target.backup and state else ""
         self._verified = state is None
         self._ended: dict[int, bool] = {}
@@ -148,13 +153,16 @@ class Planner:
 
     def run(self, at: int | None) -> Steps[None]:
         """`at` is as for open_backup()."""
-        target, header, state = self._target, self._header, self._state
+        target = self._target
+        header = self._header
+        state = self._state
         start, end = target.keys.range
         old = Stream(start, end, self._revision).page if state is None else backups.pages(state)
         merge = Merge(old, Stream(start, end, header.revision).page)
         count = 0
         while pairs := (yield from merge.page()):
-            rows, values = [], []
+            rows = []
+            values = []
             for pair in pairs:
                 count += 1
                 if state is not None:

@@ -29,7 +29,9 @@ class Stream:
 
     def __init__(self, start: bytes, end: bytes, revision: int, *, keys_only: bool = False) -> None:
         self.start = start  # of the keys that have not been returned
-        self._end, self._revision, self._keys_only = end, revision, keys_only
+        self._end = end
+        self._revision = revision
+        self._keys_only = keys_only
         self._parts: NextPart | None = None
 
     def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
@@ -97,7 +99,8 @@ class Merge:
             return pairs
         pairs = []
         while old and new:
-            left, right = old[0].key, new[0].key
+            left = old[0].key
+            right = new[0].key
             pairs.append(
                 Difference(
                     min(left, right), old.popleft() if left <= right else None, new.popleft() if right <= left else None
@@ -143,7 +146,8 @@ class Diff:
         if to_revision is not None:
             check_revision(to_revision)
         self._range = Selection(txn.to_bytes(prefix), bool(exact)).range
-        self._from, self._to = from_revision, to_revision or 0
+        self._from = from_revision
+        self._to = to_revision or 0
         self._merge: Merge | None = None
 
     def page(self) -> Steps[list[Difference]]:

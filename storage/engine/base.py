@@ -24,7 +24,8 @@ def is_step_full(count: int, count_max: int, size: int) -> bool:
 
 def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
     """The next keys, for one step. The others stay in `keys`."""
-    found, size = [], 0
+    found = []
+    size = 0
     for key in keys:
         found.append(key)
         size += len(key)
@@ -35,7 +36,8 @@ def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
 
 def step_rows(rows: Iterator[tuple[bytes, bytes]], count_max: int) -> list[tuple[bytes, bytes]]:
     """Like `step_keys`, for rows with small values."""
-    found, size = [], 0
+    found = []
+    size = 0
     for row in rows:
         found.append(row)
         size += len(row[0])

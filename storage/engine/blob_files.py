@@ -155,7 +155,8 @@ def _first_damage(file: BinaryIO) -> int | None:
     header = file.read(len(_HEADER))
     if header not in (_HEADER, _LZ4_HEADER):
         return 0
-    at, records = len(_HEADER), 0
+    at = len(_HEADER)
+    records = 0
     while at < end:
         head = file.read(_RECORD.size)
         key_size, value_size, head_checksum, body_checksum = _RECORD.unpack(head)
@@ -167,7 +168,8 @@ def _first_damage(file: BinaryIO) -> int | None:
             return at
         if _contradicts(header, body, key_size):
             return 0
-        at, records = at + _RECORD.size + size, records + 1
+        at = at + _RECORD.size + size
+        records = records + 1
     return None if file.read() == _footer(records) else at
 
 

@@ -65,7 +65,8 @@ def last_to_collect(files: Sequence[BlobFile], tolerated: int) -> int:
 def last_of_step(files: Sequence[BlobFile], last: int, spare_bytes: int) -> int:
     """The number of the newest file, up to `last`, that the next step collects. A step uses at most half of
     `spare_bytes` of disk space, but always takes the oldest file."""
-    room, found = min(STEP_BYTES, spare_bytes // 2), files[0].number
+    room = min(STEP_BYTES, spare_bytes // 2)
+    found = files[0].number
     for file in files:
         room -= file.size - file.garbage
         if room < 0 or file.number > last:

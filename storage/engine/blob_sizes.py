@@ -28,7 +28,8 @@ class BlobSizes:
     """`list_files` returns the store's present blob files, and is called in the thread."""
 
     def __init__(self, store: Path, list_files: Callable[[], Sequence[BlobFile]]) -> None:
-        self._store, self._list_files = store, list_files
+        self._store = store
+        self._list_files = list_files
         self._thread = ThreadPoolExecutor(1, "rocks-blob-sizes")
         self._job: Future[None] | None = None
         self._job_began_with = BlobBytes(0, 0)
@@ -45,7 +46,8 @@ class BlobSizes:
         """Begin to measure if the files have changed. Raises OSError if the last measurement could not list them."""
         if not self.idle:
             return
-        job, self._job = self._job, None
+        job = self._job
+        self._job = None
         if job is not None:
             job.result()
         if on_disk != self._job_began_with and time.monotonic() >= self._paused_until:
@@ -69,7 +71,8 @@ class BlobSizes:
         excess_seconds = time.thread_time() - began - CHEAP_LISTING_SECONDS
         self._paused_until = time.monotonic() + PAUSE_FACTOR * excess_seconds
         saved_by_file = {}
-        total = live = 0
+        total = 0
+        live = 0
         for file in files:
             if self._closing:
                 return

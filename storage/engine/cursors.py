@@ -74,7 +74,10 @@ class Pairs:
     """storage.engine.base.Rows from the cursor's position on."""
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None, brief: bool = False) -> None:
-        self._cursor, self._handle, self._targets, self._brief = cursor, handle, targets, brief
+        self._cursor = cursor
+        self._handle = handle
+        self._targets = targets
+        self._brief = brief
         self._last: bytes | None = None  # the key at the cursor, if it was returned already
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
@@ -85,7 +88,8 @@ class Pairs:
         self._last = None
 
     def __next__(self) -> tuple[bytes, bytes]:
-        cursor, last = self._cursor, self._last
+        cursor = self._cursor
+        last = self._last
         if last is not None:
             cursor.step()
         key = cursor.key()
@@ -94,7 +98,8 @@ class Pairs:
             if not self._handle.resume(last):
                 raise StopIteration
             key = cursor.key()
-        value, targets = cursor.value(), self._targets
+        value = cursor.value()
+        targets = self._targets
         assert key is not None
         assert value is not None
         self._last = key
@@ -107,14 +112,16 @@ class Keys:
     """The keys from the cursor's position on."""
 
     def __init__(self, cursor: Cursor, handle: Handle) -> None:
-        self._cursor, self._handle = cursor, handle
+        self._cursor = cursor
+        self._handle = handle
         self._last: bytes | None = None
 
     def __iter__(self) -> Iterator[bytes]:
         return self
 
     def __next__(self) -> bytes:
-        cursor, last = self._cursor, self._last
+        cursor = self._cursor
+        last = self._last
         if last is not None:
             cursor.step()
         key = cursor.key()
@@ -132,13 +139,15 @@ class RowProbe:
     """storage.engine.base.Probe from the cursor's position on."""
 
     def __init__(self, cursor: Cursor, handle: Handle) -> None:
-        self._cursor, self._handle = cursor, handle
+        self._cursor = cursor
+        self._handle = handle
         self._was_returned = False  # the row at the cursor
         self.has_stopped = False
 
     def seek(self, key: bytes) -> None:
         self._handle.seek(key)
-        self._was_returned = self.has_stopped = False
+        self._was_returned = False
+        self.has_stopped = False
 
     def next_row(self) -> tuple[bytes, bytes] | None:
         cursor = self._cursor
@@ -159,7 +168,9 @@ class RowValues:
     longer. So only a cursor over `k` rows, whose values contain their keys, may stop at deletion markers."""
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None) -> None:
-        self._cursor, self._handle, self._targets = cursor, handle, targets
+        self._cursor = cursor
+        self._handle = handle
+        self._targets = targets
         self._last: bytes | None = None  # the value at the cursor, if it was returned already
 
     def next_batch(self, count_max: int, bytes_max: int) -> list[bytes]:

@@ -22,8 +22,12 @@ TABLE_BYTES, BLOB_BYTES = 128, 32
 
 _BLOCK_BYTES = 32 << 10
 _HEAD = struct.Struct("<IHB")
-_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
-_NEXT_FILE_NUMBER, _DELETED_FILE = 3, 6
+_FULL = 1
+_FIRST = 2
+_MIDDLE = 3
+_LAST = 4
+_NEXT_FILE_NUMBER = 3
+_DELETED_FILE = 6
 
 
 def current(store: Path) -> str:
@@ -33,7 +37,9 @@ def current(store: Path) -> str:
 
 def intact_records(content: bytes) -> list[bytes]:
     """The records before the first damage."""
-    records, record, at = [], b"", 0
+    records = []
+    record = b""
+    at = 0
     while at + _HEAD.size <= len(content):
         expected, length, kind = _HEAD.unpack_from(content, at)
         data = content[at + _HEAD.size : at + _HEAD.size + length]
@@ -51,14 +57,16 @@ def intact_records(content: bytes) -> list[bytes]:
 def encode(records: Iterable[bytes]) -> bytes:
     content = bytearray()
     for record in records:
-        at, is_first = 0, True
+        at = 0
+        is_first = True
         while at < len(record):
             data = record[at : at + _BLOCK_BYTES - len(content) % _BLOCK_BYTES - _HEAD.size]
             is_last = at + len(data) == len(record)
             kind = (_FULL if is_last else _FIRST) if is_first else (_LAST if is_last else _MIDDLE)
             content += _HEAD.pack(checksum(bytes([kind]) + data), len(data), kind) + data
             content += bytes(_padding(len(content)))
-            at, is_first = at + len(data), False
+            at = at + len(data)
+            is_first = False
     return bytes(content)
 
 

@@ -41,7 +41,8 @@ class CachedRange:
         self.start, self.end = start, end
         self.keys: list[bytes] = []
         self.values: list[bytes] = []
-        self.size = self.idle = 0
+        self.size = 0
+        self.idle = 0
 
     def set(self, key: bytes, value: bytes | None) -> None:
         at = bisect_left(self.keys, key)
@@ -56,7 +57,9 @@ class CachedRange:
         """The rows of a range within this one, only for reading."""
         if start == self.start and end == self.end:
             return self
-        part, first, last = CachedRange(start, end), bisect_left(self.keys, start), bisect_left(self.keys, end)
+        part = CachedRange(start, end)
+        first = bisect_left(self.keys, start)
+        last = bisect_left(self.keys, end)
         part.keys, part.values = self.keys[first:last], self.values[first:last]
         return part
 
@@ -140,7 +143,9 @@ class CachedRows:
     """storage.engine.base.Rows of a cached range as it is now, with briefs for references."""
 
     def __init__(self, cached: CachedRange, targets: Lookup | None) -> None:
-        self._keys, self._values, self._targets = cached.keys.copy(), cached.values.copy(), targets
+        self._keys = cached.keys.copy()
+        self._values = cached.values.copy()
+        self._targets = targets
         self._at = 0
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]:
@@ -150,7 +155,8 @@ class CachedRows:
         self._at = bisect_left(self._keys, key)
 
     def __next__(self) -> tuple[bytes, bytes]:
-        at, targets = self._at, self._targets
+        at = self._at
+        targets = self._targets
         if at == len(self._keys):
             raise StopIteration
         self._at = at + 1

@@ -85,7 +85,8 @@ def _reference(row: bytes, kv: bytes, described: bool) -> bytes:
 
 def shared(batch: Batch, described: bool) -> Batch:
     """The batch with a reference in each `k` row that repeats one of its large `r` rows. `batch` is not modified."""
-    rows, large = batch.rows, row_keys.LARGE_BYTES
+    rows = batch.rows
+    large = row_keys.LARGE_BYTES
     found: dict[bytes, bytes | None] = {}
     for row, event in rows.items():
         if event is not None and len(event) >= large and len(row) == SIZE and row[0] == _REVISION:
@@ -96,7 +97,8 @@ def shared(batch: Batch, described: bool) -> Batch:
     if not found:
         return batch
     result = Batch()
-    result.ranges, result.rows = batch.ranges, rows | found
+    result.ranges = batch.ranges
+    result.rows = rows | found
     return result
 
 
@@ -114,7 +116,8 @@ def convert(
     """One step of replacing the large `k` rows, and the references, that were written in an earlier format. `stored`
     are the unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible
     row."""
-    batch, size = Batch(), 0
+    batch = Batch()
+    size = 0
     for count, (row, kv) in enumerate(stored):
         if count >= STEP_ROWS or size >= STEP_BYTES:
             batch.put(cursor_row(described), row)

@@ -77,8 +77,10 @@ READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
 """A blob file is the smallest unit of a garbage collection, so it must fit into the disk's reserve."""
 COMPRESSION_OPTIONS = {"blob_compression_type": "kLZ4Compression"}
-STOP_POLL_SECONDS, STOP_RETRY_SECONDS = 0.0005, 0.1
-VIEW_TRIES, VIEW_PAUSE_SECONDS = 20, 0.02
+STOP_POLL_SECONDS = 0.0005
+STOP_RETRY_SECONDS = 0.1
+VIEW_TRIES = 20
+VIEW_PAUSE_SECONDS = 0.02
 
 
 class NotOurStore(ValueError):
@@ -182,7 +184,9 @@ class RocksEngine:
         self._closed = False
         self.on_write: Callable[[int, float], None] = lambda rows, seconds: None
         """Called after each write, with its number of rows and the seconds that it took."""
-        self._shares = self._describes = self._compresses = False
+        self._shares = False
+        self._describes = False
+        self._compresses = False
         self._ranges = RangeCache()
         if value_cache_bytes is None:
             value_cache_bytes = SIZES.value_cache
@@ -290,7 +294,8 @@ class RocksEngine:
             return iter(())
         if not reverse:
             return self.rows(start, end)
-        rows, targets = self._handles.cursor(None, end).backwards(start), self._targets(start, end)
+        rows = self._handles.cursor(None, end).backwards(start)
+        targets = self._targets(start, end)
         return rows if targets is None else ((key, references.resolved(key, value, targets)) for key, value in rows)
 
     def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
@@ -339,12 +344,14 @@ class RocksEngine:
         self._use_format(format, is_writable=True)
 
     def _use_format(self, format: int, *, is_writable: bool) -> None:
-        shares, compresses = format >= formats.STORE_SHARED, format >= formats.STORE_COMPRESSED
+        shares = format >= formats.STORE_SHARED
+        compresses = format >= formats.STORE_COMPRESSED
         if is_writable and shares and not self._shares:
             self._set_options(BLOB_OPTIONS)
         if is_writable and compresses and not self._compresses:
             self._set_options(COMPRESSION_OPTIONS)
-        self._shares, self._compresses = shares, compresses
+        self._shares = shares
+        self._compresses = compresses
         self._describes = format >= formats.STORE_DESCRIBED
 
     def convert_values(self) -> bool:
@@ -387,7 +394,8 @@ class RocksEngine:
 
     def _wait_while_stopped(self) -> bool:
         """Wait for the end of a write stop, at most STOP_RETRY_SECONDS. Returns False if there was none."""
-        stopped, deadline = False, time.monotonic() + STOP_RETRY_SECONDS
+        stopped = False
+        deadline = time.monotonic() + STOP_RETRY_SECONDS
         while self._db.property_int_value("rocksdb.is-write-stopped"):
             stopped = True
             time.sleep(STOP_POLL_SECONDS)
@@ -504,12 +512,14 @@ class _Flusher:
     """A thread that runs one flush at a time. The next flush is for the newest waiting mark."""
 
     def __init__(self, db: Rdict, on_flush: Callable[[float], None]) -> None:
-        self._db, self._on_flush = db, on_flush
+        self._db = db
+        self._on_flush = on_flush
         self._wake = threading.Condition()
         self._waiting: int | None = None
         self._flushed = 0
         self._failure: Exception | None = None
-        self._closing = self._running = False
+        self._closing = False
+        self._running = False
         self._thread = threading.Thread(target=self._run, name="rocks-flush", daemon=True)
         self._thread.start()
 
@@ -547,7 +557,8 @@ class _Flusher:
                     self._wake.wait()
                 if self._closing:
                     return
-                mark, self._waiting = self._waiting, None
+                mark = self._waiting
+                self._waiting = None
                 self._running = True
             began = time.perf_counter()
             try:
@@ -558,5 +569,6 @@ class _Flusher:
                 return
             with self._wake:
                 assert mark is not None
-                self._flushed, self._running = mark, False
+                self._flushed = mark
+                self._running = False
             self._on_flush(time.perf_counter() - began)

@@ -66,7 +66,9 @@ class Compactions:
         set_options: Callable[[dict[str, str]], None],
         raise_if_stopped: Callable[[], None],
     ) -> None:
-        self._db, self._set_options, self._raise_if_stopped = db, set_options, raise_if_stopped
+        self._db = db
+        self._set_options = set_options
+        self._raise_if_stopped = raise_if_stopped
         self._disk = disk
         self._reserve_bytes = disk.reserve_bytes
         self._thread = ThreadPoolExecutor(1, "rocks-compact")
@@ -75,7 +77,8 @@ class Compactions:
         self._collect_after = 0.0
         self._interrupted = False  # the collection gives way to a defragmentation
         self._closing = False
-        self._is_short = self._suspended = False
+        self._is_short = False
+        self._suspended = False
         self._tables_fit = True  # into the free space; `_is_short` lasts until they also fit uncompressed
         self._errors_checked = 0
         self.waste = MarkerWaste()
@@ -104,7 +107,8 @@ class Compactions:
     def attach(self, db: Rdict) -> None:
         """Continue with the reopened store."""
         assert self.idle
-        self._db, self._errors_checked = db, 0
+        self._db = db
+        self._errors_checked = 0
 
     def _property(self, name: str) -> int:
         return self._db.property_int_value(f"rocksdb.{name}") or 0
@@ -184,7 +188,8 @@ class Compactions:
 
     def check(self) -> int:
         """See RocksEngine.check."""
-        before, self._errors_checked = self._errors_checked, self._property("background-errors")
+        before = self._errors_checked
+        self._errors_checked = self._property("background-errors")
         if self._errors_checked > before:
             self._raise_if_stopped()
         return self._errors_checked - before
@@ -218,7 +223,8 @@ class Compactions:
 
     def _last_uncompressed(self) -> int:
         """0 without space for a step of the largest file, so that the recovery from a full disk does no extra work."""
-        store, files = Path(self._db.path()), self.listing().files
+        store = Path(self._db.path())
+        files = self.listing().files
         if filesystem.free_bytes(store) - self._reserve_bytes < 2 * max((file.size for file in files), default=0):
             return 0
         return max((file.number for file in files if blob_files.is_uncompressed(store / file.name)), default=0)
@@ -296,7 +302,8 @@ class Compactions:
         if not last:
             return
         files, oldest = self.listing()
-        step = failures = 0
+        step = 0
+        failures = 0
         try:
             while files and files[0].number <= last and not (self._interrupted or self._closing):
                 if step < files[0].number:

@@ -60,7 +60,9 @@ class DamagedStore:
     """
 
     def __init__(self, path: Path, scratch: Path, without: Collection[Table] = ()) -> None:
-        self._path, self._scratch, self._without = path, scratch, without
+        self._path = path
+        self._scratch = scratch
+        self._without = without
         self.reasons: list[str] = []
         """RocksDB's first errors."""
         with ExitStack() as undo:
@@ -79,7 +81,8 @@ class DamagedStore:
         options.create_if_missing(False)
         options.set_paranoid_checks(False)
         options.set_skip_stats_update_on_db_open(True)
-        failures, removals = [], [manifest.removal(*table) for table in self._without]
+        failures = []
+        removals = [manifest.removal(*table) for table in self._without]
         for path in _manifests(self._path):
             records = [manifest.preamble(), *manifest.intact_records(path.read_bytes()), *removals]
             (self._links / _MANIFEST).write_bytes(manifest.encode(records))
@@ -165,7 +168,8 @@ class DamagedStore:
 
         step = 1
         while low + step < limit and not is_readable(low + step):
-            low, step = low + step, step << 8
+            low = low + step
+            step = step << 8
         high = min(low + step, limit)
         while high - low > 1:
             middle = (low + high) // 2

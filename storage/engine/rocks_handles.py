@@ -36,7 +36,10 @@ class CursorHandle:
     __slots__ = ("__weakref__", "_free", "_handles", "_position", "cursor", "end", "may_stop", "twin")
 
     def __init__(self, handles: Handles, cursor: Cursor, end: bytes, may_stop: bool) -> None:
-        self._handles, self.cursor, self.end, self.may_stop = handles, cursor, end, may_stop
+        self._handles = handles
+        self.cursor = cursor
+        self.end = end
+        self.may_stop = may_stop
         self.twin: Cursor | None = None
         self._position = b""  # of the last seek
         self._free = FREE_SECONDS
@@ -51,7 +54,8 @@ class CursorHandle:
         """See storage.engine.cursors.Handle."""
         if not self.cursor.has_stopped():
             return False
-        start, began = self._position if last is None else last + b"\0", time.thread_time()
+        start = self._position if last is None else last + b"\0"
+        began = time.thread_time()
         found = self._handles.first_key(start, self.end) if self.twin is None else _first_key(self.twin, start)
         self._position = self.end if found is None else found
         self.cursor.raw.seek(self._position)

@@ -27,7 +27,8 @@ class WriteBuffer:
     """An Engine over another one, which it owns. Each call that writes the pending rows may raise its OSError."""
 
     def __init__(self, engine: Engine, rows_max: int = ROWS_MAX) -> None:
-        self._engine, self._rows_max = engine, rows_max
+        self._engine = engine
+        self._rows_max = rows_max
         self._pending = Batch()
 
     def write(self, batch: Batch) -> None:
@@ -52,7 +53,8 @@ class WriteBuffer:
         return rows[key] if key in rows else self._engine.get(key)
 
     def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
-        rows, found = self._pending.rows, self._engine.get_many(keys, brief=brief)
+        rows = self._pending.rows
+        found = self._engine.get_many(keys, brief=brief)
         for at, key in enumerate(keys):
             if key in rows:
                 found[at] = rows[key]

@@ -46,7 +46,10 @@ class Entry:
     data: bytes
 
     def __init__(self, term: int, index: int, kind: int, data: bytes) -> None:
-        self.term, self.index, self.kind, self.data = term, index, kind, data
+        self.term = term
+        self.index = index
+        self.kind = kind
+        self.data = data
 
 
 RESTORED = (1, 1)
@@ -80,7 +83,9 @@ def unpack(heads: bytes, at: int, data: bytes) -> list[Entry]:
 
     Raises MalformedEntries if a head is incomplete, or if `data` doesn't have the length that the heads specify.
     """
-    entries, begin, size = [], 0, len(data)
+    entries = []
+    begin = 0
+    size = len(data)
     if (len(heads) - at) % _HEAD_BYTES:
         raise MalformedEntries(f"{len(heads) - at} bytes are not a whole number of entry headers")
     while at < len(heads):

@@ -20,7 +20,9 @@ class Extent:
     __slots__ = ("end", "first", "offsets", "sequence")
 
     def __init__(self, first: int, sequence: int) -> None:
-        self.first, self.sequence, self.end = first, sequence, 0
+        self.first = first
+        self.sequence = sequence
+        self.end = 0
         self.offsets: array[int] = array("I")
 
     @property
@@ -119,6 +121,7 @@ class Positions:
         del self._run_first[:run]
         del self._run_term[:run]
         if first > self.last_index:
-            self._run_first, self._run_term = [], []
+            self._run_first = []
+            self._run_term = []
         else:
             self._run_first[0] = first

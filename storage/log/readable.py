@@ -54,7 +54,8 @@ class ReadableLog:
             self.has_end = is_intact and newest.stat().st_size == capacities.get(str(newest))
 
     def _add(self, number: int, record: segments.Dumped) -> None:
-        fields, stretches = record.fields, self.stretches
+        fields = record.fields
+        stretches = self.stretches
         if record.type == "entry":
             stretches[-1].terms.append(fields["term"])
             stretches[-1].records.append(number)

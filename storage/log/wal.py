@@ -502,7 +502,8 @@ class WriteAheadLog:
         """
         if self._writer is None:
             return
-        writer, self._writer = self._writer, None
+        writer = self._writer
+        self._writer = None
         failed = lib.wal_close(writer)
         for fd in self._files.values():
             os.close(fd)

@@ -15,10 +15,12 @@ from pathlib import Path
 from kvorum._shared.filesystem import exists
 from storage import formats
 
-MEMBER, MEMBER_MIGRATING = "member.json", "member.json.migrating"
+MEMBER = "member.json"
+MEMBER_MIGRATING = "member.json.migrating"
 STORE_HINT = "FORMAT"
 WAL_MAGIC = b"kvorumWL"
-_FORMAT, _LOG_ID = slice(8, 12), slice(32, 40)
+_FORMAT = slice(8, 12)
+_LOG_ID = slice(32, 40)
 _SEGMENTS = "[0-9a-f]" * 16 + ".wal"
 
 

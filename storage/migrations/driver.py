@@ -248,7 +248,8 @@ def _batches(entries: Iterator[Entry], bytes_max: int) -> Iterator[list[Entry]]:
         size += len(entry.data)
         if size >= bytes_max or len(batch) == APPEND_ENTRIES:
             yield batch
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield batch
 
@@ -297,7 +298,8 @@ def _run_steps(store: Path, source: int, progress: Callable[[float], None]) -> N
 
 def _install(directory: Path, files: Callable[[Path], list[Path]]) -> None:
     """Replace the `files` of the directory by those of its copy, if it has one."""
-    copy, installing = directory / _COPY, directory / _INSTALLING
+    copy = directory / _COPY
+    installing = directory / _INSTALLING
     if exists(copy):
         for path in files(directory):
             path.unlink()

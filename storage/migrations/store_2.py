@@ -25,12 +25,14 @@ from storage.engine.base import Batch, Engine
 STEP_BYTES = 1 << 20
 """The bytes of rows that are read for one batch."""
 
-_STATE_2, _STATE_4 = struct.Struct("<BQQQq"), struct.Struct("<BQQQqQ")
+_STATE_2 = struct.Struct("<BQQQq")
+_STATE_4 = struct.Struct("<BQQQqQ")
 _SWEEP = struct.Struct("<QQQI")
 
 
 def migrate(engine: Engine, progress: Callable[[float], None]) -> None:
-    state, sweep = engine.get(row_keys.STATE), engine.get(row_keys.SWEEP)
+    state = engine.get(row_keys.STATE)
+    sweep = engine.get(row_keys.SWEEP)
     assert state is not None, "a store without a state has no format"
     _, applied, term, revision, compacted = _STATE_2.unpack(state)
     swept = 0 if sweep is None else _SWEEP.unpack(sweep)[0]
@@ -46,7 +48,9 @@ def migrate(engine: Engine, progress: Callable[[float], None]) -> None:
 
 def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None]) -> int:
     """Write the `h` rows, and the `c` rows from revision `swept` on. Returns the size of all changes."""
-    batch, size, read = Batch(), 0, 0
+    batch = Batch()
+    size = 0
+    read = 0
     visits: list[row_keys.Visit] = []
 
     def write_visits() -> None:
@@ -56,7 +60,8 @@ def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None])
 
     for revision_key, event in engine.scan(row_keys.REVISIONS, b"s"):
         main, sub = row_keys.revision_position(revision_key)
-        kv, deletion = pb.Event.FromString(event).kv, protobuf.is_deletion(event)
+        kv = pb.Event.FromString(event).kv
+        deletion = protobuf.is_deletion(event)
         history = row_keys.history_key(kv.key, main, sub)
         size += row_keys.CHANGE_BYTES
         if not deletion:  # the `h` row of a deletion is empty in both formats
@@ -71,7 +76,8 @@ def _rewrite_history(engine: Engine, swept: int, reached: Callable[[int], None])
         if read >= STEP_BYTES:
             write_visits()
             engine.write(batch)
-            batch, read = Batch(), 0
+            batch = Batch()
+            read = 0
             reached(main)
     write_visits()
     engine.write(batch)

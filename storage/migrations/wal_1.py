@@ -31,11 +31,20 @@ from storage.migrations.detection import WAL_MAGIC
 from storage.migrations.old_log import OldLog, OldLogDamaged
 from storage.mvcc import range_tombstones
 
-_HEADER_BYTES, _RECORD_BYTES, _TYPE_AT, _ALIGNMENT = 512, 20, 12, 8
+_HEADER_BYTES = 512
+_RECORD_BYTES = 20
+_TYPE_AT = 12
+_ALIGNMENT = 8
 _HEADER = struct.Struct("<8sII10QII")
-_ENTRY, _HARD_STATE, _CUT, _MARK, _RELEASE = 1, 2, 5, 6, 7
+_ENTRY = 1
+_HARD_STATE = 2
+_CUT = 5
+_MARK = 6
+_RELEASE = 7
 _ENTRY_HEAD = struct.Struct("<QQB")
-_ONE, _TWO, _THREE = struct.Struct("<Q"), struct.Struct("<QQ"), struct.Struct("<QQQ")
+_ONE = struct.Struct("<Q")
+_TWO = struct.Struct("<QQ")
+_THREE = struct.Struct("<QQQ")
 _ANY_TYPE = re.compile(rb"[\x01-\x07]")
 
 
@@ -133,7 +142,11 @@ def _header(directory: Path, sequence: int, ids: tuple[int, int]) -> _Header:
 
 def _scan(header: _Header, *, is_newest: bool) -> _Segment:
     content = _Content(header)
-    end, chain, last, hard_state, oldest = _HEADER_BYTES, 0, header.prev, header.hard_state, header.oldest
+    end = _HEADER_BYTES
+    chain = 0
+    last = header.prev
+    hard_state = header.hard_state
+    oldest = header.oldest
     cuts: list[tuple[int, int]] = []
     for record in content.records():
         payload = record.payload
@@ -142,19 +155,23 @@ def _scan(header: _Header, *, is_newest: bool) -> _Segment:
             fits = index == last[0] + 1 and term >= max(last[1], 1) and kind == EntryKind.NORMAL
             last = index, term
         elif record.type == _HARD_STATE and len(payload) == _THREE.size:
-            fits, hard_state = True, HardState(*_THREE.unpack(payload))
+            fits = True
+            hard_state = HardState(*_THREE.unpack(payload))
         elif record.type == _CUT and len(payload) == _TWO.size:
             index, term = _TWO.unpack(payload)
-            fits, last = index <= last[0] and term <= last[1], (index, term)
+            fits = index <= last[0] and term <= last[1]
+            last = (index, term)
             cuts.append(last)
         elif record.type == _RELEASE and len(payload) == _ONE.size:
             (needed,) = _ONE.unpack(payload)
-            fits, oldest = oldest <= needed <= header.sequence, needed
+            fits = oldest <= needed <= header.sequence
+            oldest = needed
         else:
             fits = record.type == _MARK and not payload
         if not fits:
             raise _damaged(header.path, end, "the record is valid but does not fit the ones before it")
-        end, chain = record.end, lib.crc32c(chain, record.check.to_bytes(4, "little"), 4)
+        end = record.end
+        chain = lib.crc32c(chain, record.check.to_bytes(4, "little"), 4)
     later = content.find_later_record(end) if is_newest else 0
     if later:
         what = f"the record is unreadable, while the one at offset {later} was written after it had been synced"
@@ -189,7 +206,9 @@ class _Content:
         return 0
 
     def _read(self, at: int) -> _Record | None:
-        header, raw, left = self._header, self._record, len(self._bytes) - at
+        header = self._header
+        raw = self._record
+        left = len(self._bytes) - at
         if left < _RECORD_BYTES:
             return None
         if lib.wal_record_read(self._pointer + at, left, header.log_id, header.sequence, at, raw) != lib.WAL_RECORD_OK:

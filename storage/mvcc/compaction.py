@@ -80,7 +80,10 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
     """
     if sweep.range_cursor:
         return _sweep_tombstone(engine, batch, sweep, tombstones)
-    target, visited, size, skipped = sweep.target, 0, 0, sweep.visited
+    target = sweep.target
+    visited = 0
+    size = 0
+    skipped = sweep.visited
     visits_max = max(1, int(share * STEP_CHANGES)) if share < 1 else STEP_CHANGES + row_keys.VISITS_MAX
     after = Sweep(target, target)
     looked_up: dict[bytes, Visit] = {}  # by key
@@ -93,7 +96,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
         visits = row_keys.visits_in(packed)
         end = skipped + visits_max - visited
         for change, age in visits[skipped:end]:
-            revision, key = row_keys.history_position(change)[0], change[: -row_keys.POSITION_SIZE]
+            revision = row_keys.history_position(change)[0]
+            key = change[: -row_keys.POSITION_SIZE]
             if revision > target:
                 break
             visited += 1
@@ -166,7 +170,8 @@ def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Seq
 def _free_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
     """Delete the changes that a tombstone below the target has ended, each with all older changes of its key. The
     returned `range_cursor` is empty at the end of the range."""
-    freed = size = 0
+    freed = 0
+    size = 0
     run: list[tuple[bytes, bytes]] = []  # an ended change, and the older ones of its key that were visited
     run_end = b""
     for visited, (change, head) in enumerate(deleted_keys.with_older(engine, tombstone, sweep.range_cursor)):
@@ -208,7 +213,8 @@ def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
 def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
     """Delete the values that a tombstone exactly at the target has ended. Returns like `_free_ended`."""
     listed = deleted_keys.listed(engine, tombstone, sweep.range_cursor)
-    changes, freed = step_keys(listed, STEP_CHANGES), 0
+    changes = step_keys(listed, STEP_CHANGES)
+    freed = 0
     for change, head in zip(changes, engine.get_many(changes), strict=True):
         main, sub = row_keys.history_position(change)
         if main < sweep.target and head and head[1:2] != b"\0":  # it still has its value

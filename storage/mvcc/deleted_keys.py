@@ -76,7 +76,8 @@ def _entries(block: bytes) -> list[tuple[bytes, set[bytes]]]:
     entries: list[tuple[bytes, set[bytes]]] = []
     at = 0
     while at < len(block):
-        length, first = _LENGTH.unpack_from(block, at)[0], at + _LENGTH.size
+        length = _LENGTH.unpack_from(block, at)[0]
+        first = at + _LENGTH.size
         at = first + (length & ~_SHORTENED)
         if not length & _SHORTENED:
             entries.append((block[first:at], _WHOLE))
@@ -119,9 +120,12 @@ def resume_at(engine: Engine, tombstone: RangeTombstone) -> bytes:
 def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, bool]]:
     """List `entries`, the deleted keys from `resume_at` on. Each step yields a batch, which the caller must write
     before the next, and whether it is the last."""
-    prefix, batch = _prefix(tombstone), Batch()
+    prefix = _prefix(tombstone)
+    batch = Batch()
     block: list[bytes] = []
-    rows = size = read = 0
+    rows = 0
+    size = 0
+    read = 0
     for entry in entries:
         if entry is not None:
             block.append(_packed(entry[0]))
@@ -129,11 +133,14 @@ def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, 
             size += len(block[-1])
             if size >= BLOCK_BYTES:
                 batch.put(prefix + entry[0], b"".join(block))
-                block, size = [], 0
+                block = []
+                size = 0
         rows += 1
         if is_step_full(rows, STEP_ROWS, read + 2 * batch.size):  # the engine copies the batch
             yield batch, False
-            batch, rows, read = Batch(), 0, 0
+            batch = Batch()
+            rows = 0
+            read = 0
     batch.put(prefix + row_keys.HISTORY_END, b"".join(block))
     yield batch, True
 

@@ -76,7 +76,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
         return _delete_visits(engine, batch, sweep)
     if sweep.older:
         return _delete_oldest(engine, batch, sweep, changes_max)
-    upto, below = row_keys.history_bound(sweep.target), row_keys.history_bound(sweep.target - 1)
+    upto = row_keys.history_bound(sweep.target)
+    below = row_keys.history_bound(sweep.target - 1)
     rows: list[tuple[bytes, bytes]] = []
     whole = size = 0  # rows[:whole] belong to keys that are finished
     end = b""  # the upper bound of the current key's rows, once one of them is at or below the target

@@ -41,7 +41,8 @@ class EndedRows:
                     size += KEY_BYTES + len(kv)
                     continue
                 self._record_gap(start, row, size)
-                start, size = row + b"\0", 0
+                start = row + b"\0"
+                size = 0
                 yield row, kv
             self._record_gap(start, stop, size)
             start = stop

@@ -52,7 +52,9 @@ class Change:
     prev: bytes
 
     def __init__(self, revision: int, event: bytes, prev: bytes) -> None:
-        self.revision, self.event, self.prev = revision, event, prev
+        self.revision = revision
+        self.event = event
+        self.prev = prev
 
 
 class HistoricalState:
@@ -64,9 +66,11 @@ class HistoricalState:
 
     def __init__(self, engine: Engine, tombstones: RangeTombstones, revision: int, sub: int = row_keys.SUB_MAX) -> None:
         self._engine = engine
-        self._revision, self._sub = revision, sub
+        self._revision = revision
+        self._sub = sub
         count = tombstones.count_upto(revision, sub) if tombstones.all else 0
-        self._tombstones, self._coverage = tombstones, tombstones.coverage(count)
+        self._tombstones = tombstones
+        self._coverage = tombstones.coverage(count)
         self._uncovered = tombstones.uncovered
         self._hides = bool(count or self._uncovered)
         self._bound = row_keys.history_bound(revision, sub)
@@ -126,14 +130,17 @@ class HistoricalState:
 
     def _newest(self, entries: Rows, lease: int, survivors: Survivors | None) -> Entries:
         """Select each key's visible change from `h` rows."""
-        bound, done, skips = self._bound, b"", 0
+        bound = self._bound
+        done = b""
+        skips = 0
         current = found = b""  # the last key that was visited, and the last that exists
         for entry, head in entries:
             owner = entry[:-12]
             if survivors is not None and owner != current:
                 if current != found:
                     survivors.missed(current)
-                current, following = owner, survivors.skip(owner)
+                current = owner
+                following = survivors.skip(owner)
                 if following > owner:
                     entries.seek(following)
                     yield None
@@ -145,7 +152,8 @@ class HistoricalState:
                     skips = 0
                 yield None
                 continue
-            done, skips = owner, 0
+            done = owner
+            skips = 0
             is_selected = bool(head) and (not lease or row_keys.lease_in_history(head) == lease)
             if not is_selected or (self._hides and self._ended(entry, head)):
                 yield None
@@ -219,7 +227,10 @@ def changes_in(
     for row, event in rows:
         main, sub = row_keys.revision_position(row)
         if main != current:
-            current, whole, before, puts = main, len(found), None, 0
+            current = main
+            whole = len(found)
+            before = None
+            puts = 0
             if found and size + len(event) > max_bytes:
                 return found
         if sub == puts and not protobuf.is_deletion(event):
@@ -266,7 +277,8 @@ def _changes(
             events.append(event)
             prev_rows.append(None if before is None else before.find(protobuf.event_key(event)))
             continue
-        steps = size = 0
+        steps = 0
+        size = 0
         for entry in deleted[row]:
             steps += 1
             if entry is not None:
@@ -279,7 +291,10 @@ def _changes(
                     prev_rows.append(before.find(key))  # the same request put it earlier
             if is_step_full(steps, STEP_ROWS, size) or (before is not None and len(events) >= STEP_VALUES):
                 yield from _with_prev(engine, revision, events, prev_rows if before is not None else [])
-                events, prev_rows, steps, size = [], [], 0, 0
+                events = []
+                prev_rows = []
+                steps = 0
+                size = 0
     yield from _with_prev(engine, revision, events, prev_rows if before is not None else [])
 
 
@@ -292,7 +307,8 @@ def _with_prev(
     for at, event in enumerate(events):
         if size >= STEP_BYTES:
             yield changes
-            changes, size = [], 0
+            changes = []
+            size = 0
         row = prev_rows[at] if prev_rows else None
         value = None if row is None else engine.get(row)
         changes.append(Change(revision, event, b"" if value is None else protobuf.event_kv(value)))
@@ -314,12 +330,14 @@ def busy_prefixes(engine: Engine, revision: int, compacted: int, count: int) -> 
     """
     found: dict[bytes, int] = {}
     size = 0
-    first, end = row_keys.revision_key(compacted + 1, 0), row_keys.revision_key(revision + 1, 0)
+    first = row_keys.revision_key(compacted + 1, 0)
+    end = row_keys.revision_key(revision + 1, 0)
     for _, event in engine.scan(first, end, reverse=True):
         key = protobuf.parse_event(event).kv.key
         prefix = key[: key.rfind(b"/") + 1] or key
         found[prefix] = found.get(prefix, 0) + 1
-        count, size = count - 1, size + len(event)
+        count = count - 1
+        size = size + len(event)
         if not count or size > SAMPLE_BYTES_MAX:
             break
     return sorted(found.items(), key=lambda one: (-one[1], one[0]))[:PREFIXES_MAX]

@@ -50,7 +50,10 @@ class HistoryCursor:
         """Like Engine.get, for an `r` key. Each step loads a value, so it steps only to the very next position."""
         main, sub = row_keys.revision_position(key)
         is_next = sub == self._sub + 1 if main == self._main else main == self._main + 1 and sub == 0
-        was_at_event, self._is_at_event, self._main, self._sub = self._is_at_event, False, main, sub
+        was_at_event = self._is_at_event
+        self._is_at_event = False
+        self._main = main
+        self._sub = sub
         if is_next:
             if self._events is None:
                 self._events = self._engine.probe(key, row_keys.REVISIONS_END)

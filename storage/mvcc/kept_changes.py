@@ -21,14 +21,16 @@ CURSOR_REVISIONS_MAX = 128
 
 def of_swept_store(engine: Engine, compacted: int) -> Iterator[tuple[bytes, bytes] | None]:
     """The `r` rows, in order."""
-    start, ends = row_keys.revision_key(0, 0), [compacted]
+    start = row_keys.revision_key(0, 0)
+    ends = [compacted]
     while ends:
         end = row_keys.revision_key(ends[-1], 0)
         first = row_keys.revision_position(start)[0]
         if ends[-1] - first <= CURSOR_REVISIONS_MAX:
             yield from engine.scan(start, end)
         else:
-            probe, last = engine.probe(start, end), b""
+            probe = engine.probe(start, end)
+            last = b""
             while (row := probe.next_row()) is not None:
                 last = row[0]
                 yield row

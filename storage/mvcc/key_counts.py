@@ -65,7 +65,8 @@ class FenwickTree:
         nodes = self._nodes
         del nodes[first:]
         for index in range(first, len(numbers)):
-            total, bit = numbers[index], 1
+            total = numbers[index]
+            bit = 1
             while index & bit:
                 total += nodes[index - bit]
                 bit *= 2
@@ -77,7 +78,9 @@ class KeyCounts:
     default."""
 
     def __init__(self, engine: Engine, leaf_max: int = 0, step_keys: int = 0) -> None:
-        self._engine, self._leaf_max, self._step_keys = engine, leaf_max or LEAF_MAX, step_keys or STEP_KEYS
+        self._engine = engine
+        self._leaf_max = leaf_max or LEAF_MAX
+        self._step_keys = step_keys or STEP_KEYS
         self._bounds: list[bytes] = []
         self._sizes: list[int] = []
         self._sums = FenwickTree()
@@ -98,7 +101,8 @@ class KeyCounts:
             return None
         if end is not None and start >= end:
             return 0
-        bounds, sizes = self._bounds, self._sizes
+        bounds = self._bounds
+        sizes = self._sizes
         first = bisect_right(bounds, start) - 1
         last = len(bounds) if end is None else bisect_left(bounds, end)  # the first leaf after the range
         if last - first == 1:
@@ -133,11 +137,14 @@ class KeyCounts:
 
     def update(self, created: list[bytes], deleted: list[bytes]) -> None:
         """Account for the keys that a commit created and deleted. A key is listed once for each time."""
-        bounds, sizes, reached = self._bounds, self._sizes, self._reached
+        bounds = self._bounds
+        sizes = self._sizes
+        reached = self._reached
         if reached is not None:
             created = [key for key in created if key < reached]
             deleted = [key for key in deleted if key < reached]
-        large, small = set(), set()
+        large = set()
+        small = set()
         for key in created:
             leaf = bisect_right(bounds, key) - 1
             sizes[leaf] += 1
@@ -155,7 +162,8 @@ class KeyCounts:
 
     def _resize(self, leaves: set[int]) -> None:
         """Split or merge these leaves where necessary."""
-        bounds, sizes = self._bounds, self._sizes
+        bounds = self._bounds
+        sizes = self._sizes
         first = len(sizes)
         for leaf in sorted(leaves, reverse=True):  # backwards, so that the remaining indexes stay valid
             if sizes[leaf] > self._leaf_max:
@@ -206,7 +214,8 @@ class KeyCounts:
             elif protobuf.parse_event(event).kv.version == 1:
                 created.append(protobuf.event_key(event))
                 size += len(created[-1])
-        numbers, at = struct.unpack_from(f"<{2 * count}I", row, _HEAD.size), _HEAD.size + 8 * count
+        numbers = struct.unpack_from(f"<{2 * count}I", row, _HEAD.size)
+        at = _HEAD.size + 8 * count
         self._bounds, self._sizes, self._reached = [], list(numbers[:count]), None
         for length in numbers[count:]:
             self._bounds.append(row[at : at + length])
@@ -216,7 +225,9 @@ class KeyCounts:
 
     def reset(self) -> None:
         """Discard all counts and start a recount."""
-        self._bounds, self._sizes, self._reached = [], [], b""
+        self._bounds = []
+        self._sizes = []
+        self._reached = b""
 
     def _append(self, rows: Iterator[bytes]) -> None:
         first = len(self._sizes)
@@ -224,7 +235,8 @@ class KeyCounts:
         self._bounds += bounds if first or not bounds else [b"", *bounds[1:]]
         self._sizes += sizes
         if not self._bounds:
-            self._bounds, self._sizes = [b""], [0]
+            self._bounds = [b""]
+            self._sizes = [0]
         self._sums.rebuild(self._sizes, first)
 
     def _scanned(self, start: bytes, end: bytes | None) -> int:
@@ -242,7 +254,9 @@ class KeyCounts:
     def _leaves(self, rows: Iterator[bytes]) -> tuple[list[bytes], list[int]]:
         """The first keys and the sizes of new leaves for these `k` rows. Other keys are not retained: they can be
         long."""
-        bounds, count, piece = [], 0, (self._leaf_max + 2) // 2
+        bounds = []
+        count = 0
+        piece = (self._leaf_max + 2) // 2
         for row in rows:
             if count % piece == 0:
                 bounds.append(row[1:])

@@ -25,7 +25,8 @@ def page(
     if revision < compacted:
         return response
     state = HistoricalState(engine, tombstones, revision)
-    cost = previous = 0
+    cost = 0
+    previous = 0
     for main, handle in _changes(engine, tombstones, key, revision, compacted):
         if previous and main != previous and (cost >= pages.PAGE_COST or 0 < limit <= len(response.events)):
             response.next_revision = previous - 1

@@ -63,8 +63,11 @@ class Cost:
     __slots__ = ("_copied", "_enforced", "_examined", "_largest", "_may_return", "response_lost", "returned", "total")
 
     def __init__(self, enforced: bool, may_return: bool = True) -> None:
-        self._enforced, self._may_return = enforced, may_return
-        self._examined = self._copied = self._largest = 0
+        self._enforced = enforced
+        self._may_return = may_return
+        self._examined = 0
+        self._copied = 0
+        self._largest = 0
         self.returned = 0
         self.total = 0
         """What the request adds to the cost of its entry."""

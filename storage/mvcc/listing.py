@@ -32,7 +32,8 @@ def page(
             cost += pages.SEEK_COST
             for entry in rows.entries(cursor, end, brief=True):
                 assert entry is not None
-                key, kv = entry[0][1:], entry[1]
+                key = entry[0][1:]
+                kv = entry[1]
                 cost += pages.ROW_COST + len(kv)
                 cursor = key + b"\0"
                 if not (ending and is_ended(ending, kv)):

@@ -31,7 +31,8 @@ class Overlay:
     """
 
     def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
-        self._engine, self._ending = engine, ending
+        self._engine = engine
+        self._ending = ending
         self._below = LatestState(engine, ending, key_counts)
         self.recent = RecentKeys()
         """The keys that the changes create and delete, other than by range tombstones. The writer adds them."""

@@ -39,7 +39,8 @@ COVERAGES_MAX = 8
 """How many results of `RangeTombstones.coverage` are cached."""
 
 _ROWS, _ROWS_END = b"s", b"t"
-_UNCLEAN, _CLEAN = b"\0", b"\1"
+_UNCLEAN = b"\0"
+_CLEAN = b"\1"
 
 
 class RangeTombstone:
@@ -49,7 +50,11 @@ class RangeTombstone:
     __slots__ = ("bound", "end", "high", "lease", "low", "main", "start", "sub")
 
     def __init__(self, main: int, sub: int, start: bytes, end: bytes | None, lease: int = 0) -> None:
-        self.main, self.sub, self.start, self.end, self.lease = main, sub, start, end, lease
+        self.main = main
+        self.sub = sub
+        self.start = start
+        self.end = end
+        self.lease = lease
         self.low = row_keys.history_start(start)
         self.high = row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         self.bound = row_keys.history_bound(main, sub)
@@ -97,7 +102,8 @@ class Coverage:
             if tombstone.lease:
                 self._of_leases[tombstone.lease] = (tombstone, *self._of_leases.get(tombstone.lease, ()))
             elif tombstone.low < tombstone.high:
-                first, after = bisect_left(self._bounds, tombstone.low), bisect_right(self._bounds, tombstone.high)
+                first = bisect_left(self._bounds, tombstone.low)
+                after = bisect_right(self._bounds, tombstone.high)
                 self._newest[first:after] = [tombstone, self._newest[after - 1]]
                 self._bounds[first:after] = [tombstone.low, tombstone.high]
 
@@ -168,7 +174,8 @@ class RangeTombstones:
 
     def coverage(self, count: int = -1) -> Coverage:
         """That of the first `count` tombstones, by default of all. It extends the nearest one that is cached."""
-        cached, count = self._coverages, len(self.all) if count < 0 else count
+        cached = self._coverages
+        count = len(self.all) if count < 0 else count
         found = cached.pop(count, None)
         if found is None:
             known = max([each for each in cached if each < count], default=0)

@@ -150,7 +150,9 @@ class Page:
     __slots__ = ("count", "last", "more")
 
     def __init__(self) -> None:
-        self.count, self.last, self.more = 0, b"", False
+        self.count = 0
+        self.last = b""
+        self.more = False
 
 
 def check_revision(view: View, revision: int) -> None:
@@ -171,8 +173,11 @@ def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: Page
     if request.count_only:
         known = state.count(start, end)
         return _counted(state.keys(start, end), meter) if known is None else completed([meter.keep(_count(known))])
-    bounds, order, limited = bounds_of(request), order_of(request), request.limit > 0
-    counts, revision = counts or PageCounts(), request.revision if request.revision > 0 else view.head
+    bounds = bounds_of(request)
+    order = order_of(request)
+    limited = request.limit > 0
+    counts = counts or PageCounts()
+    revision = request.revision if request.revision > 0 else view.head
     known = None
     if limited and order is None:
         known = counts.get(start, request.range_end, revision)
@@ -217,7 +222,8 @@ def _single(state: State, handle: bytes | None, request: pb.RangeRequest, meter:
     """The response for a single key, in one step. Sorting and limit don't matter."""
     body = b"" if handle is None else _count(1)
     if handle is not None and not request.count_only:
-        kv, bounds = state.load_one(handle, True), bounds_of(request)
+        kv = state.load_one(handle, True)
+        bounds = bounds_of(request)
         if bounds is None or bounds.includes(kv):
             body = single_kv_response(key_values.without_value(kv) if request.keys_only else state.load_one(kv, False))
         meter.spend(max(len(kv), len(body)))
@@ -263,9 +269,12 @@ def _selected(
     """A range that is filtered, sorted or both. Only the keys that it returns are loaded in full, unless it is sorted
     by value. `known` is the number of keys in the range, if known."""
     rows = EntryBatches(entries, state, order is None or not order.needs_values)
-    limit, strips = _limit(request), request.keys_only
+    limit = _limit(request)
+    strips = request.keys_only
     passed_max = limit + 1 if order is None and known is not None else NO_LIMIT  # enough to know `more`
-    count, passed, kept_before = 0, 0, meter.kept
+    count = 0
+    passed = 0
+    kept_before = meter.kept
     best = SortedRuns(limit, order is not None and order.backwards)
     found: list[bytes] = []  # in key order, if there is no other
     while not rows.done and passed < passed_max:
@@ -301,12 +310,16 @@ def _encoded(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max:
     """The next rows as a RangeResponse's kvs, up to `keys_max` and about `bytes_max`. Sets `page.count` and
     `page.last`. Each batch is a piece, because one large buffer would need fresh memory from the OS."""
     pieces: Pieces = []
-    count, size, last = 0, 0, b""
+    count = 0
+    size = 0
+    last = b""
     while not rows.done and count < keys_max and size < bytes_max:
         kvs = rows.take(min(_BATCH_KEYS, keys_max - count), min(PIECE_BYTES, bytes_max - size))
         if kvs:
             pieces.append(meter.keep(_fields(kvs, keys_only)))
-            count, size, last = count + len(kvs), size + len(pieces[-1]), kvs[-1]
+            count = count + len(kvs)
+            size = size + len(pieces[-1])
+            last = kvs[-1]
         if meter.charge(_cost(rows, len(kvs))):
             yield
     page.count, page.last = count, key_values.key_of(last) if last else b""

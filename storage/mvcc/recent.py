@@ -48,7 +48,8 @@ class KeyLog:
         self.revisions += later.revisions
         self._size += later._size
         if self._size > LOG_BYTES:
-            count, kept = 0, LOG_BYTES * 3 // 4
+            count = 0
+            kept = LOG_BYTES * 3 // 4
             while self._size > kept:
                 self._size -= _ENTRY_BYTES + len(self.keys[count])
                 count += 1
@@ -65,7 +66,8 @@ class RecentKeys:
     """The creations and deletions after `revision`, other than by range tombstones."""
 
     def __init__(self, revision: int = 0) -> None:
-        self.created, self.deleted = KeyLog(revision), KeyLog(revision)
+        self.created = KeyLog(revision)
+        self.deleted = KeyLog(revision)
 
     def extend(self, later: RecentKeys) -> None:
         self.created.extend(later.created)

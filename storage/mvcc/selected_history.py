@@ -57,7 +57,8 @@ def pack(selection: Iterable[Selected]) -> bytes:
 
 
 def unpack(packed: bytes) -> list[Selected]:
-    selection, at = [], 0
+    selection = []
+    at = 0
     while at < len(packed):
         start_size, end_size, puts, deletions, prev = _RANGE.unpack_from(packed, at)
         middle = at + _RANGE.size + start_size
@@ -72,9 +73,12 @@ class SelectedHistory:
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, selection: Sequence[Selected], first: int, last: int
     ) -> None:
-        self._engine, self._tombstones, self._selection = engine, tombstones, selection
+        self._engine = engine
+        self._tombstones = tombstones
+        self._selection = selection
         self._with_prev = [one for one in selection if one.prev]
-        self.covered, self.last = first - 1, last
+        self.covered = first - 1
+        self.last = last
         self.overhead = 0
         """The cost of the last step in rows, apart from the changes that it returned."""
         self._credit = min(FIRST_ROWS, 8 + 2 * (last - first))  # the rows that the search may read
@@ -88,7 +92,8 @@ class SelectedHistory:
     def step(self, max_bytes: int) -> list[Change]:
         """The next selected changes, as storage.mvcc.history.events returns them, but possibly none. Advances `covered`
         by at least one revision."""
-        self.overhead = self._exhausted_at = 0
+        self.overhead = 0
+        self._exhausted_at = 0
         if self._unsearched:
             self._search()
         rows = self._by_revision(max_bytes) if self._unsearched else self._by_key()
@@ -108,7 +113,8 @@ class SelectedHistory:
 
     def _by_revision(self, max_bytes: int) -> Iterator[tuple[bytes, bytes]]:
         start, end = row_keys.revision_key(self.covered + 1, 0), row_keys.revision_key(self.last + 1, 0)
-        dropped = current = 0
+        dropped = 0
+        current = 0
         for row, event in self._engine.scan(start, end):
             main, sub = row_keys.revision_position(row)
             if main != current and dropped >= max_bytes:
@@ -152,14 +158,16 @@ class SelectedHistory:
     def _search_range(self, selected: Selected, overhead_max: int) -> bytes:
         """Read `h` rows until a seek is due or `overhead_max` is reached. Returns where to continue; b"" at the end."""
         end = row_keys.history_start(selected.end) if selected.end else row_keys.HISTORY_END
-        owner, skipped = b"", 0
+        owner = b""
+        skipped = 0
         self.overhead += 1
         for row, head in self._engine.scan(self._resume or row_keys.history_start(selected.start), end):
             self.overhead += 1 + len(row) // ROW_BYTES
             main, sub = row_keys.history_position(row)
             key = row[: -row_keys.POSITION_SIZE]
             if key != owner:
-                owner, skipped = key, 0
+                owner = key
+                skipped = 0
             if self.covered < main <= self.last:
                 if selected.puts if head else selected.deletions:
                     self._positions.append((main, sub))
@@ -173,7 +181,8 @@ class SelectedHistory:
 
 
 def _selects(selection: Sequence[Selected], event: bytes) -> bool:
-    key, is_deletion = protobuf.event_key(event), protobuf.is_deletion(event)
+    key = protobuf.event_key(event)
+    is_deletion = protobuf.is_deletion(event)
     for one in selection:
         if one.start <= key and (not one.end or key < one.end) and (one.deletions if is_deletion else one.puts):
             return True

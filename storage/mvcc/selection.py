@@ -18,7 +18,10 @@ class Bounds:
     """Bounds on revisions. They are inclusive; 0 is unset."""
 
     def __init__(self, low_mod: int, high_mod: int, low_create: int, high_create: int) -> None:
-        self._low_mod, self._high_mod, self._low_create, self._high_create = low_mod, high_mod, low_create, high_create
+        self._low_mod = low_mod
+        self._high_mod = high_mod
+        self._low_create = low_create
+        self._high_create = high_create
 
     def includes(self, kv: bytes) -> bool:
         create, mod, _ = key_values.numbers_of(kv)
@@ -40,7 +43,9 @@ def bounds_of(request: pb.RangeRequest) -> Bounds | None:
 
 class Order:
     def __init__(self, target: int, backwards: bool) -> None:
-        self._target, self.backwards, self.needs_values = target, backwards, target == _VALUE
+        self._target = target
+        self.backwards = backwards
+        self.needs_values = target == _VALUE
 
     def rank(self, kv: bytes) -> object:
         """The sort key."""
@@ -59,5 +64,6 @@ def is_key_order(target: int, order: int) -> bool:
 
 def order_of(request: pb.RangeRequest) -> Order | None:
     """None for key order."""
-    target, order = request.sort_target, request.sort_order
+    target = request.sort_target
+    order = request.sort_order
     return None if is_key_order(target, order) else Order(target, order == _DESCEND)

@@ -25,10 +25,12 @@ class SortedRuns:
     """The `limit` items with the lowest ranks or, `backwards`, the highest. Ties stay in the order of `add`."""
 
     def __init__(self, limit: int, backwards: bool) -> None:
-        self._limit, self._backwards = min(limit, 1 << 62), backwards
+        self._limit = min(limit, 1 << 62)
+        self._backwards = backwards
         self._runs: list[list[_Pair]] = []
         self._open: list[_Pair] = []
-        self._open_bytes = self._count = 0
+        self._open_bytes = 0
+        self._count = 0
 
     def add(self, rank: Any, item: bytes) -> int:
         """Returns the change of the memory that is used, in bytes."""
@@ -43,7 +45,8 @@ class SortedRuns:
         run = sorted(self._open, key=_RANK, reverse=self._backwards)
         self._runs.append(run[: self._limit])
         self._count += len(self._runs[-1])
-        self._open, self._open_bytes = [], 0
+        self._open = []
+        self._open_bytes = 0
         return sum([_size(pair) for pair in run[self._limit :]])
 
     @property

@@ -105,7 +105,9 @@ class ValueBatches(Batches):
 
     def __init__(self, values: Values, keys: Iterator[bytes] | None) -> None:
         super().__init__()
-        self._values, self._keys, self._taken = values, keys, 0
+        self._values = values
+        self._keys = keys
+        self._taken = 0
 
     def take(self, count_max: int, bytes_max: int) -> list[bytes]:
         kvs = self._values.next_batch(count_max, bytes_max)
@@ -127,12 +129,15 @@ class EntryBatches(Batches):
 
     def __init__(self, entries: Entries, state: State, brief: bool) -> None:
         super().__init__()
-        self._entries, self._state, self._brief = entries, state, brief
+        self._entries = entries
+        self._state = state
+        self._brief = brief
         self._load_keys = _LOAD_KEYS // 2  # the size of the values is not known yet
 
     def take(self, count_max: int, bytes_max: int) -> list[bytes]:
         kvs: list[bytes] = []
-        self.size = self.skipped = 0
+        self.size = 0
+        self.skipped = 0
         skips_max = SKIPS_PER_KEY * count_max
         while len(kvs) < count_max and self.size < bytes_max and self.skipped < skips_max and not self.done:
             handles = self._handles(min(self._load_keys, count_max - len(kvs)), bytes_max - self.size, skips_max)
@@ -172,7 +177,9 @@ class LatestState:
     """
 
     def __init__(self, engine: Engine, ending: dict[int, int], key_counts: KeyCounts | None = None) -> None:
-        self._engine, self._ending, self._key_counts = engine, ending, key_counts
+        self._engine = engine
+        self._ending = ending
+        self._key_counts = key_counts
         self._targets: references.Lookup | None = None  # as of the first call that can return a brief
 
     def get(self, key: bytes) -> bytes | None:

@@ -38,13 +38,18 @@ class Survivors:
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, before: Coverage, low: bytes, high: bytes, last: bytes
     ) -> None:
-        self._engine, self._tombstones, self._before = engine, tombstones, before
-        self._position, self._high, self._last = low, high, last
+        self._engine = engine
+        self._tombstones = tombstones
+        self._before = before
+        self._position = low
+        self._high = high
+        self._last = last
         self._ever = tombstones.coverage()  # only misses in these ranges count
         self._reached = last + b"\0"  # the `r` rows from this key on are collected
         self._goal = b""  # the start of `_rows`, which end at `_reached`
         self._rows: Iterator[tuple[bytes, bytes]] | None = None
-        self._credit = self._size = 0
+        self._credit = 0
+        self._size = 0
         self._has_given_up = False
         self._heap: list[bytes] = []  # the survivors from `_position` on
         self._known: set[bytes] = set()  # the same keys
@@ -68,7 +73,8 @@ class Survivors:
     def skip(self, start: bytes) -> bytes:
         """No key exists from `start` up to the result. Both are bounds between the `h` rows of two keys, and `start`
         must not decrease."""
-        heap, self._position = self._heap, start
+        heap = self._heap
+        self._position = start
         while heap and heap[0] < start:
             self._size -= _KEY_BYTES + len(heap[0])
             self._known.remove(heappop(heap))
@@ -81,16 +87,19 @@ class Survivors:
 
     def _begin(self, since: bytes) -> None:
         """Open the `r` rows from `since` on, once the credit suffices for one row of each revision."""
-        self._rows, swept = None, self._tombstones.sweep_target
+        self._rows = None
+        swept = self._tombstones.sweep_target
         if self._last < row_keys.revision_key(swept, row_keys.SUB_MAX):
             self._give_up()  # the sweep may have deleted `r` rows of this state
         elif self._credit >= _revision(self._reached) - max(_revision(since), swept):
-            self._goal, self._credit = since, ROWS_PER_MISS
+            self._goal = since
+            self._credit = ROWS_PER_MISS
             self._rows = self._engine.scan(since, self._reached)
 
     def _collect(self, row: tuple[bytes, bytes] | None) -> None:
         if row is None:
-            self._reached, self._rows = self._goal, None
+            self._reached = self._goal
+            self._rows = None
             return
         event = row[1]
         self._credit -= 1 + len(event) // ROW_BYTES
@@ -105,7 +114,10 @@ class Survivors:
                 self._give_up()
 
     def _give_up(self) -> None:
-        self._has_given_up, self._rows, self._heap, self._known = True, None, [], set()
+        self._has_given_up = True
+        self._rows = None
+        self._heap = []
+        self._known = set()
 
 
 def _revision(row: bytes) -> int:

@@ -29,7 +29,9 @@ class _Sum:
 
     def __init__(self, name: bytes) -> None:
         self.name = name
-        self.keys = self.live = self.history = 0
+        self.keys = 0
+        self.live = 0
+        self.history = 0
 
 
 def page(
@@ -59,8 +61,10 @@ def _measure(
     engine: Engine, tombstones: RangeTombstones, ranges: Sequence[KeyRange], cursor: bytes
 ) -> tuple[list[_Sum], bytes]:
     """The sum of each key in the page, and the next cursor."""
-    position, first = cursor[: row_keys.POSITION_SIZE], cursor[row_keys.POSITION_SIZE :]
-    coverage, uncovered = tombstones.coverage(), tombstones.uncovered
+    position = cursor[: row_keys.POSITION_SIZE]
+    first = cursor[row_keys.POSITION_SIZE :]
+    coverage = tombstones.coverage()
+    uncovered = tombstones.uncovered
     keys: list[_Sum] = []
     cost = 0
     for start, end in pages.clipped(ranges, first, None):
@@ -69,7 +73,8 @@ def _measure(
         low, high = row_keys.history_start(start), row_keys.HISTORY_END if end is None else row_keys.history_start(end)
         owner, total = b"", _Sum(start)  # the current key, as its `h` rows begin
         if cursor and start == first and position != _NEWEST:
-            owner, low = low, low + position
+            owner = low
+            low = low + position
             keys.append(total)
         rows = 0
         for row, head in engine.scan(low, high):
@@ -80,10 +85,12 @@ def _measure(
             cost += pages.ROW_COST + len(row)
             size = row_keys.size_in_history(head)
             if not same:
-                owner, total = row[:-12], _Sum(row_keys.history_user_key(row))
+                owner = row[:-12]
+                total = _Sum(row_keys.history_user_key(row))
                 keys.append(total)
                 if head and not (uncovered and is_uncovered(uncovered, row)) and not coverage.ended(row, head):
-                    total.keys, total.live = 1, size
+                    total.keys = 1
+                    total.live = size
                     continue
             total.history += size
         cost += pages.SEEK_COST
@@ -92,7 +99,8 @@ def _measure(
 
 def _children(keys: list[_Sum], depth: int, separator: bytes) -> list[_Sum]:
     children: list[_Sum] = []
-    total, is_folder = _Sum(b""), False
+    total = _Sum(b"")
+    is_folder = False
     for key in keys:
         if not (is_folder and key.name.startswith(total.name)):
             name, is_folder = pages.child(key.name, depth, separator)

@@ -88,7 +88,8 @@ class _Decoder:
     messages around it."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._at = data, 0
+        self._data = data
+        self._at = 0
 
     def txn(self, end: int, depth: int, ops_max: int) -> Txn:
         found = Txn([], [], [])
@@ -109,8 +110,13 @@ class _Decoder:
         return found
 
     def _compare(self, end: int) -> Compare:
-        key = range_end = value = b""
-        target = result = number = union_tag = 0
+        key = b""
+        range_end = b""
+        value = b""
+        target = 0
+        result = 0
+        number = 0
+        union_tag = 0
         while self._at < end:
             tag = self._number(end)
             if tag == _COMPARE_KEY:
@@ -120,15 +126,20 @@ class _Decoder:
             elif tag == _COMPARE_RESULT:
                 result = self._enum(end)
             elif tag in (_COMPARE_MOD, _COMPARE_CREATE, _COMPARE_VERSION, _COMPARE_LEASE):
-                union_tag, number, value = tag, self._number(end), b""
+                union_tag = tag
+                number = self._number(end)
+                value = b""
             elif tag == _COMPARE_VALUE:
-                union_tag, number, value = tag, 0, self._bytes(end)
+                union_tag = tag
+                number = 0
+                value = self._bytes(end)
             elif tag == _COMPARE_RANGE_END:
                 range_end = self._bytes(end)
             else:
                 raise errors.Malformed
         if union_tag >> 3 != _FIRST_UNION_FIELD + target:
-            number, value = 0, b""
+            number = 0
+            value = b""
         return Compare(key, range_end, target, result, number, value)
 
     def _op(self, end: int, depth: int) -> Op:
@@ -147,8 +158,12 @@ class _Decoder:
         raise errors.Malformed
 
     def put(self, end: int) -> Put:
-        key = value = b""
-        lease, prev_kv, ignore_value, ignore_lease = 0, False, False, False
+        key = b""
+        value = b""
+        lease = 0
+        prev_kv = False
+        ignore_value = False
+        ignore_lease = False
         while self._at < end:
             tag = self._number(end)
             if tag == _KEY:
@@ -168,7 +183,8 @@ class _Decoder:
         return Put(key, value, lease, prev_kv, ignore_value, ignore_lease)
 
     def delete(self, end: int) -> Delete:
-        key = range_end = b""
+        key = b""
+        range_end = b""
         prev_kv = False
         while self._at < end:
             tag = self._number(end)
@@ -184,7 +200,10 @@ class _Decoder:
 
     def _get(self, end: int) -> Get:
         get = Get(b"", b"", self._data[self._at : end])
-        min_mod = max_mod = min_create = max_create = 0
+        min_mod = 0
+        max_mod = 0
+        min_create = 0
+        max_create = 0
         while self._at < end:
             tag = self._number(end)
             if tag == _KEY:
@@ -222,15 +241,18 @@ class _Decoder:
 
     def _number(self, end: int) -> int:
         """An int64, in its shortest form."""
-        data, at = self._data, self._at
+        data = self._data
+        at = self._at
         if at < end and data[at] < 128:
             self._at = at + 1
             return data[at]
-        number = shift = 0
+        number = 0
+        shift = 0
         while at < end and shift < 63:
             byte = data[at]
             number |= (byte & 127) << shift
-            at, shift = at + 1, shift + 7
+            at = at + 1
+            shift = shift + 7
             if byte == 0:
                 break
             if byte < 128:
@@ -262,5 +284,6 @@ class _Decoder:
 
     def _bytes(self, end: int) -> bytes:
         stop = self._field_end(end)
-        start, self._at = self._at, stop
+        start = self._at
+        self._at = stop
         return self._data[start:stop]

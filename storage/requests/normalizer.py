@@ -103,14 +103,17 @@ class _Reader:
     """
 
     def __init__(self, data: bytes, keep_unknown: bool) -> None:
-        self._data, self._at, self._keep_unknown = data, 0, keep_unknown
+        self._data = data
+        self._at = 0
+        self._keep_unknown = keep_unknown
 
     def message(self, fields: dict[int, _Field], values: dict[int, Any], end: int, depth: int) -> None:
         if depth > DEPTH_MAX:
             raise errors.Malformed
         while self._at < end:
             tag = self._varint(end)
-            number, wire_type = tag >> 3, tag & 7
+            number = tag >> 3
+            wire_type = tag & 7
             if not 0 < number <= _FIELD_NUMBER_MAX:
                 raise errors.Malformed
             field = fields.get(number)
@@ -193,12 +196,15 @@ class _Reader:
         raise errors.Malformed
 
     def _varint(self, end: int) -> int:
-        data, at = self._data, self._at
-        number = shift = 0
+        data = self._data
+        at = self._at
+        number = 0
+        shift = 0
         while at < end and shift < 64:
             byte = data[at]
             number |= (byte & (127 if shift < 63 else 1)) << shift
-            at, shift = at + 1, shift + 7
+            at = at + 1
+            shift = shift + 7
             if byte < 128:
                 self._at = at
                 return number
@@ -214,7 +220,8 @@ class _Reader:
     def _until(self, stop: int, end: int) -> bytes:
         if stop > end:
             raise errors.Malformed
-        start, self._at = self._at, stop
+        start = self._at
+        self._at = stop
         return self._data[start:stop]
 
 

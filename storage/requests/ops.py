@@ -17,13 +17,19 @@ class Put(Op):
     def __init__(
         self, key: bytes, value: bytes, lease: int, prev_kv: bool, ignore_value: bool, ignore_lease: bool
     ) -> None:
-        self.key, self.value, self.lease = key, value, lease
-        self.prev_kv, self.ignore_value, self.ignore_lease = prev_kv, ignore_value, ignore_lease
+        self.key = key
+        self.value = value
+        self.lease = lease
+        self.prev_kv = prev_kv
+        self.ignore_value = ignore_value
+        self.ignore_lease = ignore_lease
 
 
 class Delete(Op):
     def __init__(self, key: bytes, range_end: bytes, prev_kv: bool) -> None:
-        self.key, self.range_end, self.prev_kv = key, range_end, prev_kv
+        self.key = key
+        self.range_end = range_end
+        self.prev_kv = prev_kv
 
 
 class Get(Op):
@@ -31,9 +37,17 @@ class Get(Op):
     a member needs even if it builds no response. `filtered` is true if it has a bound on revisions."""
 
     def __init__(self, key: bytes, range_end: bytes, encoded: bytes) -> None:
-        self.key, self.range_end, self.encoded = key, range_end, encoded
-        self.limit = self.revision = self.sort_order = self.sort_target = 0
-        self.serializable = self.keys_only = self.count_only = self.filtered = False
+        self.key = key
+        self.range_end = range_end
+        self.encoded = encoded
+        self.limit = 0
+        self.revision = 0
+        self.sort_order = 0
+        self.sort_target = 0
+        self.serializable = False
+        self.keys_only = False
+        self.count_only = False
+        self.filtered = False
 
     def message(self) -> pb.RangeRequest:
         return pb.RangeRequest.FromString(self.encoded)
@@ -49,10 +63,16 @@ class Compare:
     so it is 0 or empty here."""
 
     def __init__(self, key: bytes, range_end: bytes, target: int, result: int, number: int, value: bytes) -> None:
-        self.key, self.range_end, self.target, self.result = key, range_end, target, result
-        self.number, self.value = number, value
+        self.key = key
+        self.range_end = range_end
+        self.target = target
+        self.result = result
+        self.number = number
+        self.value = value
 
 
 class Txn(Op):
     def __init__(self, compare: list[Compare], success: list[Op], failure: list[Op]) -> None:
-        self.compare, self.success, self.failure = compare, success, failure
+        self.compare = compare
+        self.success = success
+        self.failure = failure

@@ -55,7 +55,8 @@ class Salvage:
     """
 
     def __init__(self, store: Path, wal: Path, scratch: Path, applied: int) -> None:
-        self._scratch, self._log = scratch, ReadableLog(wal)
+        self._scratch = scratch
+        self._log = ReadableLog(wal)
         self._stores = [path for path in (store, damage.aside(store)) if is_dir(path)]
         notes = [note for note in map(damage.read_note, self._stores) if note]
         self._last = max(applied, self._log.last, *(note.flushed for note in notes))
@@ -100,7 +101,8 @@ class Salvage:
 
     def _attempt(self, source: DamagedStore | None, note: damage.Note | None) -> Salvaged:
         """Salvage from one base. None is the empty store."""
-        path, losses = Path(tempfile.mkdtemp(dir=self._scratch)), Losses()
+        path = Path(tempfile.mkdtemp(dir=self._scratch))
+        losses = Losses()
         with closing(RocksEngine(path)) as engine:
             if source is not None:
                 latest.copy(source, engine, losses)
@@ -139,7 +141,9 @@ def _compact(engine: Engine, state: store_state.State) -> None:
 def _remove_lost_keys(engine: Engine, losses: Losses) -> int:
     """Delete their `r` rows, and drop the keys from the losses that are known to be deleted. Returns how many keys are
     left."""
-    count, valueless, inexact = 0, set(), KeySet()
+    count = 0
+    valueless = set()
+    inexact = KeySet()
     rows = engine.scan(row_keys.REVISIONS, row_keys.REVISIONS_END)
     while step := step_rows(rows, _STEP_ROWS):
         batch = Batch()
@@ -155,7 +159,8 @@ def _remove_lost_keys(engine: Engine, losses: Losses) -> int:
                 if key in losses.inexact:
                     inexact.add(only(key))
         engine.write(batch)
-    losses.valueless, losses.inexact = valueless, inexact
+    losses.valueless = valueless
+    losses.inexact = inexact
     return count
 
 
@@ -167,7 +172,8 @@ def lacks_root(keyspace: Keyspace) -> bool:
 
 def add_root(keyspace: Keyspace, password_hash: bytes) -> None:
     """Write the user and the role root to the engine."""
-    batch, name = Batch(), ROOT.encode()
+    batch = Batch()
+    name = ROOT.encode()
     user = pb.User(name=name, password=password_hash, roles=[ROOT])
     batch.put(row_keys.AUTH[b"authUsers"][0] + name, user.SerializeToString())
     batch.put(row_keys.AUTH[b"authRoles"][0] + name, pb.Role(name=name).SerializeToString())

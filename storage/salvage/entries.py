@@ -37,13 +37,15 @@ _EDITS_USERS = {
 
 class EntryReplay:
     def __init__(self, keyspace: Keyspace, losses: Losses) -> None:
-        self._keyspace, self._losses = keyspace, losses
+        self._keyspace = keyspace
+        self._losses = losses
         self.revisions_in_doubt = 0
         """The original's revision is at most this much above the keyspace's."""
 
     def apply(self, entry: Entry) -> None:
         """Call this for each entry in order."""
-        keyspace, losses = self._keyspace, self._losses
+        keyspace = self._keyspace
+        losses = self._losses
         requests = [] if entry.kind == EntryKind.CONFIG else list(_requests(entry.data))
         if entry.index in losses.uncommitted:
             for request in requests:
@@ -98,7 +100,9 @@ class EntryReplay:
         return False
 
     def _is_undecided(self, compare: Compare) -> bool:
-        losses, keys, target = self._losses, _range(compare), compare.target
+        losses = self._losses
+        keys = _range(compare)
+        target = compare.target
         if losses.unknown.overlaps(keys):
             return True
         if target == pb.Compare.VALUE:
@@ -137,7 +141,8 @@ class EntryReplay:
 
     def _skip(self, index: int, request: object) -> None:
         """Record everything as lost that a request can have changed."""
-        losses, batch = self._losses, Batch()
+        losses = self._losses
+        batch = Batch()
         self._lose_writes(index, request)
         ended = _ended_leases(request)
         for lease in ended:

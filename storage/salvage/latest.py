@@ -48,7 +48,8 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     ):
         if not _copy_rows(source, target, start, end) and not (sign and _is_absent(source, sign)):
             losses.tables.add(name)
-    batch, state = Batch(), state_of(source)
+    batch = Batch()
+    state = state_of(source)
     if SESSIONS in losses.tables:
         batch.delete_range(row_keys.SESSIONS, row_keys.SESSIONS_END)
     if AUTH in losses.tables:
@@ -60,14 +61,16 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
     if state is None:
         losses.tables.add(METADATA)
         state = store_state.State(revision=keys.revision)
-    state.size, state.format = keys.rows.size, keys.rows.format
+    state.size = keys.rows.size
+    state.format = keys.rows.format
     batch.put(row_keys.STATE, store_state.pack_state(state))
     target.write(batch)
 
 
 def _copy_rows(source: DamagedStore, target: Engine, start: bytes, end: bytes) -> bool:
     """Returns whether the range has no hole."""
-    batch, is_complete = Batch(), True
+    batch = Batch()
+    is_complete = True
     for row in source.scan(start, end):
         if isinstance(row, Hole):
             is_complete = False
@@ -86,7 +89,8 @@ def _is_absent(source: DamagedStore, row: bytes) -> bool:
 
 class _Keys:
     def __init__(self, source: DamagedStore, target: Engine, losses: Losses) -> None:
-        self._source, self._losses = source, losses
+        self._source = source
+        self._losses = losses
         self._granted = leases.Leases(target).granted
         self.rows = ChangeRows(target, 1 << 63)  # no change replaces another
         self.revision = 1
@@ -116,7 +120,8 @@ class _Keys:
         elif (kv := self._value(stored[: references.SIZE])) is not None:
             self._add(kv)
         else:
-            change, head = row_keys.history_key(key, *row_keys.revision_position(stored)), None
+            change = row_keys.history_key(key, *row_keys.revision_position(stored))
+            head = None
             with suppress(StoreDamaged):
                 head = self._source.get(change)
             if head:
@@ -152,7 +157,8 @@ class _Keys:
                     self._add_valueless(change, head)
                 else:
                     self._add(kv)
-            start, after_hole = key + b"\0", False
+            start = key + b"\0"
+            after_hole = False
         if after_hole:
             yield start, end
 
@@ -183,7 +189,8 @@ class _Keys:
             self._from_latest(key, stored)
 
     def _add_valueless(self, change: bytes, head: bytes) -> None:
-        key, main = row_keys.history_user_key(change), row_keys.history_position(change)[0]
+        key = row_keys.history_user_key(change)
+        main = row_keys.history_position(change)[0]
         lease = row_keys.lease_in_history(head)
         kv = pb.KeyValue(key=key, create_revision=main, mod_revision=main, version=1, lease=lease)
         kv.value = bytes(max(0, row_keys.size_in_history(head) - row_keys.CHANGE_BYTES - kv.ByteSize()))

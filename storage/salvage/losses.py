@@ -86,5 +86,7 @@ class Losses:
         return bool(self.unknown or self.valueless or self.inexact or self.undecided or self.tables or self.ends_early)
 
 
-AUTH, LEASES, METADATA = "users and roles", "leases", "alarms, members and the position in the log"
+AUTH = "users and roles"
+LEASES = "leases"
+METADATA = "alarms, members and the position in the log"
 SESSIONS = "client sessions"

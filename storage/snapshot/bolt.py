@@ -116,15 +116,19 @@ class _File:
             levels: list[_Branch] = []
             keys: list[bytes] = []
             values: list[bytes] = []
-            used, last = _HEADER_BYTES, b""
+            used = _HEADER_BYTES
+            last = b""
             for key, value in buckets[name]():
                 if key <= last:
                     raise ValueError(f"{key!r} cannot follow {last!r}")
                 last = key
-                size, free = _ELEMENT_BYTES + len(key) + len(value), -used % PAGE_BYTES
+                size = _ELEMENT_BYTES + len(key) + len(value)
+                free = -used % PAGE_BYTES
                 if size > free and keys and free <= max(_PADDING_BYTES, used // _PADDING_DIVISOR):
                     self._link(levels, 0, keys[0], self._leaf(0, keys, values, used))
-                    keys, values, used = [], [], _HEADER_BYTES
+                    keys = []
+                    values = []
+                    used = _HEADER_BYTES
                     yield from self._take()
                 keys.append(key)
                 values.append(value)
@@ -136,7 +140,8 @@ class _File:
         yield from self._take()
 
     def _take(self) -> list[bytes]:
-        built, self._built = self._built, []
+        built = self._built
+        self._built = []
         return built
 
     def _end_tree(self, levels: list[_Branch], first: bytes, page: int) -> int:
@@ -144,7 +149,8 @@ class _File:
         depth = 0
         while depth < len(levels):  # linking can add a level
             self._link(levels, depth, first, page)
-            first, page = levels[depth].children[0][0], self._branch(levels[depth])
+            first = levels[depth].children[0][0]
+            page = self._branch(levels[depth])
             depth += 1
         return page
 
@@ -152,7 +158,8 @@ class _File:
         """Add a child to the unfinished branch at `depth` above the leaves, and end the branches that are full."""
         if depth == len(levels):
             levels.append(_Branch())
-        branch, size = levels[depth], BRANCH_ELEMENT.size + len(key)
+        branch = levels[depth]
+        size = BRANCH_ELEMENT.size + len(key)
         if len(branch.children) > 1 and branch.used + size > PAGE_BYTES:  # at least two, or the levels would never end
             self._link(levels, depth + 1, branch.children[0][0], self._branch(branch))
             branch = levels[depth] = _Branch()
@@ -162,7 +169,8 @@ class _File:
     def _leaf(self, flags: int, keys: list[bytes], values: list[bytes], used: int) -> int:
         """Append a leaf of `used` bytes, and return its page."""
         if self._builds:
-            count, pack = len(keys), LEAF_ELEMENT.pack
+            count = len(keys)
+            pack = LEAF_ELEMENT.pack
             heads: list[bytes] = []
             data: list[bytes] = []
             offset = _ELEMENT_BYTES * count

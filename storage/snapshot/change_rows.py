@@ -22,7 +22,8 @@ class ChangeRows:
     compaction. The first large value raises the store's format to `newest_format`, which is 6 or later."""
 
     def __init__(self, engine: Engine, swept: int, newest_format: int = formats.STORE_COMPRESSED) -> None:
-        self._engine, self._swept = engine, swept
+        self._engine = engine
+        self._swept = swept
         self._newest_format = newest_format
         self._batch = Batch()
         self._visits: list[row_keys.Visit] = []

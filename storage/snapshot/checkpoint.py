@@ -41,7 +41,8 @@ from storage.snapshot.tags import Tags
 from storage.state import membership
 from storage.state.membership import Contents
 
-TRIES, PAUSE_SECONDS = 20, 0.05
+TRIES = 20
+PAUSE_SECONDS = 0.05
 READ_BYTES = 256 << 10
 CHECKSUM_BYTES = 32
 LENGTH = struct.Struct("<I")
@@ -66,7 +67,8 @@ class Checkpoint:
     """The files of a store at one moment, open for reading."""
 
     def __init__(self, directory: Path, names: Collection[str], store: Path) -> None:
-        self._store, self._tags = store, Tags(store)
+        self._store = store
+        self._tags = Tags(store)
         self._files = [(name, os.open(directory / name, os.O_RDONLY | os.O_CLOEXEC)) for name in names]
 
     @classmethod
@@ -111,7 +113,8 @@ class Checkpoint:
         for file, (_, fd) in zip(files, self._files, strict=True):
             if not file.follows:
                 continue
-            checksum, at = hashlib.sha256(), 0
+            checksum = hashlib.sha256()
+            at = 0
             while at < file.size:
                 piece = os.pread(fd, min(READ_BYTES, file.size - at), at)
                 if not piece:

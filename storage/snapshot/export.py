@@ -84,7 +84,8 @@ def _checked(pages: Iterator[bytes]) -> Iterator[bytes]:
 def _changes(keyspace: Keyspace) -> Iterator[Entry]:
     tombstones = keyspace.tombstones
     large = {_U64.pack(tombstone.main) for tombstone in tombstones.all}
-    uncovered, last = tombstones.uncovered, b""
+    uncovered = tombstones.uncovered
+    last = b""
     for row, event in keyspace.engine.scan(row_keys.REVISIONS, row_keys.REVISIONS_END):
         revision = row[1:9]
         if not large or revision not in large:

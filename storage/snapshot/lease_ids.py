@@ -31,7 +31,8 @@ def replace_all(engine: Engine, salt: bytes) -> None:
     while keyspace.tombstones.unclean:  # the lease index has stale entries until then
         keyspace.sweep()
     taken = {0, *keyspace.leases.granted, *(tombstone.lease for tombstone in keyspace.tombstones.all)}
-    batch, size = Batch(), keyspace.state.size
+    batch = Batch()
+    size = keyspace.state.size
     for old, ttl in sorted(keyspace.leases.granted.items()):
         new = _unused_id(salt, old, taken)
         taken.add(new)
@@ -49,7 +50,8 @@ def replace_all(engine: Engine, salt: bytes) -> None:
 
 def _unused_id(salt: bytes, old: int, taken: set[int]) -> int:
     """A positive ID, like those that the server chooses."""
-    digest, new = b"%d %b" % (old, salt), 0
+    digest = b"%d %b" % (old, salt)
+    new = 0
     while new in taken:
         digest = hashlib.sha256(digest).digest()
         new = int.from_bytes(digest[:8], "big") >> 1

@@ -58,7 +58,8 @@ class Incoming:
     """The store that is being received for `store`. If that `is_damaged`, none of its files is reused."""
 
     def __init__(self, store: Path, *, is_damaged: bool = False) -> None:
-        self._store, self._next = store, auxiliary(store, "next")
+        self._store = store
+        self._next = auxiliary(store, "next")
         self._next.mkdir(0o700, exist_ok=True)
         for path in self._next.iterdir():
             if not _LABEL.fullmatch(path.name) or (is_damaged and _is_same_file(path, store / path.stem)):
@@ -88,7 +89,8 @@ class Incoming:
         plan = _plan(text, set(self.have))
         self._make_room(plan)
         whole = hashlib.sha256(text)
-        done, total = sum(file.size for file in plan if not file.follows), sum(file.size for file in plan)
+        done = sum(file.size for file in plan if not file.follows)
+        total = sum(file.size for file in plan)
         received(done, total)
         for file in plan:
             if not file.follows:
@@ -121,7 +123,9 @@ class Incoming:
         """Yields the sizes of the pieces that were written."""
         final = self._next / (file.label if file.tag else file.name)
         part = final.with_name(f"{final.name}.part")
-        checksum, left, unsynced = hashlib.sha256(), file.size, 0
+        checksum = hashlib.sha256()
+        left = file.size
+        unsynced = 0
         with open(part, "wb") as out:
             while left:
                 piece = read(min(READ_BYTES, left))

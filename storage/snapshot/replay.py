@@ -38,11 +38,15 @@ class Replay:
     """The methods raise Damaged for a change that cannot follow the earlier ones."""
 
     def __init__(self, engine: Engine, restored: restore.Found, newest_format: int = formats.STORE_COMPRESSED) -> None:
-        self._engine, self._restored = engine, restored
+        self._engine = engine
+        self._restored = restored
         keyspace = Keyspace(engine)
-        self.revision, self.compacted, self._swept = keyspace.revision, keyspace.compacted, keyspace.swept
+        self.revision = keyspace.revision
+        self.compacted = keyspace.compacted
+        self._swept = keyspace.swept
         self._hashable = keyspace.compacted
-        self._granted, self._remaining = keyspace.leases.granted, keyspace.leases.remaining
+        self._granted = keyspace.leases.granted
+        self._remaining = keyspace.leases.remaining
         self._rows = ChangeRows(engine, 0, newest_format)
         self._rows.size = self._size_after_sweep = keyspace.state.size
         self._rows.format = keyspace.state.format
@@ -73,7 +77,8 @@ class Replay:
             raise Damaged(f"a change after revision {self.revision} is invalid: {error}") from error
         main = parsed.mod_revision
         if main == self.revision + 1:
-            self.revision, self._sub = main, 0
+            self.revision = main
+            self._sub = 0
         elif main != self.revision or not self._sub:
             raise Damaged(f"revision {main} cannot follow revision {self.revision}")
         if event.startswith(protobuf.RANGE_TOMBSTONE_TYPE):

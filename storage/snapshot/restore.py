@@ -81,7 +81,8 @@ def restore(
     try:
         meta = dict(snapshot.entries(b"meta"))
         scheduled, finished = (_compaction(meta.get(name)) for name in (b"scheduledCompactRev", b"finishedCompactRev"))
-        swept, compacted = max(finished, 0), max(scheduled, finished)
+        swept = max(finished, 0)
+        compacted = max(scheduled, finished)
         granted = _leases(snapshot, engine)
         rows = ChangeRows(engine, swept, newest_format)
         newest = _changes(snapshot, rows, compacted, granted, progress)
@@ -190,11 +191,13 @@ def _large_revision(
 def _leases(snapshot: Database, engine: Engine) -> set[int]:
     """Write the leases without their keys. Returns their ids."""
     batch = Batch()
-    changes, granted = LeaseChanges(Leases(engine), batch), set[int]()
+    changes = LeaseChanges(Leases(engine), batch)
+    granted = set[int]()
     for key, value in snapshot.entries(b"lease"):
         (id,) = _ID.unpack(key)
         lease = pb.LeaseState.FromString(value)
-        ttl, remaining = lease.TTL, lease.remaining_TTL
+        ttl = lease.TTL
+        remaining = lease.remaining_TTL
         if not id or id != lease.ID or ttl <= 0 or not 0 <= remaining <= ttl:
             raise Damaged(f"lease {id:x} is not one that etcd writes")
         changes.grant(id, ttl, 0)

@@ -46,8 +46,11 @@ _ALARM, _ALARM_END = b"malarm/", b"malarm0"
 _KEY = struct.Struct(">IQ")
 _MASK = (1 << 32) - 1
 
-NOSPACE, CORRUPT = int(pb.NOSPACE), int(pb.CORRUPT)
-_GET, _ACTIVATE, _DEACTIVATE = pb.AlarmRequest.GET, pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE
+NOSPACE = int(pb.NOSPACE)
+CORRUPT = int(pb.CORRUPT)
+_GET = pb.AlarmRequest.GET
+_ACTIVATE = pb.AlarmRequest.ACTIVATE
+_DEACTIVATE = pb.AlarmRequest.DEACTIVATE
 
 Raised = frozenset[tuple[int, int]]
 """(type, member) of each active alarm."""
@@ -96,15 +99,19 @@ class Changes:
     """The alarms as one WriteTxn sees and changes them."""
 
     def __init__(self, alarms: Alarms, batch: Batch) -> None:
-        self.raised, self.by_quota = alarms.raised, alarms.by_quota
+        self.raised = alarms.raised
+        self.by_quota = alarms.by_quota
         self._batch = batch
-        self.corrupt = self.no_space = self.restricts = False
+        self.corrupt = False
+        self.no_space = False
+        self.restricts = False
         if self.raised:
             self._update_flags()
 
     def _update_flags(self) -> None:
         types = {type for type, _ in self.raised}
-        self.corrupt, self.no_space = CORRUPT in types, NOSPACE in types
+        self.corrupt = CORRUPT in types
+        self.no_space = NOSPACE in types
         self.restricts = self.corrupt or self.no_space
         """Whether an active alarm rejects some requests."""
 

@@ -43,7 +43,8 @@ _USERS, _USERS_END = row_keys.AUTH[b"authUsers"]
 _ROLES, _ROLES_END = row_keys.AUTH[b"authRoles"]
 _SECRET = b"mauth-secret"
 _SIGNATURE_LENGTH = 32
-_ENABLED, _REVISION = _SETTINGS + b"authEnabled", _SETTINGS + b"authRevision"
+_ENABLED = _SETTINGS + b"authEnabled"
+_REVISION = _SETTINGS + b"authRevision"
 
 
 class Auth(NamedTuple):
@@ -168,7 +169,8 @@ def entry_of(auth: Auth, token: bytes) -> int:
     signed, _, index = token.decode("latin-1").rpartition(".")
     if not auth.secret or not (index.isascii() and index.isdigit() and len(index) < 20):
         return 0
-    prefix, signature = signed[:-_SIGNATURE_LENGTH], signed[-_SIGNATURE_LENGTH:]
+    prefix = signed[:-_SIGNATURE_LENGTH]
+    signature = signed[-_SIGNATURE_LENGTH:]
     wanted = _signature(auth, prefix, int(index))
     return int(index) if hmac.compare_digest(signature.encode(), wanted.encode()) else 0
 

@@ -39,19 +39,28 @@ class ChangeFeed:
     """One read. `oldest` is the first revision from which the store has every event."""
 
     def __init__(self, engine: Engine, state: State, journal_state: JournalState, oldest: int) -> None:
-        self._engine, self._state, self._journal, self._oldest = engine, state, journal_state, oldest
+        self._engine = engine
+        self._state = state
+        self._journal = journal_state
+        self._oldest = oldest
         self._position = pb.ChangePosition()
-        self._offset = self._row_offset = self._row_crc = self._event_sub = self._event_crc = 0
+        self._offset = 0
+        self._row_offset = 0
+        self._row_crc = 0
+        self._event_sub = 0
+        self._event_crc = 0
 
     def current(self) -> pb.ChangesResponse:
         """A response with the position after the last commit."""
-        state, position = self._state, self._position
+        state = self._state
+        position = self._position
         position.history, position.revision, position.index = self._journal.history, state.revision, state.applied
         position.time_ms = self._journal.rings.fine_ms
         row = self._engine.get(journal.row_key(self._journal.last))
         assert row is not None, "the journal has lost its newest row"
         self._pass_row(self._journal.last, row)
-        first, end = row_keys.revision_key(state.revision, 0), row_keys.revision_key(state.revision + 1, 0)
+        first = row_keys.revision_key(state.revision, 0)
+        end = row_keys.revision_key(state.revision + 1, 0)
         last = next(self._engine.scan(first, end, reverse=True), None)
         if last is not None:
             self._event_sub, self._event_crc = row_keys.revision_position(last[0])[1], crc32(last[1])
@@ -60,13 +69,16 @@ class ChangeFeed:
     def after(self, position: pb.ChangePosition, max_bytes: int) -> pb.ChangesResponse:
         """The next changes. Raises HistoryChanged, ChangesDropped or Malformed."""
         self._seek(position)
-        max_bytes, here = min(max_bytes or BYTES_MAX, BYTES_MAX), self._position
+        max_bytes = min(max_bytes or BYTES_MAX, BYTES_MAX)
+        here = self._position
         first = row_keys.revision_key(here.revision + 1, here.sub_revision)
         end = row_keys.revision_key(self._state.revision + 1, 0)
         events = self._engine.values(first, end).next_batch(EVENTS_MAX, max_bytes)
         complete = self._position_after(events)[0]
         parts: list[bytes] = []
-        at = size = rows = 0
+        at = 0
+        size = 0
+        rows = 0
         for key, row in self._engine.scan(journal.row_key(self._offset), journal.ROWS_END):
             revision, index = ROW_HEAD.unpack_from(row)
             if revision < here.revision + (here.sub_revision > 0) or index < here.index:
@@ -79,13 +91,15 @@ class ChangeFeed:
             until = _count_upto(events, revision, at + revision - here.revision)
             if until > at:
                 parts.append(self._pass_events(events[at:until]))
-                at, size = until, size + len(parts[-1])
+                at = until
+                size = size + len(parts[-1])
             parts.append(row[ROW_HEAD.size :])
             self._pass_row(journal.row_offset(key), row)
             here.index = index
             opening = pb.ChangeList.FromString(parts[-1]).changes[0]  # a time is always the first change of its entry
             here.time_ms = opening.time_ms or here.time_ms
-            size, rows = size + len(row), rows + 1
+            size = size + len(row)
+            rows = rows + 1
         if at < len(events) and size < max_bytes:
             parts.append(self._pass_events(events[at:]))
         more = here.revision < self._state.revision
@@ -131,7 +145,9 @@ class ChangeFeed:
     # ---- checking a client's position
 
     def _seek(self, position: pb.ChangePosition) -> None:
-        state, revision, sub = self._state, position.revision, position.sub_revision
+        state = self._state
+        revision = position.revision
+        sub = position.sub_revision
         if revision < 1 or len(position.cursor) not in (0, _CURSOR.size) or (sub and not position.cursor):
             raise errors.Malformed
         main = revision + (sub > 0)  # of the last event before the position

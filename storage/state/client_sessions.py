@@ -58,8 +58,11 @@ class ClientSession:
     __slots__ = ("blocks", "forgotten", "name", "owner", "size", "unstored", "used_index", "used_period")
 
     def __init__(self, name: bytes, owner: str, forgotten: int, used_index: int, used_period: int) -> None:
-        self.name, self.owner, self.forgotten = name, owner, forgotten
-        self.used_index, self.used_period = used_index, used_period
+        self.name = name
+        self.owner = owner
+        self.forgotten = forgotten
+        self.used_index = used_index
+        self.used_period = used_period
         self.blocks: list[Block] = []
         self.unstored: list[Block] = []
         """The blocks that have no row of their own, including some that were removed since."""
@@ -106,7 +109,8 @@ class ClientSessions:
                 if len(value) > end:
                     self._insert(session, 0, [result_blocks.decode(value[end:])])
             else:
-                session, block = self.by_name[name], result_blocks.decode(value)
+                session = self.by_name[name]
+                block = result_blocks.decode(value)
                 block.stored = True
                 session.blocks.insert(len(session.blocks) - len(session.unstored), block)
                 session.size += block.size
@@ -135,7 +139,8 @@ class ClientSessions:
 
     def use(self, session: ClientSession, acknowledged: int, index: int) -> None:
         """Entry `index` has writes of this session, whose client needs no result below `acknowledged`."""
-        session.used_index, session.used_period = index, self.period
+        session.used_index = index
+        session.used_period = self.period
         self._changed[session.name] = session
         if acknowledged - 1 > session.forgotten:
             self._forget(session, acknowledged - 1)
@@ -161,7 +166,8 @@ class ClientSessions:
     def record(self, session: ClientSession, ids: list[int], results: list[Result]) -> None:
         """Keep the results of new writes after `use`. The IDs ascend, and if there are several, all are above
         `session.highest`."""
-        blocks, first = session.blocks, ids[0]
+        blocks = session.blocks
+        first = ids[0]
         at = len(blocks)
         if at and first < blocks[-1].high:
             at = bisect_left(blocks, first, key=_HIGH)
@@ -186,16 +192,19 @@ class ClientSessions:
         """Responses go first, and IDs only if that is not enough: forgetting an ID also rejects every lower one that is
         still on its way."""
         self.drop_data(session, size)
-        excess, last = session.size - size, 0
+        excess = session.size - size
+        last = 0
         for block in session.blocks:
             if excess <= 0:
                 break
-            excess, last = excess - block.size, block.high
+            excess = excess - block.size
+            last = block.high
         if last:
             self._forget(session, last)
 
     def _forget(self, session: ClientSession, id: int) -> None:
-        session.forgotten, count = max(session.forgotten, id), 0
+        session.forgotten = max(session.forgotten, id)
+        count = 0
         for block in session.blocks:
             if block.high > id:
                 break

@@ -32,7 +32,8 @@ class Estimate:
     __slots__ = ("_cost", "_deleted", "_has_deleted", "_store", "_written")
 
     def __init__(self, store: Changes) -> None:
-        self._store, self._cost = store, store.cost
+        self._store = store
+        self._cost = store.cost
         self._written: dict[bytes, int] = {}  # size of key and value, for the puts so far
         self._deleted: list[tuple[bytes, bytes | None]] = []  # the ranges deleted so far: disjoint, and in order
         self._has_deleted = False
@@ -84,9 +85,11 @@ class Estimate:
 
     def range(self, request: Get) -> None:
         """Add a range read. Its revision must be readable."""
-        store, key = self._store, request.key
+        store = self._store
+        key = request.key
         if request.is_plain:
-            stored, written = store.meta(key).size, self._written.get(key, 0)
+            stored = store.meta(key).size
+            written = self._written.get(key, 0)
             self._cost.examine(stored, limits.KEY_BYTES + written)
             self._cost.respond(written + stored)
             return
@@ -97,12 +100,14 @@ class Estimate:
         if not request.range_end:
             handle = state.find(key)
             kv = None if handle is None else state.load_one(handle, True)
-            stored, written = 0 if kv is None else key_values.size_of(kv), self._written.get(key, 0)
+            stored = 0 if kv is None else key_values.size_of(kv)
+            written = self._written.get(key, 0)
             self._cost.examine(stored, limits.KEY_BYTES + written)
             if not request.count_only:
                 self._cost.respond(written + (0 if kv is None else _response_size(kv, request)))
             return
-        end, by_result = row_keys.exclusive_end(key, request.range_end), store.level >= RESULT_COSTS
+        end = row_keys.exclusive_end(key, request.range_end)
+        by_result = store.level >= RESULT_COSTS
         if request.revision > 0:  # a scan of the past also visits deleted keys, and formerly every version
             for size in store.changed_keys(key, end) if by_result else store.versions(key, end):
                 if not self._cost.examine(0, limits.KEY_BYTES + size):
@@ -116,7 +121,8 @@ class Estimate:
 
     def _count(self, state: State, start: bytes, end: bytes | None) -> None:
         """A scan ends where the limit is exceeded, so the cost must be the same as if it had."""
-        count, count_max = state.count(start, end), limits.EXAMINED_BYTES_MAX // limits.COUNTED_BYTES + 1
+        count = state.count(start, end)
+        count_max = limits.EXAMINED_BYTES_MAX // limits.COUNTED_BYTES + 1
         if count is None:
             existing = (entry for entry in state.entries(start, end, brief=True) if entry is not None)
             count = sum(1 for _ in islice(existing, count_max))
@@ -132,12 +138,16 @@ class Estimate:
     def _scan(self, state: State, request: Get, keys_max: int = NO_LIMIT) -> None:
         """Count a scan of the range, or of its first keys. With a limit, each returned key is assumed to be as large as
         the largest."""
-        cost, limit = self._cost, request.limit
-        total = largest = counted = 0
+        cost = self._cost
+        limit = request.limit
+        total = 0
+        largest = 0
+        counted = 0
         within = cost.examine(0, limits.SCAN_BYTES)
         for size, returned in self._sizes(state, request, keys_max):
             within = cost.examine(size)
-            total, largest = total + returned, max(largest, returned)
+            total = total + returned
+            largest = max(largest, returned)
             bound = min(total, limit * largest) if limit > 0 else total
             cost.respond(bound - counted)
             counted = bound

@@ -20,7 +20,8 @@ from storage.state.results import Result
 
 def prefetch(txn: Changes, keys: list[bytes]) -> None:
     """Load the keys into the overlay, as far as its size limit allows, and cache their metadata."""
-    overlay, cache = txn.overlay, txn.cache
+    overlay = txn.overlay
+    cache = txn.cache
     try:  # noqa: SIM105 - `suppress` would be three interpreted calls
         overlay.fetch(keys, brief=not txn.with_prev)
     except StoreDamaged:  # the request that needs the key finds the damage again
@@ -53,14 +54,23 @@ def apply(txn: Changes, fast: FastPath, batch: bytes, at: int, until: int, budge
 
 def _merge(txn: Changes, done: FastPathResult) -> None:
     """Add the rows and changes of the puts to the transaction."""
-    batch, changes, overlay = txn.batch, txn.changes, txn.overlay
-    rows, ends, main = done.rows, done.ends, txn.revision + 1
-    begin = size = 0
+    batch = txn.batch
+    changes = txn.changes
+    overlay = txn.overlay
+    rows = done.rows
+    ends = done.ends
+    main = txn.revision + 1
+    begin = 0
+    size = 0
     for number in range(done.puts):
         i = number * fast_path.ENDS
-        latest_end, history_end = ends[i + offsets.LATEST_KEY_END], ends[i + offsets.HISTORY_KEY_END]
-        head_end, event_end = ends[i + offsets.EVENT_HEAD_END], ends[i + offsets.EVENT_END]
-        latest_key, history_key, kv = rows[begin:latest_end], rows[latest_end:history_end], rows[head_end:event_end]
+        latest_end = ends[i + offsets.LATEST_KEY_END]
+        history_end = ends[i + offsets.HISTORY_KEY_END]
+        head_end = ends[i + offsets.EVENT_HEAD_END]
+        event_end = ends[i + offsets.EVENT_END]
+        latest_key = rows[begin:latest_end]
+        history_key = rows[latest_end:history_end]
+        kv = rows[head_end:event_end]
         key = latest_key[1:]
         prev = txn.keep_prev(overlay.get(key) or b"") if txn.with_prev else b""
         batch.put(latest_key, kv)

@@ -173,11 +173,14 @@ def _state_hashes(
 
 def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: Meter) -> Steps[tuple[int, int, bool]]:
     """The crc of the `k` rows, that of their keys and revisions alone, and whether `totals` are right."""
-    rows, names, count = 0, 0, 0
+    rows = 0
+    names = 0
+    count = 0
     found: list[int] = []  # the numbers of keys below the bounds of `totals`
     for entry in newest:
         if entry is not None:
-            key, kv = entry[0][1:], entry[1]
+            key = entry[0][1:]
+            kv = entry[1]
             while len(found) < len(totals):
                 bound = totals[len(found)][0]
                 if bound is None or key < bound:
@@ -245,7 +248,8 @@ def _sum(rows: Iterator[tuple[bytes, bytes] | None], floor: int, meter: Meter) -
 
 def _of_values(engine: Engine, tombstones: RangeTombstones, revision: int, meter: Meter) -> Steps[int]:
     """The crc of the KeyValues as of `revision`, in key order."""
-    past, crc = HistoricalState(engine, tombstones, revision), 0
+    past = HistoricalState(engine, tombstones, revision)
+    crc = 0
     handles: list[bytes] = []
     load_keys = 1  # the size of the values is not known yet
     for entry in past.entries(b"", None):

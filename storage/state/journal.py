@@ -77,7 +77,8 @@ class Journal:
     """The journal as one WriteTxn extends it. `revision` is always the newest one, including the current record's."""
 
     def __init__(self, state: JournalState, batch: Batch) -> None:
-        self.state = self._before = state
+        self.state = state
+        self._before = state
         self._batch = batch
         self._index = 0
         self._due_ms = 0  # the time to record if the current entry changes anything
@@ -89,7 +90,8 @@ class Journal:
 
     def begin_entry(self, index: int, revision: int, time_ms: int, level: int, data: bytes) -> None:
         """`time_ms` is 0 if the entry has no time. `level` and `data` are the entry's."""
-        self._index, self._due_revision = index, revision
+        self._index = index
+        self._due_revision = revision
         if not time_ms:
             return
         if not self.state.history:
@@ -107,7 +109,9 @@ class Journal:
 
     def end_history(self) -> None:
         if self.state.history:
-            self.state, self._row, self._due_ms = JournalState(), None, 0
+            self.state = JournalState()
+            self._row = None
+            self._due_ms = 0
             self._batch.delete_range(_ROWS, ROWS_END)
             self._batch.delete_range(times.ROWS, times.ROWS_END)
             self._batch.delete(_STATE_ROW)
@@ -127,7 +131,9 @@ class Journal:
     def lease_set(self, revision: int, id: int, ttl: int, remaining: int) -> None:
         if self.state.history:
             lease = self._add(revision).lease
-            lease.ID, lease.TTL, lease.remaining_TTL = id, ttl, remaining
+            lease.ID = id
+            lease.TTL = ttl
+            lease.remaining_TTL = remaining
 
     def lease_ended(self, revision: int, id: int) -> None:
         if self.state.history:
@@ -152,7 +158,8 @@ class Journal:
     # ---- rows
 
     def _record_time(self) -> None:
-        time_ms, self._due_ms = self._due_ms, 0
+        time_ms = self._due_ms
+        self._due_ms = 0
         self._add(self._due_revision).time_ms = time_ms
         rings = times.add_mark(self.state.rings, self._batch, self._due_revision + 1, time_ms)
         self.state = self.state._replace(rings=rings)
@@ -164,14 +171,16 @@ class Journal:
         if self._row is not None and (revision != self._row_revision or len(self._row.changes) >= ROW_CHANGES_MAX):
             self._write_row()
         if self._row is None:
-            self._row, self._row_revision = pb.ChangeList(), revision
+            self._row = pb.ChangeList()
+            self._row_revision = revision
         change: pb.Change = self._row.changes.add(revision=revision, index=self._index)
         return change
 
     def _write_row(self) -> None:
         if self._row is None:
             return
-        state, row = self.state, ROW_HEAD.pack(self._row_revision, self._index) + self._row.SerializeToString()
+        state = self.state
+        row = ROW_HEAD.pack(self._row_revision, self._index) + self._row.SerializeToString()
         self._row = None
         self._batch.put(row_key(state.end), row)
         start = max((state.end - BYTES_MAX) // TRIM_BYTES * TRIM_BYTES, 0)

@@ -202,7 +202,8 @@ def _sorted(ids: list[int], expiry: Callable[[int], int]) -> Steps[bytes]:
 def _sliced(head: bytes, tag: bytes, bodies: Iterator[bytes | None]) -> Steps[bytes]:
     """`head`, and each of `bodies` as a field."""
     meter = Meter()
-    whole, parts = [head], []
+    whole = [head]
+    parts = []
     for body in bodies:
         if body is not None:
             parts.append(field(tag, body))
@@ -278,13 +279,15 @@ class Changes:
     def detach_all(self, id: int, keys: Sequence[bytes]) -> None:
         """Like `detach`, for many keys."""
         self.keys_of.setdefault(id, {}).update(dict.fromkeys(keys, False))
-        delete, start = self._batch.delete, key_of_lease(id, b"")
+        delete = self._batch.delete
+        start = key_of_lease(id, b"")
         for key in keys:
             delete(start + key)
 
     def keys(self, id: int) -> Iterator[bytes]:
         """The keys attached to a lease now, in order. The lease must not change while they are read."""
-        stored, changed = self._leases.scan(id), self.keys_of.get(id)
+        stored = self._leases.scan(id)
+        changed = self.keys_of.get(id)
         if changed is None:
             return stored
         return iter(merge(_unchanged(stored, changed), sorted([key for key, on in changed.items() if on])))

@@ -65,12 +65,17 @@ class StoreMethod:
         modifies_data: bool = False,
         reads_data: bool = False,
     ) -> None:
-        self.method, self.write, self.read = method, write, read
+        self.method = method
+        self.write = write
+        self.read = read
         self.request: Any = internal or DEFINITIONS[method].shape.request
         self.access = DEFINITIONS[method].access if method in DEFINITIONS else Access.MEMBER
         self.parsed: type = parsed or self.request
-        self.validate, self.route, self.growth = validate, route, growth
-        self.modifies_data, self.reads_data = modifies_data, reads_data
+        self.validate = validate
+        self.route = route
+        self.growth = growth
+        self.modifies_data = modifies_data
+        self.reads_data = reads_data
 
     def path(self, request: object) -> Path:
         """The path of a parsed request. Raises the client's error if there is none."""

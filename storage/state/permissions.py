@@ -90,7 +90,8 @@ class Permissions:
         """A certificate or a signed token can name a user that does not exist. As in etcd, that user has no
         permissions."""
         if auth is not self._auth:
-            self._auth, self._rights = auth, {}
+            self._auth = auth
+            self._rights = {}
         rights = self._rights.get(name)
         if rights is None:
             rights = self._rights[name] = _rights(auth, name)

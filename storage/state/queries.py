@@ -57,7 +57,10 @@ class ReadView:
         key_counts: KeyCounts | None = None,
         recent: RecentKeys | None = None,
     ) -> None:
-        self._engine, self._tombstones, self._key_counts, self._recent = engine, tombstones, key_counts, recent
+        self._engine = engine
+        self._tombstones = tombstones
+        self._key_counts = key_counts
+        self._recent = recent
         self.revision = self.head = state.revision
         self.compacted = state.compacted
         self.latest: State = LatestState(engine, tombstones.ending, key_counts)

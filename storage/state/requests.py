@@ -170,7 +170,8 @@ def _claims(ops: list[Op], strict: bool) -> _Claims:
             if end is not None and op.key < end:
                 deletes.append((op.key, end))
         elif isinstance(op, Txn):
-            then, otherwise = _claims(op.success, strict), _claims(op.failure, strict)
+            then = _claims(op.success, strict)
+            otherwise = _claims(op.failure, strict)
             parts.append((then[0] | otherwise[0], then[1] + otherwise[1]))
     if len(parts) == 1:
         if deletes and puts:
@@ -198,7 +199,8 @@ def _check_overlap(parts: list[_Claims], strict: bool) -> None:
         marks += ((start, False, part, 1) for start, _ in deletes)
         marks += ((end, False, part, -1) for _, end in deletes)
     marks.sort()
-    open_total, open_in = 0, [0] * len(parts)
+    open_total = 0
+    open_in = [0] * len(parts)
     for _, is_put, part, step in marks:
         open_total += step
         open_in[part] += step

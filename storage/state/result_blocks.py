@@ -39,7 +39,10 @@ class Block:
     __slots__ = ("count", "data", "high", "low", "removed", "size", "stored")
 
     def __init__(self, data: bytes, count: int, low: int, high: int) -> None:
-        self.data, self.count, self.low, self.high = data, count, low, high
+        self.data = data
+        self.count = count
+        self.low = low
+        self.high = high
         self.size = len(data) + OVERHEAD_BYTES
         self.stored = False
         """It has a row of its own."""
@@ -59,12 +62,14 @@ class Block:
         return self._result(at) if at < self.count and ids[at] == id else None
 
     def _result(self, at: int) -> Result:
-        data, count = self.data, self.count
+        data = self.data
+        count = self.count
         revision: int = _ID.unpack_from(data, _HEAD_BYTES + 8 * (count + at))[0]
         statuses = _HEAD_BYTES + 16 * count
         if len(data) == statuses:
             return Result(0, revision, b"")
-        end_at, bodies = statuses + count + 4 * at, statuses + 5 * count
+        end_at = statuses + count + 4 * at
+        bodies = statuses + 5 * count
         start = int.from_bytes(data[end_at - 4 : end_at], "little") if at else 0
         end = int.from_bytes(data[end_at : end_at + 4], "little")
         return Result(data[statuses + at], revision, data[bodies + start : bodies + end])
@@ -74,7 +79,8 @@ class Block:
 
     def split(self, id: int) -> list[Block]:
         """The two blocks below and above `id`, which must lie in a gap between `low` and `high`."""
-        ids, results = self.ids(), self._results()
+        ids = self.ids()
+        results = self._results()
         at = bisect_left(ids, id)
         return [_encode(ids[:at], results[:at]), _encode(ids[at:], results[at:])]
 
@@ -98,12 +104,14 @@ def encode(ids: list[int], results: list[Result]) -> list[Block]:
 
 
 def _slices(results: list[Result]) -> Iterator[tuple[int, int]]:
-    start = size = 0
+    start = 0
+    size = 0
     for at, result in enumerate(results):
         size += len(result.body)
         if at > start and (at - start == RESULTS_MAX or size > BODY_BYTES_MAX):
             yield start, at
-            start, size = at, len(result.body)
+            start = at
+            size = len(result.body)
     yield start, len(results)
 
 
@@ -129,7 +137,8 @@ def _encode_empty(ids: list[int], results: list[Result]) -> Block:
 def _encode(ids: list[int], results: list[Result]) -> Block:
     if _all_empty(results):
         return _encode_empty(ids, results)
-    count, bodies = len(ids), [result.body for result in results]
+    count = len(ids)
+    bodies = [result.body for result in results]
     numbers = ids + [result.revision for result in results] + [result.status for result in results]
     numbers += accumulate([len(body) for body in bodies])
     has_data = any(_has_data(result) for result in results)

@@ -31,7 +31,10 @@ class Result:
         steps: Steps[bytes] | None = None,
         parts: list[bytes] | None = None,
     ) -> None:
-        self.status, self.revision, self.body, self.steps = status, revision, body, steps
+        self.status = status
+        self.revision = revision
+        self.body = body
+        self.steps = steps
         self.parts = parts
 
 
@@ -54,7 +57,9 @@ class Outcome:
     rest: bytes
 
     def __init__(self, skipped: bool, results: list[Result], rest: bytes = b"") -> None:
-        self.skipped, self.results, self.rest = skipped, results, rest
+        self.skipped = skipped
+        self.results = results
+        self.rest = rest
 
 
 class Check(NamedTuple):

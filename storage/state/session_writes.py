@@ -60,8 +60,10 @@ class SessionWrites:
         if self._session is not None:
             if self._ids:
                 txn.sessions.record(self._session, self._ids, self._results)
-                self._ids, self._results = [], []
-            self._session, self._new_until = None, 0
+                self._ids = []
+                self._results = []
+            self._session = None
+            self._new_until = 0
 
     def _owned(self, txn: Changes) -> ClientSession:
         """The current session. Raises the client's error unless the current user owns it."""
@@ -83,9 +85,11 @@ class SessionWrites:
             self._owned(txn)
         except errors.KvorumError:  # the general path rejects each record
             return at
-        highest, end = self._highest, len(numbers)
+        highest = self._highest
+        end = len(numbers)
         while at < end:
-            kind, id = numbers[at], numbers[at + offsets.RECORD_ID]
+            kind = numbers[at]
+            id = numbers[at + offsets.RECORD_ID]
             if kind == scanner.OTHER or id <= highest:
                 break
             highest = id

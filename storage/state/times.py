@@ -65,8 +65,10 @@ def is_due(rings: Rings, time_ms: int, level: int) -> bool:
 def add_mark(rings: Rings, batch: Batch, first_revision: int, time_ms: int) -> Rings:
     """Write the first mark, or one that is due."""
     mark = _MARK.pack(first_revision, time_ms)
-    coarse_count, coarse_ms = rings.coarse_count, rings.coarse_ms
-    back_count, paid_ms = rings.back_count, rings.back_paid_ms
+    coarse_count = rings.coarse_count
+    coarse_ms = rings.coarse_ms
+    back_count = rings.back_count
+    paid_ms = rings.back_paid_ms
     is_back = time_ms < rings.fine_ms
     _append(batch, _FINE, rings.fine_count, mark)
     if is_back:
@@ -75,7 +77,8 @@ def add_mark(rings: Rings, batch: Batch, first_revision: int, time_ms: int) -> R
         paid_ms = (paid_ms if 0 < paid_ms - time_ms < BACK_CREDIT_MS else time_ms) + BACK_COST_MS
     if is_back or not coarse_count or time_ms >= coarse_ms + COARSE_STEP_MS:
         _append(batch, _COARSE, coarse_count, mark)
-        coarse_count, coarse_ms = coarse_count + 1, time_ms
+        coarse_count = coarse_count + 1
+        coarse_ms = time_ms
     return Rings(rings.fine_count + 1, time_ms, coarse_count, coarse_ms, back_count, paid_ms)
 
 
@@ -93,7 +96,8 @@ class Times:
     """Lookups in the marks of one commit. The object is invalid after the next commit."""
 
     def __init__(self, engine: Engine, rings: Rings) -> None:
-        self._engine, self._counts = engine, (rings.fine_count, rings.coarse_count, rings.back_count)
+        self._engine = engine
+        self._counts = (rings.fine_count, rings.coarse_count, rings.back_count)
         self._read: dict[tuple[int, int], tuple[int, int]] = {}
 
     def time_of(self, revision: int) -> int:

@@ -60,7 +60,8 @@ def check_put(writer: Changes, request: Put) -> None:
 
 def compared(view: View, compare: Compare, meter: Meter) -> Steps[bool]:
     """Evaluate a comparison; for a range, it must hold for every key. Later writes do not affect the result."""
-    latest, end = view.latest, compare.range_end
+    latest = view.latest
+    end = compare.range_end
     if not end:
         handle = latest.find(compare.key)
         return _compared(compare, latest, iter(() if handle is None else ((b"", handle),)), meter)
@@ -99,7 +100,8 @@ def _all_hold(writer: Changes, compares: list[Compare]) -> bool:
 
 
 def _range_holds(writer: Changes, compare: Compare) -> bool:
-    cost, empty = writer.cost, True
+    cost = writer.cost
+    empty = True
     cost.examine(0, limits.SCAN_BYTES)
     end = row_keys.exclusive_end(compare.key, compare.range_end)
     for entry in writer.latest.entries(compare.key, end, brief=compare.target != VALUE):
@@ -117,13 +119,15 @@ def _holds(compare: Compare, kv: bytes | None) -> bool:
         return _number_holds(compare, meta_of(kv))
     if kv is None:
         return False  # whatever the operator is, as in etcd
-    stored, value = protobuf.value_of(kv), compare.value
+    stored = protobuf.value_of(kv)
+    value = compare.value
     return _operator_holds(compare.result, 0 if stored == value else 1 if stored > value else -1, 0)
 
 
 def _number_holds(compare: Compare, meta: KeyMeta) -> bool:
     """Unknown targets compare as equal, as in etcd."""
-    target, number = compare.target, compare.number
+    target = compare.target
+    number = compare.number
     if target == _MOD:
         number = meta.mod
     elif target == _CREATE:
@@ -172,7 +176,8 @@ def _read(
     meter: Meter,
     operations: Operations,
 ) -> Steps[Pieces]:
-    succeeded, evaluated = True, 0
+    succeeded = True
+    evaluated = 0
     for compare in compares:
         evaluated += 1
         if not (yield from compare):
@@ -236,21 +241,26 @@ def _check(writer: Changes, txn: Txn, path: list[bool], estimate: Estimate) -> N
 
 
 def _execute(writer: Changes, txn: Txn, path: list[bool]) -> Pieces | Steps[Pieces]:
-    succeeded, responds = path.pop(), writer.responds
+    succeeded = path.pop()
+    responds = writer.responds
     pieces = [SUCCEEDED] if succeeded and responds else []
     late: list[_Response] = []  # the responses from the first one on that takes steps
     for op in txn.success if succeeded else txn.failure:
         body: Pieces | Steps[Pieces]
         if isinstance(op, Put):
-            tag, body = tags.RESPONSE_OP_RESPONSE_PUT, [writer.put(op)]
+            tag = tags.RESPONSE_OP_RESPONSE_PUT
+            body = [writer.put(op)]
         elif isinstance(op, Get):
             writer.operations.range()
-            tag, body = tags.RESPONSE_OP_RESPONSE_RANGE, _get(writer, op) if responds else []
+            tag = tags.RESPONSE_OP_RESPONSE_RANGE
+            body = _get(writer, op) if responds else []
         elif isinstance(op, Delete):
-            tag, body = tags.RESPONSE_OP_RESPONSE_DELETE_RANGE, writer.delete(op)
+            tag = tags.RESPONSE_OP_RESPONSE_DELETE_RANGE
+            body = writer.delete(op)
         else:
             assert isinstance(op, Txn)
-            tag, body = tags.RESPONSE_OP_RESPONSE_TXN, _execute(writer, op, path)
+            tag = tags.RESPONSE_OP_RESPONSE_TXN
+            body = _execute(writer, op, path)
         if not responds:
             continue
         if isinstance(body, list) and not late:

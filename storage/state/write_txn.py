@@ -135,7 +135,8 @@ class WriteTxn(Changes):
         self.proposer = (proposal.origin, proposal.epoch)
         self.principal = None
         self._needs_padding |= len(data) >= row_keys.PADDED_ENTRY_BYTES
-        self.needs_results = self._is_own = needs_results
+        self.needs_results = needs_results
+        self._is_own = needs_results
         batch = proposal.batch
         self._limited = batch.startswith(limits.MARK)
         self._one_by_one = batch.startswith(ONE_BY_ONE)
@@ -174,7 +175,8 @@ class WriteTxn(Changes):
 
     def finish(self) -> store_state.State:
         """Complete `batch` for Keyspace.commit, and return the state that it contains."""
-        main = sub = 0
+        main = 0
+        sub = 0
         for change in self.changes:
             sub = sub + 1 if change.revision == main else 0
             main = change.revision
@@ -205,7 +207,8 @@ class WriteTxn(Changes):
 
     def _write_visits(self) -> None:
         """Add the entry's `c` rows to the batch."""
-        visits, self.visits = self.visits, []
+        visits = self.visits
+        self.visits = []
         for start in range(0, len(visits), row_keys.VISITS_MAX):
             row, changes = row_keys.visits_row(visits[start : start + row_keys.VISITS_MAX])
             self.batch.put(row, changes)

@@ -127,7 +127,9 @@ def tick_sessions(txn: Changes, request: pb.SessionTick) -> bytes:
 
 def _set_auth(txn: Changes, after: auth.Auth) -> None:
     """Change the auth store. No session outlives its user, or keeps data that its user may no longer read."""
-    before, txn.auth, sessions = txn.auth, after, txn.sessions
+    before = txn.auth
+    txn.auth = after
+    sessions = txn.sessions
     txn.journal.auth_changed(txn.head, before, after)
     if before.on != after.on:
         sessions.close_if(lambda session: True)

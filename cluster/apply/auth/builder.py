@@ -43,7 +43,9 @@ class Auth(NamedTuple):
 
 
 def build_auth(options: AuthOptions, session: Session, calls: Calls, propose: Propose) -> Auth:
-    keyspace, clock, jwt = session.keyspace, session.clock, options.jwt
+    keyspace = session.keyspace
+    clock = session.clock
+    jwt = options.jwt
     logins = Logins(
         keyspace,
         clock,

@@ -25,11 +25,13 @@ class Guard:
     """Every check raises PermissionDenied, or etcd's error for a missing user."""
 
     def __init__(self, keyspace: Keyspace, routes: Routes) -> None:
-        self._keyspace, self._routes = keyspace, routes
+        self._keyspace = keyspace
+        self._routes = routes
 
     def check_call(self, principal: Principal, method: int, payload: bytes) -> None:
         """Check a request when it arrives."""
-        rights, check_call = self._rights(principal, DEFINITIONS[method].access), self._routes[method].check_call
+        rights = self._rights(principal, DEFINITIONS[method].access)
+        check_call = self._routes[method].check_call
         if rights is not None and check_call is not None:
             check_call(rights, payload)
 
@@ -40,7 +42,8 @@ class Guard:
             return
         if caller.principal is None:  # auth was enabled after the request arrived
             raise errors.UserEmpty
-        rights, check_read = self._rights(caller.principal, access), self._routes[caller.method].check_read
+        rights = self._rights(caller.principal, access)
+        check_read = self._routes[caller.method].check_read
         if rights is None:
             return
         if check_read is not None:

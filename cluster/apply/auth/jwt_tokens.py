@@ -27,7 +27,9 @@ class JwtTokens:
     def __init__(self, options: Jwt, clock: Callable[[], float] = time.time) -> None:
         import jwt
 
-        self._jwt, self._options, self.now = jwt, options, clock
+        self._jwt = jwt
+        self._options = options
+        self.now = clock
         private = Path(options.private).read_bytes() if options.private else b""
         public = Path(options.public).read_bytes() if options.public else b""
         self._private: Any = None

@@ -62,8 +62,10 @@ class KnownPasswords:
     """
 
     def __init__(self, key: bytes, clock: Callable[[], float]) -> None:
-        self._key, self._clock = key, clock
-        self._right, self._wrong = _Fingerprints(), _Fingerprints()
+        self._key = key
+        self._clock = clock
+        self._right = _Fingerprints()
+        self._wrong = _Fingerprints()
         self._free_hashes: OrderedDict[bytes, int] = OrderedDict()  # of each wrong password, least recently used first
 
     def fingerprint(self, *parts: bytes) -> bytes:

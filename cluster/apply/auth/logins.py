@@ -62,7 +62,10 @@ class _Login:
     def __init__(
         self, user: str, password: bytes | None, used: float, claims: Claims | None = None, began: int = 0
     ) -> None:
-        self.user, self.password, self.used, self.claims = user, password, used, claims
+        self.user = user
+        self.password = password
+        self.used = used
+        self.claims = claims
         self.began = began
         self.auth: Auth | None = None  # `principal` was made from this state
         self.principal = NODE
@@ -97,8 +100,13 @@ class Logins:
         jwt: JwtTokens | None,
         key_user: Callable[[bytes], str],
     ) -> None:
-        self._keyspace, self._clock, self._ttl, self._secret = keyspace, clock, ttl_seconds, secret
-        self._is_gone, self._jwt, self._key_user = is_gone, jwt, key_user
+        self._keyspace = keyspace
+        self._clock = clock
+        self._ttl = ttl_seconds
+        self._secret = secret
+        self._is_gone = is_gone
+        self._jwt = jwt
+        self._key_user = key_user
         self._is_local = is_local
         self._tokens: dict[bytes, _Login] = {}
         self._unresolved: dict[bytes, dict[int, _Unresolved]] = {}  # by connection and slot, the oldest first
@@ -169,7 +177,8 @@ class Logins:
                 return self._own
         length = len(self._secret)
         if length and hmac.compare_digest(self._secret, token[:length]):
-            separator, rest = token[length : length + 1], token[length + 1 :]
+            separator = token[length : length + 1]
+            rest = token[length + 1 :]
             if separator == b"\0":
                 return _Login(rest.decode(), None, 0.0)
             if separator == owners.SEPARATOR:

@@ -27,9 +27,12 @@ class PasswordFileCheck:
     """`path` is "" if there is no file that can be read again."""
 
     def __init__(self, keyspace: Keyspace, path: str, worker: Worker) -> None:
-        self._keyspace, self._worker, self._path = keyspace, worker, path
+        self._keyspace = keyspace
+        self._worker = worker
+        self._path = path
         self._comparison = _Comparison(path)
-        self._ticks_left, self._is_busy = 0, False
+        self._ticks_left = 0
+        self._is_busy = False
         self._hash = b""  # root's hash when the last job began
         self._reported = (b"", b"")  # the problem and the hash of the last warning
 
@@ -51,7 +54,9 @@ class PasswordFileCheck:
             return
         self._ticks_left -= 1
         if self._ticks_left <= 0 or hash != self._hash:
-            self._ticks_left, self._is_busy, self._hash = CHECK_TICKS, True, hash
+            self._ticks_left = CHECK_TICKS
+            self._is_busy = True
+            self._hash = hash
             self._worker.begin(partial(self._comparison.problem, hash))
 
     def _report(self, problem: bytes) -> None:

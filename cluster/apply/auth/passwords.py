@@ -81,7 +81,8 @@ class Thread:
         self._wake = wake
         self._jobs: SimpleQueue[Job] = SimpleQueue()
         self._done: deque[bytes | Exception] = deque()
-        self._reader = self._writer = 0
+        self._reader = 0
+        self._writer = 0
 
     def begin(self, job: Job) -> None:
         if not self._writer:
@@ -199,9 +200,15 @@ class Passwords:
         clock: Callable[[], float],
         jwt: JwtTokens | None,
     ) -> None:
-        self._keyspace, self._replies, self._origins = keyspace, replies, origins
-        self._worker, self._cost, self._propose, self._jwt = worker, cost, propose, jwt
-        self._metrics, self._limits = metrics, LoginLimits(clock)
+        self._keyspace = keyspace
+        self._replies = replies
+        self._origins = origins
+        self._worker = worker
+        self._cost = cost
+        self._propose = propose
+        self._jwt = jwt
+        self._metrics = metrics
+        self._limits = LoginLimits(clock)
         self._waiting = FairQueue[_Task]()
         self._current: _Task | None = None  # the task that the worker is running
         self._known = KnownPasswords(secrets.token_bytes(32), clock)
@@ -248,7 +255,8 @@ class Passwords:
         if not auth.on:
             raise errors.AuthNotEnabled
         request = parsed(pb.AuthenticateRequest, payload)
-        name, password = request.name, request.password.encode()[:PASSWORD_BYTES_MAX]
+        name = request.name
+        password = request.password.encode()[:PASSWORD_BYTES_MAX]
         user = auth.users.get(name)
         hash = b"" if user is None else user.password
         refusal = errors.NoPasswordUser if user is not None and user.options.no_password else errors.AuthFailed
@@ -294,7 +302,8 @@ class Passwords:
         auth = self._keyspace.auth
         if auth is not self._costs_of:
             costs = [user.password[4:6] for user in auth.users.values() if user.password]
-            self._costs_of, self._costs = auth, costs or [b"%02d" % self._cost]
+            self._costs_of = auth
+            self._costs = costs or [b"%02d" % self._cost]
         cost = self._costs[crc32(name.encode()) % len(self._costs)]
         salt = self._known.fingerprint(name.encode()).hex()[:_SALT_CHARACTERS]
         return _DUMMY_HASH % (cost, salt.encode())
@@ -385,6 +394,7 @@ class Passwords:
             if not results:
                 return
             (result,) = results
-            task, self._current = self._current, None
+            task = self._current
+            self._current = None
             task.on_done(result)
             self._begin()

@@ -32,7 +32,9 @@ class RootPassword:
     """`hashed` is the password's bcrypt hash in base64, or "" without the setting."""
 
     def __init__(self, session: Session, hashed: str) -> None:
-        self._keyspace, self._raft, self._hashed = session.keyspace, session.raft, hashed
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._hashed = hashed
         self._propose_at = 0  # the earliest tick for the next proposal
         self.is_required = bool(hashed)
 

@@ -40,7 +40,9 @@ class Calls(NamedTuple):
 def build_calls(
     options: CallOptions, session: Session, sockets: Sockets, on_stream_failure: Callable[[Caller], None]
 ) -> Calls:
-    metrics, origins, scheduler = session.metrics, Origins(sockets.address), Scheduler(options.work_clock)
+    metrics = session.metrics
+    origins = Origins(sockets.address)
+    scheduler = Scheduler(options.work_clock)
     budget = Budget(scheduler, metrics.clients_dropped.add)
     connections = Connections(sockets, budget, Connection, lambda gone: clients.disconnected(gone.identity))
     outbox = Outbox(connections, scheduler, budget)

@@ -29,7 +29,10 @@ class Client:
     def __init__(
         self, identity: bytes, connection: int, user: str, address: str, holder: Holder, scheduler: Scheduler
     ) -> None:
-        self.identity, self.connection, self.user, self.address = identity, connection, user, address
+        self.identity = identity
+        self.connection = connection
+        self.user = user
+        self.address = address
         self.holder = holder
         self.account = f"user {user}" if user else address
         self.share = scheduler.connect(self.account)
@@ -40,12 +43,14 @@ class _Peer:
     """The clients of one connection. `unread` is what its gateway has reported."""
 
     def __init__(self, address: str, holder: Holder) -> None:
-        self.address, self.holder = address, holder
+        self.address = address
+        self.holder = holder
         self.users: dict[str, Client] = {}
         self.unread = 0
 
     def set_unread(self, report: int) -> None:
-        size, self.holder.withholds = report % WITHHELD, report >= WITHHELD
+        size = report % WITHHELD
+        self.holder.withholds = report >= WITHHELD
         self.holder.add_unread(size - self.unread)
         self.unread = size
 
@@ -56,8 +61,11 @@ class Clients:
     def __init__(
         self, scheduler: Scheduler, budget: Budget, connections: Connections, outbox: Outbox, origins: Origins
     ) -> None:
-        self._scheduler, self._budget, self._origins = scheduler, budget, origins
-        self._connections, self._outbox = connections, outbox
+        self._scheduler = scheduler
+        self._budget = budget
+        self._origins = origins
+        self._connections = connections
+        self._outbox = outbox
         self._peers: dict[bytes, dict[int, _Peer]] = {}  # by identity and connection
         self._last: Client | None = None
         self._ticks = 0
@@ -66,7 +74,8 @@ class Clients:
         self.on_forget: list[Callable[[Client], object]] = []
 
     def of(self, caller: Caller) -> Client:
-        identity, principal = caller.identity, caller.principal
+        identity = caller.identity
+        principal = caller.principal
         connection = caller.id >> 32
         if connection and connection not in self._peers.get(identity, ()):  # Origins forgets a gateway that has gone
             connection = self._origins.connection(identity, caller.id)
@@ -80,7 +89,8 @@ class Clients:
             if client is None:
                 client = Client(identity, connection, user, peer.address, peer.holder, self._scheduler)
                 peer.users[user] = client
-            self._last, client.is_used = client, True
+            self._last = client
+            client.is_used = True
         return client
 
     def _peer(self, identity: bytes, connection: int) -> _Peer:
@@ -90,7 +100,8 @@ class Clients:
         peer = peers.get(connection)
         if peer is None:
             origin = self._origins.of(identity, connection << 32)
-            address, holder = "" if origin is None else origin.address, self._connections.get(identity).holder
+            address = "" if origin is None else origin.address
+            holder = self._connections.get(identity).holder
             if connection:
                 holder = self._budget.open(address, lambda: self._disconnect(identity, connection))
             peer = peers[connection] = _Peer(address, holder)

@@ -53,8 +53,12 @@ class Replies:
         audit: Audit | None,
         metrics: RequestMetrics,
     ) -> None:
-        self._node, self._raft, self._outbox, self._stream_failed = node, raft, outbox, stream_failed
-        self._audit, self._metrics = audit, metrics
+        self._node = node
+        self._raft = raft
+        self._outbox = outbox
+        self._stream_failed = stream_failed
+        self._audit = audit
+        self._metrics = metrics
         self._refusals: dict[str, log.RateLimited] = {}  # by the error's text
 
     def header(self, revision: int) -> bytes:
@@ -70,7 +74,8 @@ class Replies:
             kind = Kind.RECORDED_ERROR if isinstance(result, RecordedError) else Kind.REPLY
             self._put(caller, result.status, result.body, kind)
         else:
-            header, body = self._node.header(result.revision, self._raft.high_water.term), result.body
+            header = self._node.header(result.revision, self._raft.high_water.term)
+            body = result.body
             if result.parts is None:
                 head = _pack_head(len(header) + len(body), caller.method, 1, 0, caller.id)
                 self._outbox.put_to(caller.identity, b"".join([head, header, body]))

@@ -44,8 +44,11 @@ class RequestMetrics:
     """`reads` has the operations of read-only transactions (Keyspace.read_operations)."""
 
     def __init__(self, metrics: ApplyMetrics, reads: Operations, clock: Callable[[], float]) -> None:
-        self._metrics, self._reads, self.clock = metrics, reads, clock
-        self._succeeded, self._failed = _runs(metrics, True), _runs(metrics, False)
+        self._metrics = metrics
+        self._reads = reads
+        self.clock = clock
+        self._succeeded = _runs(metrics, True)
+        self._failed = _runs(metrics, False)
         self._open: list[_Run] = []
         self._fast_ranges = 0
         self._fast_seconds = 0.0
@@ -106,4 +109,5 @@ class RequestMetrics:
             reads.txns = 0
         if self._fast_ranges:
             self._metrics.range_seconds[True].add(0.0, self._fast_ranges, self._fast_seconds)
-            self._fast_ranges, self._fast_seconds = 0, 0.0
+            self._fast_ranges = 0
+            self._fast_seconds = 0.0

@@ -19,17 +19,20 @@ from native.call_tracker import SlowCall
 
 LINES_MAX, PERIOD_SECONDS = 10, 10.0
 """At most so many requests are logged in a period. One more line at its end has the number of the others."""
-KEY_BYTES_MAX = USER_BYTES_MAX = 64
+KEY_BYTES_MAX = 64
+USER_BYTES_MAX = 64
 _FIXED_TEXTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
 """The errors whose text is logged. Others can quote the request."""
-_VARINT, _LENGTH_DELIMITED = 0, 2
+_VARINT = 0
+_LENGTH_DELIMITED = 2
 
 
 class SlowLog:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._period_ends = float("-inf")
-        self._logged = self._omitted = 0
+        self._logged = 0
+        self._omitted = 0
 
     def add(self, call: SlowCall, origin: Origin, user: str) -> None:
         self._begin_period()
@@ -53,7 +56,8 @@ class SlowLog:
         now = self._clock()
         if now >= self._period_ends:
             self.tick()
-            self._period_ends, self._logged = now + PERIOD_SECONDS, 0
+            self._period_ends = now + PERIOD_SECONDS
+            self._logged = 0
 
 
 def describe(call: SlowCall, origin: Origin, user: str) -> str:
@@ -88,7 +92,8 @@ def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
         if tag & 7 != _LENGTH_DELIMITED:
             break
         field = next((each for each in descriptor.fields if each.number == tag >> 3), None)
-        content, at = head[at : at + number], at + number
+        content = head[at : at + number]
+        at = at + number
         if field is not None and field.name in ("key", "prefix") and field.type == field.TYPE_BYTES:
             return content, len(content) == number
         if field is not None and field.message_type is not None:

@@ -31,7 +31,8 @@ from typing import NamedTuple
 from cluster.apply.leases.lease_timer import LeaseTimer
 from cluster.apply.proposer.callers import Caller
 
-KEEP_ALIVE, TIME_LEFT = 0, 1
+KEEP_ALIVE = 0
+TIME_LEFT = 1
 _ITEM = struct.Struct("<Bq")
 _APPLIED = struct.Struct("<Q")
 _RESULT = struct.Struct("<qq")
@@ -107,7 +108,10 @@ class KeepAlives:
         send_to_relays: Callable[[int, bytes], None],
         first: int,
     ) -> None:
-        self._timer, self._send_request, self._send_response, self._reset = timer, send_request, send_response, reset
+        self._timer = timer
+        self._send_request = send_request
+        self._send_response = send_response
+        self._reset = reset
         self._send_to_relays = send_to_relays
         self._number = first
         self._relayed: OrderedDict[int, tuple[int, int]] = OrderedDict()  # the member and its number, by ours
@@ -176,7 +180,8 @@ class KeepAlives:
         if not self._arrived and not self._remote:
             return None
         taken = self._arrived, self._remote
-        self._arrived, self._remote = [], []
+        self._arrived = []
+        self._remote = []
         return taken
 
     def requeue(self, calls: list[Call]) -> None:
@@ -268,7 +273,8 @@ class KeepAlives:
         None)."""
         self._arrived += self._postponed
         self._remote += self._remote_postponed
-        self._postponed, self._remote_postponed = [], []
+        self._postponed = []
+        self._remote_postponed = []
         first_time: list[int] = []
         for number, request in list(self._in_flight.items()):
             if sent_before is None or request.sent <= sent_before:

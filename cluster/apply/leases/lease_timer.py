@@ -106,13 +106,16 @@ class LeaseTimer:
             self._expiring, self._work = {}, 0  # for the same lessor, earlier decisions can still take effect
         self._lessor = self._leases.lessor
         self.leading = True
-        self._last = self._stalled_until = self._throttled_until = now
+        self._last = now
+        self._stalled_until = now
+        self._throttled_until = now
         self._checkpoint_at = now + CHECKPOINT_SECONDS
         self._taking_over = iter(list(self._leases.granted))
 
     def stop(self) -> None:
         self.leading = False
-        self._deadlines, self._heap = {}, []
+        self._deadlines = {}
+        self._heap = []
         self._taking_over = self._checkpointing = iter(())
 
     def changed(self, changes: Changes, now: float) -> None:
@@ -136,7 +139,8 @@ class LeaseTimer:
         self._deadlines[id] = ms
 
     def _take_over(self, now: float) -> None:
-        granted, remaining = self._leases.granted, self._leases.remaining
+        granted = self._leases.granted
+        remaining = self._leases.remaining
         for _ in range(SLICE):
             id = next(self._taking_over, None)
             if id is None:
@@ -208,7 +212,9 @@ class LeaseTimer:
         ended, work = self._overdue(now)
         if now < self._throttled_until:
             return ended
-        limit, heap, deadlines = int(now * 1000) << 64, self._heap, self._deadlines
+        limit = int(now * 1000) << 64
+        heap = self._heap
+        deadlines = self._deadlines
         examined = 0
         while heap and heap[0] < limit and examined < SLICE and self._work < 2 * EXPIRE_WORK:  # limit: two log entries
             examined += 1
@@ -283,7 +289,8 @@ class LeaseTimer:
         found: list[tuple[int, int]] = []
         granted = self._leases.granted
         for id in islice(self._checkpointing, SLICE):
-            ttl, deadline = granted.get(id, 0), self._deadlines.get(id)
+            ttl = granted.get(id, 0)
+            deadline = self._deadlines.get(id)
             if ttl > CHECKPOINT_SECONDS and deadline is not None:
                 left = int(deadline / 1000 - now)
                 if 0 < left < ttl - 1:

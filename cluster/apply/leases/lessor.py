@@ -53,9 +53,15 @@ class Lessor:
     """
 
     def __init__(self, session: Session, reads: Reads, replies: Replies, seconds_min: int, tick_seconds: float) -> None:
-        self._keyspace, self._metrics, self._raft = session.keyspace, session.metrics, session.raft
-        self._pending, self._reader, self._replies = reads.pending, reads.reader, replies
-        self._seconds_min, self._clock, self._rng = seconds_min, session.clock, session.rng
+        self._keyspace = session.keyspace
+        self._metrics = session.metrics
+        self._raft = session.raft
+        self._pending = reads.pending
+        self._reader = reads.reader
+        self._replies = replies
+        self._seconds_min = seconds_min
+        self._clock = session.clock
+        self._rng = session.rng
         self._leases = session.keyspace.leases
         self._timer = LeaseTimer(self._leases, retry_seconds=PATIENCE_SECONDS, tick_seconds=tick_seconds)
         self.calls = KeepAlives(
@@ -153,7 +159,8 @@ class Lessor:
 
     def on_commit(self, commit: Commit, number: int, seconds: float) -> None:
         """`number`: the last batch of this process in the commit, or 0. `seconds`: the time that applying it took."""
-        changes, now = commit.leases, self._clock()
+        changes = commit.leases
+        now = self._clock()
         self._timer.changed(changes, now)
         self._timer.batch_applied(number)
         self._proposed.pop(number, None)

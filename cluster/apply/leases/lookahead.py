@@ -39,7 +39,8 @@ class Lookahead:
         """The leases that these entries may change, each with the last such entry, in the order of the entries."""
 
     def clear(self) -> None:
-        self._after = self._last = 0
+        self._after = 0
+        self._last = 0
         self.unsettled.clear()
 
     def add(self, entries: Sequence[Entry]) -> None:

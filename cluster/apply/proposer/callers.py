@@ -52,9 +52,15 @@ class Caller:
         read_only: bool = False,
         resendable: bool = False,
     ) -> None:
-        self.identity, self.id, self.method, self.principal = identity, id, method, principal
-        self.origin, self.payload = origin, payload
-        self.arrived, self.read_only, self.resendable = arrived, read_only, resendable
+        self.identity = identity
+        self.id = id
+        self.method = method
+        self.principal = principal
+        self.origin = origin
+        self.payload = payload
+        self.arrived = arrived
+        self.read_only = read_only
+        self.resendable = resendable
 
 
 SHORT: Final = 0
@@ -69,8 +75,12 @@ class Write:
     def __init__(
         self, caller: Caller, payload: bytes, session: wire.Record | None, operations: int, lane: int, shape: int
     ) -> None:
-        self.caller, self.payload, self.session = caller, payload, session
-        self.operations, self.lane, self.shape = operations, lane, shape
+        self.caller = caller
+        self.payload = payload
+        self.session = session
+        self.operations = operations
+        self.lane = lane
+        self.shape = shape
         self.tick = 0  # of its arrival
 
 

@@ -32,9 +32,12 @@ class Features:
 
     def __init__(self, keyspace: Keyspace, member_id: int, level_max: int) -> None:
         self._level_max = level_max
-        self._keyspace, self._member_id = keyspace, member_id
+        self._keyspace = keyspace
+        self._member_id = member_id
         self._members: list[pb.MemberPublish] = []
-        self._level, self._others_level, self._known = 0, FEATURE_LEVEL, False
+        self._level = 0
+        self._others_level = FEATURE_LEVEL
+        self._known = False
 
     def level(self) -> int:
         """The lowest level of all members. It is 0 until the store has this member's own publication, because a member

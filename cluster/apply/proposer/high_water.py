@@ -78,7 +78,8 @@ class HighWater:
         self.exact = True
 
     def _set_entry(self, index: int, entry_term: int) -> None:
-        cells, slot = self._cells, 1 - self._slot
+        cells = self._cells
+        slot = 1 - self._slot
         cells[_ENTRIES + 2 * slot] = self.index = index
         cells[_ENTRIES + 2 * slot + 1] = self.entry_term = entry_term
         cells[_SLOT] = self._slot = slot
@@ -87,7 +88,8 @@ class HighWater:
 def open_high_water(wal_dir: str) -> HighWater:
     """The mark of the member with this WAL. A member must start on a full disk, so if the file cannot be created, the
     mark is kept in memory and a warning is logged."""
-    path, boot = os.path.join(wal_dir, FILE_NAME), _boot()
+    path = os.path.join(wal_dir, FILE_NAME)
+    boot = _boot()
     try:
         os.makedirs(wal_dir, 0o700, exist_ok=True)
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

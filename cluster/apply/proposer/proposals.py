@@ -42,7 +42,9 @@ class Load:
     caller."""
 
     def __init__(self, cost: int, lane: int, writes: dict[int, Write]) -> None:
-        self.cost, self.lane, self.writes = cost, lane, writes
+        self.cost = cost
+        self.lane = lane
+        self.writes = writes
 
     def after(self, applied: int) -> Load:
         """The load of the records that follow the first `applied` ones."""
@@ -60,8 +62,13 @@ class Pending:
     __slots__ = ("arrived", "attempts", "callers", "data", "load", "lost", "number", "once", "sent")
 
     def __init__(self, number: int, data: bytes, callers: list[Caller], arrived: int, once: bool, load: Load) -> None:
-        self.number, self.data, self.callers, self.arrived, self.once = number, data, callers, arrived, once
-        self.load, self.sent = load, arrived
+        self.number = number
+        self.data = data
+        self.callers = callers
+        self.arrived = arrived
+        self.once = once
+        self.load = load
+        self.sent = arrived
         self.attempts = 0
         self.lost = 0
 
@@ -104,7 +111,10 @@ class Proposals:
         """The epoch of the pending batches."""
         self._nonce = nonce
         self._retry_ticks = retry_ticks
-        self._propose, self._limited, self._time_ms, self._level = send, limited, time_ms, level
+        self._propose = send
+        self._limited = limited
+        self._time_ms = time_ms
+        self._level = level
         self._number = 0
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
@@ -203,7 +213,8 @@ class Proposals:
         if final:
             self._remove(pending)
             return pending.callers
-        pending.attempts, pending.sent = 0, now
+        pending.attempts = 0
+        pending.sent = now
         return []
 
     def resend(self, now: int, *, all: bool) -> None:

@@ -68,7 +68,10 @@ class RaftClient:
         feature_level: int,
     ) -> None:
         self._keyspace = keyspace
-        self.member_id, self.epoch, self.send, self.election_ticks = member_id, epoch, send, election_ticks
+        self.member_id = member_id
+        self.epoch = epoch
+        self.send = send
+        self.election_ticks = election_ticks
         self.nonce = nonce
         self._next_epoch = next_epoch
         self.ticks = 0
@@ -78,7 +81,8 @@ class RaftClient:
         has_applied = max(high_water.index, keyspace.applied[0]) > RESTORED[0]
         self.status = Status(0, 0, 0, 0, admission=ADMITTED if has_applied else AWAITS_PEERS)
         self.first_status: Status | None = None
-        self.high_water, self._wall_clock = high_water, wall_clock
+        self.high_water = high_water
+        self._wall_clock = wall_clock
         self.features = Features(keyspace, member_id, feature_level)
         self.proposals = Proposals(
             member_id,
@@ -170,7 +174,8 @@ class RaftClient:
         """Record raft's status. Proposals may have been lost with the previous leader, so all are sent to a new one."""
         if status.session != self.session:
             return
-        before, self.status = self.status, status
+        before = self.status
+        self.status = status
         self._last_status_tick = self.ticks
         self.high_water.advance_term(status.term)
         if self.first_status is None:
@@ -188,7 +193,8 @@ class RaftClient:
 
     def change_members(self, number: int, request: bytes) -> None:
         """Request a membership change. From now on, the cluster can have other members."""
-        self._change_requested, self._alone_since = True, NEVER
+        self._change_requested = True
+        self._alone_since = NEVER
         self.send(ChangeMembership(self.session, number, request))
 
     def report(self, durable: int, is_impaired: bool) -> None:
@@ -197,7 +203,8 @@ class RaftClient:
         now = (self._keyspace.applied[0], durable, is_impaired)
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
-            self._reported, self._reported_at = now, self.ticks
+            self._reported = now
+            self._reported_at = self.ticks
             has_old_members = self.features.others_level() < SESSIONS
             is_upgraded = self._keyspace.state.format > formats.STORE
             self.send(Applied(self.session, now[0], durable, int(has_old_members), int(is_upgraded), int(is_impaired)))

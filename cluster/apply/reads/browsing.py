@@ -26,10 +26,13 @@ class Browser:
     """`readable` returns the ranges that a caller may read, or None for all (cluster/apply/auth/guard.py)."""
 
     def __init__(self, keyspace: Keyspace, readable: Callable[[Caller], Ranges | None]) -> None:
-        self._keyspace, self._readable = keyspace, readable
+        self._keyspace = keyspace
+        self._readable = readable
 
     def key_history(self, caller: Caller, payload: bytes) -> Result | Scan:
-        store, request, readable = self._keyspace, parsed(pb.KeyHistoryRequest, payload), self._readable(caller)
+        store = self._keyspace
+        request = parsed(pb.KeyHistoryRequest, payload)
+        readable = self._readable(caller)
         if not request.key:
             raise errors.EmptyKey
         if readable is not None and not readable.has(request.key):
@@ -41,7 +44,8 @@ class Browser:
         return store.read_in_slices(_respond(page.SerializeToString()))
 
     def list_names(self, caller: Caller, payload: bytes) -> Result | Scan:
-        store, request = self._keyspace, parsed(pb.ListRequest, payload)
+        store = self._keyspace
+        request = parsed(pb.ListRequest, payload)
         separator = request.separator or b"/"
         ranges, depth, partial = self._select(caller, request.prefix, separator, request.folder)
         ranges = pages.clipped(ranges, request.cursor, None)
@@ -50,7 +54,8 @@ class Browser:
         return store.read_in_slices(_respond(page.SerializeToString()))
 
     def usage(self, caller: Caller, payload: bytes) -> Result | Scan:
-        store, request = self._keyspace, parsed(pb.UsageRequest, payload)
+        store = self._keyspace
+        request = parsed(pb.UsageRequest, payload)
         if 0 < len(request.cursor) <= row_keys.POSITION_SIZE:
             raise errors.Malformed
         separator = request.separator or b"/"

@@ -26,7 +26,8 @@ class Reads(NamedTuple):
 
 def build_reads(session: Session, calls: Calls, guard: CallHandler, health: StoreHealth) -> Reads:
     """`guard` raises an error if the caller may not perform a read."""
-    keyspace, raft = session.keyspace, session.raft
+    keyspace = session.keyspace
+    raft = session.raft
     pending = PendingReads(session.clock)
     recovery = Recovery(keyspace, raft, pending, RECOVERY_ELECTIONS * raft.election_ticks)
     reader = Reader(session, calls, pending, StoreReads(session, calls, guard, health))

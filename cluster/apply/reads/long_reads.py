@@ -57,7 +57,8 @@ class _Group:
     """The long reads of one client. They share one job's time, so that its short reads always get theirs."""
 
     def __init__(self, client: Client) -> None:
-        self.share, self.holder = Share(client.share), client.holder
+        self.share = Share(client.share)
+        self.holder = client.holder
         self.reads: dict[_Read, None] = {}
 
 
@@ -65,11 +66,16 @@ class _Read:
     """`payload` is None for the response to a write."""
 
     def __init__(self, owner: LongReads, group: _Group, caller: Caller, payload: bytes | None, began: float) -> None:
-        self._owner, self.group, self.caller, self.payload, self.began = owner, group, caller, payload, began
+        self._owner = owner
+        self.group = group
+        self.caller = caller
+        self.payload = payload
+        self.began = began
         self.job = Share(group.share, self._step)
         self.work: Result | Scan | None = None  # None: it must start again
         self.pieces: deque[bytes] | None = None  # the rest of a response that is being sent
-        self.building = self.unread = 0
+        self.building = 0
+        self.unread = 0
         self.size = 0  # the most that the unfinished response has had
 
     def _step(self) -> bool:
@@ -81,7 +87,8 @@ class _Read:
         if self.payload is None:
             holder.add_owed(building - self.building)
         holder.add_unread(unread - self.unread)
-        self.building, self.unread = building, unread
+        self.building = building
+        self.unread = unread
 
     @property
     def request_bytes(self) -> int:
@@ -90,9 +97,13 @@ class _Read:
 
 class LongReads:
     def __init__(self, store: StoreReads, calls: Calls) -> None:
-        self._store, self._scheduler, self._budget = store, calls.scheduler, calls.budget
-        self._connections, self._outbox = calls.connections, calls.outbox
-        self._replies, self._origins = calls.replies, calls.origins
+        self._store = store
+        self._scheduler = calls.scheduler
+        self._budget = calls.budget
+        self._connections = calls.connections
+        self._outbox = calls.outbox
+        self._replies = calls.replies
+        self._origins = calls.origins
         self._groups: dict[Client, _Group] = {}
         self.count = 0
         calls.clients.on_forget.append(lambda client: self._groups.pop(client, None))
@@ -145,7 +156,8 @@ class LongReads:
     # ---- the job
 
     def step(self, read: _Read) -> bool:
-        work, caller = read.work, read.caller
+        work = read.work
+        caller = read.caller
         connection = self._connections.get(caller.identity)
         if read.pieces is not None:
             has_space = self._outbox.has_space_for_part(connection, read.job)
@@ -202,17 +214,17 @@ class LongReads:
             self._store.respond(caller, result)
             return False
         header = self._replies.header(result.revision)
-        read.pieces, read.work = (
-            deque([_WHOLE.pack(len(header) + read.unread), header, *filter(None, result.parts)]),
-            None,
-        )
+        read.pieces = deque([_WHOLE.pack(len(header) + read.unread), header, *filter(None, result.parts)])
+        read.work = None
         self._replies.record_success(caller)
         if connection.accepts_parts:
             connection.in_parts.add(caller.id)
         return self._send_part(read, connection, read.pieces, first=True)
 
     def _send_part(self, read: _Read, connection: Connection, pieces: deque[bytes], first: bool = False) -> bool:
-        caller, part, size = read.caller, list[bytes](), 0
+        caller = read.caller
+        part = list[bytes]()
+        size = 0
         while pieces and size < PART_BYTES:
             part.append(pieces.popleft())
             size += len(part[-1])
@@ -231,4 +243,6 @@ class LongReads:
         read.hold(0, 0)
         read.group.holder.add_requests(-read.request_bytes)
         self._budget.end_building(read.group.holder, read.job)
-        read.work = read.pieces = read.job.step = None
+        read.work = None
+        read.pieces = None
+        read.job.step = None

@@ -46,7 +46,10 @@ _PARTS = struct.Struct("<I")
 
 class _Stream:
     def __init__(self, caller: Caller, request: pb.RangeRequest, payload: bytes, client: Client) -> None:
-        self.caller, self.request, self.payload, self.client = caller, request, payload, client
+        self.caller = caller
+        self.request = request
+        self.payload = payload
+        self.client = client
         self.is_latest = request.revision <= 0
         self.left = request.limit if request.limit > 0 else 1 << 63
         self.revision = 0  # in the header of the last part
@@ -66,9 +69,13 @@ class RangeStreams:
     """All open streams."""
 
     def __init__(self, keyspace: Keyspace, reader: Reader, calls: Calls) -> None:
-        self._keyspace, self._reader, self._replies, self._outbox = keyspace, reader, calls.replies, calls.outbox
+        self._keyspace = keyspace
+        self._reader = reader
+        self._replies = calls.replies
+        self._outbox = calls.outbox
         self._streams: dict[bytes, dict[int, _Stream]] = {}  # by client and id
-        self._count, self._clients = 0, calls.clients
+        self._count = 0
+        self._clients = calls.clients
         self._of_client: dict[Client, dict[_Stream, None]] = {}
         calls.clients.on_gone.append(self._on_gone)
         calls.clients.on_forget.append(lambda client: self._of_client.pop(client, None))
@@ -198,7 +205,8 @@ class RangeStreams:
             self._send(stream, result.body)
         else:
             stream.tail = result.body
-            stream.request.count_only, stream.request.limit = True, 0
+            stream.request.count_only = True
+            stream.request.limit = 0
         self._read_next(stream)
 
     def _finish(self, stream: _Stream, kvs: bytes, count: int, *, more: bool) -> None:

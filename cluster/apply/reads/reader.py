@@ -41,7 +41,9 @@ class _Queue:
     """Reads that can start, each with the time since when."""
 
     def __init__(self, reader: Reader, client: Client, step_reads: int) -> None:
-        self._reader, self.client, self.step_reads = reader, client, step_reads
+        self._reader = reader
+        self.client = client
+        self.step_reads = step_reads
         self.holder = client.holder
         self.reads: deque[tuple[Caller, bytes, float]] = deque()
         self.job = Share(client.share, self._step)
@@ -52,11 +54,18 @@ class _Queue:
 
 class Reader:
     def __init__(self, session: Session, calls: Calls, pending: PendingReads, store: StoreReads) -> None:
-        self._raft, self._metrics, self._clock = session.raft, session.metrics, session.clock
+        self._raft = session.raft
+        self._metrics = session.metrics
+        self._clock = session.clock
         self._keyspace = session.keyspace
-        self._scheduler, self._clients, self._outbox = calls.scheduler, calls.clients, calls.outbox
-        self._budget, self._connections, self._replies = calls.budget, calls.connections, calls.replies
-        self._pending, self._store = pending, store
+        self._scheduler = calls.scheduler
+        self._clients = calls.clients
+        self._outbox = calls.outbox
+        self._budget = calls.budget
+        self._connections = calls.connections
+        self._replies = calls.replies
+        self._pending = pending
+        self._store = store
         self.long = LongReads(store, calls)
         self._gets: dict[Client, _Queue] = {}
         self._others: dict[Client, _Queue] = {}
@@ -121,7 +130,8 @@ class Reader:
             self._replies.reply(caller, result)
 
     def _queue(self, caller: Caller, payload: bytes) -> _Queue:
-        client, is_get = self._clients.of(caller), caller.method == _RANGE and single_key(payload) is not None
+        client = self._clients.of(caller)
+        is_get = caller.method == _RANGE and single_key(payload) is not None
         queues = self._gets if is_get else self._others
         queue = queues.get(client)
         if queue is None:
@@ -137,7 +147,9 @@ class Reader:
     # ---- the job
 
     def step(self, queue: _Queue) -> bool:
-        reads, store, connection = queue.reads, self._store, self._connections.get(queue.client.identity)
+        reads = queue.reads
+        store = self._store
+        connection = self._connections.get(queue.client.identity)
         for count in range(queue.step_reads):
             if not reads:
                 return False
@@ -178,7 +190,8 @@ class Reader:
     def drop_cancelled(self) -> None:
         if not self._cancelled:
             return
-        cancelled, self._cancelled = self._cancelled, {}
+        cancelled = self._cancelled
+        self._cancelled = {}
         waiting = self._pending.remove(cancelled)
         for read in waiting:
             self.release(read)

@@ -48,7 +48,10 @@ class Recovery:
 
     def __init__(self, keyspace: Keyspace, raft: RaftClient, reads: PendingReads, wait_ticks: int) -> None:
         self._wait_ticks = wait_ticks
-        self._keyspace, self._raft, self._reads, self._mark = keyspace, raft, reads, raft.high_water
+        self._keyspace = keyspace
+        self._raft = raft
+        self._reads = reads
+        self._mark = raft.high_water
         self._mark.advance(*keyspace.applied, keyspace.revision)
         self._held: list[ClientFrame] = []
         self._held_bytes = 0
@@ -74,7 +77,9 @@ class Recovery:
 
     def accept(self, frames: list[ClientFrame]) -> list[ClientFrame]:
         """Hold or release this turn's frames, after its entries were applied. Returns those to serve now, in order."""
-        keyspace, raft, mark = self._keyspace, self._raft, self._mark
+        keyspace = self._keyspace
+        raft = self._raft
+        mark = self._mark
         waited = raft.ticks > self._wait_ticks
         if raft.first_status is not None and not raft.is_admitted:
             self._unadmitted_at = raft.ticks
@@ -91,7 +96,9 @@ class Recovery:
         self._held_bytes += sum([len(client.frame) + _FRAME_OVERHEAD_BYTES for client in frames])
         if not (waited or (mark.exact and self._replayed) or self._held_bytes > HELD_BYTES_MAX):
             return []
-        held, self._held, self._holding = self._held, [], False
+        held = self._held
+        self._held = []
+        self._holding = False
         return held
 
     @property
@@ -101,5 +108,6 @@ class Recovery:
     @property
     def _replayed(self) -> bool:
         """The store has applied every entry that this member is known to have revealed."""
-        applied, first = self._keyspace.applied[0], self._raft.first_status
+        applied = self._keyspace.applied[0]
+        first = self._raft.first_status
         return applied >= self._mark.index and (self._mark.exact or (first is not None and applied >= first.commit))

@@ -20,13 +20,19 @@ class StoreReads:
     """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
 
     def __init__(self, session: Session, calls: Calls, guard: CallHandler, health: StoreHealth) -> None:
-        self._keyspace, self._raft, self._guard, self._health = session.keyspace, session.raft, guard, health
-        self._replies, self._routes, self._metrics = calls.replies, calls.routes, calls.request_metrics
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._guard = guard
+        self._health = health
+        self._replies = calls.replies
+        self._routes = calls.routes
+        self._metrics = calls.request_metrics
         self.clock: Callable[[], float] = session.clock
 
     def start(self, caller: Caller, payload: bytes) -> Result | Scan | None:
         """Run the first slice, on the current state of the store. None: the caller needs no further response."""
-        keyspace, route = self._keyspace, self._routes[caller.method]
+        keyspace = self._keyspace
+        route = self._routes[caller.method]
         try:
             if (
                 keyspace.alarms.corrupt

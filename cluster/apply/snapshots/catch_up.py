@@ -73,10 +73,14 @@ class Replayed(Exception):
 
 class CatchUp:
     def __init__(self, keyspace: Keyspace, node: Node, raft: RaftClient, fetcher: Fetcher, health: StoreHealth) -> None:
-        self._keyspace, self._node, self._raft, self._fetcher = keyspace, node, raft, fetcher
+        self._keyspace = keyspace
+        self._node = node
+        self._raft = raft
+        self._fetcher = fetcher
         self.health = health
         self._tried: set[Source] = set()  # the sources of the last attempt
-        self._pause_ticks = self._paused_until = 0
+        self._pause_ticks = 0
+        self._paused_until = 0
         self._sources: list[Source] = []  # those not tried yet
         self._index = 0
         self._fetching = False

@@ -59,7 +59,8 @@ class Exporter:
     """Starts exports of the store in `store_dir`. Use it from one thread only: the children die with their thread."""
 
     def __init__(self, store_dir: str, wake: Wake) -> None:
-        self._store_dir, self._wake = store_dir, wake
+        self._store_dir = store_dir
+        self._wake = wake
         self.children: list[subprocess.Popen[bytes]] = []
         """The exports that run, and those that have ended since the last `reap`."""
 
@@ -107,7 +108,9 @@ class RunningExport:
     """A running export, read through its pipe (cluster.apply.snapshots.sender.Export)."""
 
     def __init__(self, reader: int, process: subprocess.Popen[bytes], wake: Wake) -> None:
-        self._reader, self._process, self._wake = reader, process, wake
+        self._reader = reader
+        self._process = process
+        self._wake = wake
         self._waiting = False
 
     def read(self, size_max: int) -> bytes | None:
@@ -137,7 +140,9 @@ def main(argv: Sequence[str]) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     os.nice(NICE)
     log.inherit(f"{os.environ.get('KVORUM_NAME', 'kvorum')}/exporter")
-    store, mark, pipe = Path(argv[0]), int(argv[1]), int(argv[2])
+    store = Path(argv[0])
+    mark = int(argv[1])
+    pipe = int(argv[2])
     try:
         with open(pipe, "wb", WRITE_BYTES) as out:
             try:

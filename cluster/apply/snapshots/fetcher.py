@@ -59,7 +59,8 @@ class FetcherProcess:
     thread."""
 
     def __init__(self, config: NodeConfig, transfers: Transfers) -> None:
-        self._config, self._transfers = config, transfers
+        self._config = config
+        self._transfers = transfers
         self._store = Path(config.store_dir)
         self._process: subprocess.Popen[bytes] | None = None
         self._progress_fd = -1
@@ -174,14 +175,16 @@ class Reader:
         self._held = b""
         self.store_bytes = 0
         """The size of the source's store, once it is known."""
-        self._bytes, self._began = 0, time.monotonic()
+        self._bytes = 0
+        self._began = time.monotonic()
 
     def read(self, size_max: int) -> bytes:
         """Up to `size_max` bytes. The data and the checksum that cluster.apply.snapshots.sender sends are read as one
         stream."""
         if not self._held:
             self._held = self._next()
-        data, self._held = self._held[:size_max], self._held[size_max:]
+        data = self._held[:size_max]
+        self._held = self._held[size_max:]
         return data
 
     def _next(self) -> bytes:
@@ -201,7 +204,8 @@ class ProgressReporter:
     """Reports the progress of the transfer to the apply process and the logger."""
 
     def __init__(self, fd: int, source: str) -> None:
-        self._fd, self._source = fd, source
+        self._fd = fd
+        self._source = source
         self._logged_tenth = 0
         self._next = 0.0
         self.last_piece_at = time.monotonic()
@@ -245,10 +249,14 @@ def main(argv: Sequence[str]) -> int:
     die_with_parent()
     memory_limit.fit()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    config, source, index, fd = NodeConfig.load(argv[0]), Source(int(argv[1]), argv[2]), int(argv[3]), int(argv[4])
+    config = NodeConfig.load(argv[0])
+    source = Source(int(argv[1]), argv[2])
+    index = int(argv[3])
+    fd = int(argv[4])
     log.inherit(f"{config.name}/fetcher")
     log.info(f"fetching a snapshot from {source.url} that contains entry {index}")
-    began, report = time.monotonic(), ProgressReporter(fd, source.url)
+    began = time.monotonic()
+    report = ProgressReporter(fd, source.url)
     try:
         contents = fetch(config, source, index, report)
     except (SourceFailed, Rejected, OSError, wire.MalformedBatch) as error:

@@ -47,7 +47,9 @@ class Pieces:
     def __init__(
         self, link: Link, clock: Callable[[], float], silence_seconds: float, request: pb.SnapshotRequest
     ) -> None:
-        self._link, self._clock, self._silence_seconds = link, clock, silence_seconds
+        self._link = link
+        self._clock = clock
+        self._silence_seconds = silence_seconds
         self._call = 0
         self._sent_at = 0.0
         self._left = 1  # pieces that are known to follow
@@ -91,7 +93,8 @@ class Pieces:
 
     def _receive(self) -> tuple[_Request, wire.Record]:
         """The oldest request and its response. Responses can overtake each other, as BUSY does."""
-        request, deadline = self._in_flight.popleft(), self._clock() + self._silence_seconds
+        request = self._in_flight.popleft()
+        deadline = self._clock() + self._silence_seconds
         while request.call not in self._responses:
             for record in self._link.receive(deadline):
                 if record.id == request.call or any(record.id == later.call for later in self._in_flight):

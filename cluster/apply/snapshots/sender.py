@@ -107,7 +107,9 @@ def window_for(member: int) -> int:
 
 class _Snapshot:
     def __init__(self, caller: Caller, order: ExportOptions, tick: int) -> None:
-        self.owner, self.principal, self.order = caller.identity, caller.principal, order
+        self.owner = caller.identity
+        self.principal = caller.principal
+        self.order = order
         self.complete = False
         self.export: Export | None = None
         self.callers: deque[Caller] = deque()  # they wait for the next pieces
@@ -146,9 +148,13 @@ class Snapshots:
         epoch: int,
         election_ticks: int,
     ) -> None:
-        self._start, self._send, self._flushes, self._transfers = start, send, flushes, transfers
+        self._start = start
+        self._send = send
+        self._flushes = flushes
+        self._transfers = transfers
         self._is_gone = is_gone
-        self._wait_ticks, self._silence_ticks = WAIT_ELECTIONS * election_ticks, SILENCE_ELECTIONS * election_ticks
+        self._wait_ticks = WAIT_ELECTIONS * election_ticks
+        self._silence_ticks = SILENCE_ELECTIONS * election_ticks
         self._snapshots: dict[int, _Snapshot] = {}
         self._last_id = epoch << 32
         self._tick = 0
@@ -279,7 +285,8 @@ class Snapshots:
                 return
             last = not snapshot.left
             snapshot.left = max(0, snapshot.left - len(snapshot.buffer))
-            piece, snapshot.buffer = snapshot.buffer, b""
+            piece = snapshot.buffer
+            snapshot.buffer = b""
             self._send_piece(
                 snapshot, pb.SnapshotResponse(remaining_bytes=snapshot.left, blob=piece, version=version.ETCD)
             )
@@ -300,7 +307,8 @@ class Snapshots:
             if not data:
                 self._fail(snapshot, _failed("has broken off"))
             elif snapshot.left is None and len(snapshot.buffer) == SIZE_BYTES:
-                size, snapshot.buffer = int.from_bytes(snapshot.buffer, "little"), b""
+                size = int.from_bytes(snapshot.buffer, "little")
+                snapshot.buffer = b""
                 if size == NO_SIZE:
                     reason = snapshot.export.read(_REASON_BYTES) or b""  # written together with the size
                     self._fail(snapshot, _failed(reason.decode("utf-8", "replace")))
@@ -315,7 +323,8 @@ class Snapshots:
         self._send(caller, 0, response.SerializeToString())
 
     def _fail(self, snapshot: _Snapshot, error: errors.KvorumError) -> None:
-        snapshot.failure, snapshot.buffer = error, b""
+        snapshot.failure = error
+        snapshot.buffer = b""
         if snapshot.export is not None:
             snapshot.export.close()
 

@@ -52,21 +52,24 @@ class Stranded(Exception):
 
 class StoreRepair:
     def __init__(self, config: NodeConfig, metrics: ApplyMetrics) -> None:
-        self._config, self._metrics = config, metrics
+        self._config = config
+        self._metrics = metrics
         self._store = Path(config.store_dir)
         self._relapse = Path(config.run_dir, "store-unusable")
         self._relapse_until = 0.0
         self._failures = log.RateLimited()
         self._note: Note | None = None
         self._rebuilt_at = 0  # store.damaged is deleted once this entry is flushed; 0: there is none
-        self._has_stand_in = self._has_stalled = False
+        self._has_stand_in = False
+        self._has_stalled = False
         self.health = StoreHealth(self._record)
         self.may_compact = True
         """False if a table is damaged: a compaction that reads it would stop all writes."""
 
     def open(self) -> tuple[RocksEngine, Keyspace]:
         """Open the store, or the stand-in. Raises Stranded, UnknownFormat, or OSError."""
-        store, health = self._store, self.health
+        store = self._store
+        health = self.health
         replacement.recover(store)
         if not damage.is_replayed(store) and damage.put_back(store):
             log.warn(f"{damage.aside(store)} is moved back to {store}, because it has not been replaced")
@@ -112,7 +115,8 @@ class StoreRepair:
         """It never holds data, and `replacement.recover` removes it like any temporary copy."""
         members = first_members(self._config)
         self._stall(self._note.other_members if self._note else self._other_members(members))
-        self._has_stand_in = self.health.stalled = True
+        self._has_stand_in = True
+        self.health.stalled = True
         engine = RocksEngine(copy_path(self._store, "stand-in"))
         return engine, Keyspace(engine, members)
 
@@ -120,7 +124,8 @@ class StoreRepair:
         """Call this regularly. It adopts the report of an export. Raises Stranded."""
         if self._has_stand_in:
             return
-        health, others = self.health, self._other_members(keyspace.membership)
+        health = self.health
+        others = self._other_members(keyspace.membership)
         if not health.damage and (reported := damage.reported(self._store)):
             health.found(StoreDamaged(reported))
         if health.stalled and not self._has_stalled:

@@ -22,7 +22,10 @@ class TimedExport:
     """An export whose duration is measured."""
 
     def __init__(self, export: Export, metrics: ApplyMetrics, clock: Callable[[], float]) -> None:
-        self._export, self._metrics, self._clock, self._began = export, metrics, clock, clock()
+        self._export = export
+        self._metrics = metrics
+        self._clock = clock
+        self._began = clock()
 
     def read(self, size_max: int) -> bytes | None:
         return self._export.read(size_max)
@@ -36,7 +39,9 @@ class Transfers:
     """Per-member transfer metrics. Non-members are not counted, because a metric set has few slots for members."""
 
     def __init__(self, metrics: ApplyMetrics, clock: Callable[[], float], keyspace: Keyspace) -> None:
-        self._metrics, self._clock, self._keyspace = metrics, clock, keyspace
+        self._metrics = metrics
+        self._clock = clock
+        self._keyspace = keyspace
         self._begun: dict[int, list[float]] = {}  # when each snapshot for a member began
         self._began = 0.0
 
@@ -51,7 +56,8 @@ class Transfers:
 
     def sent(self, member: int, *, complete: bool) -> None:
         log.info(f"the snapshot for member {member:x} {'was sent' if complete else 'was interrupted'}")
-        metrics, (began, *others) = self._metrics, self._begun.pop(member)
+        metrics = self._metrics
+        (began, *others) = self._begun.pop(member)
         if others:
             self._begun[member] = others
         if not self._is_member(member):

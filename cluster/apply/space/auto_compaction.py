@@ -83,7 +83,9 @@ class AutoCompaction:
     def __init__(
         self, keyspace: Keyspace, raft: RaftClient, mode: str, retention: int, clock: Callable[[], float]
     ) -> None:
-        self._keyspace, self._raft, self._clock = keyspace, raft, clock
+        self._keyspace = keyspace
+        self._raft = raft
+        self._clock = clock
         self._schedule: Periodic | ByRevision | None = None
         if retention:
             periodic = mode == "periodic"
@@ -91,7 +93,8 @@ class AutoCompaction:
             self._next_at = clock() + self._schedule.seconds
 
     def tick(self) -> None:
-        schedule, now = self._schedule, self._clock()
+        schedule = self._schedule
+        now = self._clock()
         if schedule is None or now < self._next_at:
             return
         self._next_at = max(self._next_at + schedule.seconds, now)

@@ -48,7 +48,10 @@ def build_space(
     health: StoreHealth,
     on_sweep_step: Callable[[float, float], None],
 ) -> Space:
-    keyspace, raft, clock, replies = session.keyspace, session.raft, session.clock, calls.replies
+    keyspace = session.keyspace
+    raft = session.raft
+    clock = session.clock
+    replies = calls.replies
     quota = Quota(session, replies, options.quota_bytes, options.disk, options.disk_free_bytes, options.rewriting_bytes)
     flushes = Flushes(keyspace, quota, options.flush_entries)
     sweeper = Sweeper(keyspace, replies, health, clock, session.cost_clock, on_sweep_step)

@@ -65,9 +65,15 @@ class Defragmenter:
         reserve: Reserve | None,
     ) -> None:
         keyspace = session.keyspace
-        self._keyspace, self._quota, self._flushes = keyspace, quota, flushes
-        self._replies, self._health, self._reserve = replies, health, reserve
-        self._metrics, self._clock, self._began = session.metrics, session.clock, 0.0
+        self._keyspace = keyspace
+        self._quota = quota
+        self._flushes = flushes
+        self._replies = replies
+        self._health = health
+        self._reserve = reserve
+        self._metrics = session.metrics
+        self._clock = session.clock
+        self._began = 0.0
         self.sizes = ReportedSizes(keyspace, quota.quota_bytes)
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
@@ -105,7 +111,8 @@ class Defragmenter:
         self._keyspace.engine.collect_garbage(self._keyspace.size_bytes)  # last: a busy store cannot be reopened
 
     def _begin_if_wanted(self) -> None:
-        wanted, sweeping = bool(self._waiting) or self._is_due(), self._keyspace.sweeping
+        wanted = bool(self._waiting) or self._is_due()
+        sweeping = self._keyspace.sweeping
         if self._reserve is not None and self._fit_reserve(self._reserve, defragments=wanted, sweeps=sweeping):
             return  # the next tick measures the new free space
         if wanted and not sweeping:
@@ -166,7 +173,8 @@ class Defragmenter:
         return needed
 
     def _begin(self) -> None:
-        callers, self._waiting = self._waiting, []
+        callers = self._waiting
+        self._waiting = []
         if not self._flushes.possible:  # it begins with a flush
             self._fail(callers, errors.NoSpace())
             return

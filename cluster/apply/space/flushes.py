@@ -24,10 +24,13 @@ class Flushes:
     """`quota` knows the store's disk. `entries_max`: --snapshot-count, or 0 for FLUSH_ENTRIES."""
 
     def __init__(self, keyspace: Keyspace, quota: Quota, entries_max: int) -> None:
-        self._keyspace, self._quota, self._entries_max = keyspace, quota, entries_max
+        self._keyspace = keyspace
+        self._quota = quota
+        self._entries_max = entries_max
         self._opened_at = keyspace.applied[0]
         self._flushed = self._opened_at  # the applied index of the last flush that has begun
-        self._flushed_at = self._now = 0
+        self._flushed_at = 0
+        self._now = 0
         self._bytes = 0  # of the entries since then
         self._flushed_format = keyspace.state.format
 
@@ -68,7 +71,9 @@ class Flushes:
         return index
 
     def _begin(self) -> None:
-        self._flushed, self._flushed_at, self._bytes = self._keyspace.applied[0], self._now, 0
+        self._flushed = self._keyspace.applied[0]
+        self._flushed_at = self._now
+        self._bytes = 0
         self._flushed_format = self._keyspace.state.format
         self._keyspace.save_counts()
         self._keyspace.engine.begin_flush(self._flushed)

@@ -86,9 +86,15 @@ class Quota:
         free_bytes: Callable[[], int],
         rewriting_bytes: Callable[[], int],
     ) -> None:
-        self._keyspace, self._node, self._raft, self._replies = session.keyspace, session.node, session.raft, replies
-        self.quota_bytes, self.free_bytes, self._timeout_ticks = quota_bytes, free_bytes, session.timeout_ticks
-        self._rewriting_bytes, self._headroom_gauge = rewriting_bytes, session.metrics.disk_headroom_bytes
+        self._keyspace = session.keyspace
+        self._node = session.node
+        self._raft = session.raft
+        self._replies = replies
+        self.quota_bytes = quota_bytes
+        self.free_bytes = free_bytes
+        self._timeout_ticks = session.timeout_ticks
+        self._rewriting_bytes = rewriting_bytes
+        self._headroom_gauge = session.metrics.disk_headroom_bytes
         self.disk = disk
         self.lent_bytes = 0
         """The free space that belongs to the reserve file while a defragmentation has it. Writes must leave it."""
@@ -223,7 +229,8 @@ class Quota:
     def _refuse(self, limit: int) -> None:
         """Refuse the callers that have waited since tick `limit` or longer."""
         if self._waiting:
-            waiting, self._waiting = self._waiting, []
+            waiting = self._waiting
+            self._waiting = []
             for caller, since in waiting:
                 if since <= limit:
                     self._replies.fail(caller, errors.NoSpace())

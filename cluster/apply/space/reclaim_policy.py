@@ -49,7 +49,8 @@ class Growth:
 
     def sample(self, now: float, size: int, *, counts: bool = True) -> int:
         """Record the current size, and return the growth. Unless it `counts`, the gain since the last is ignored."""
-        gains, gain = self._gains, size - self._size if counts and self._size >= 0 else 0
+        gains = self._gains
+        gain = size - self._size if counts and self._size >= 0 else 0
         self._size = size
         while gains and now - gains[0][0] >= GROWTH_SECONDS:
             self._sum -= gains.popleft()[1]
@@ -111,7 +112,8 @@ class Savings:
 
     def add(self, revision: int, size: int, resolution: int) -> None:
         """Add the next revision that frees `size` bytes. Revisions are merged until they free `resolution` bytes."""
-        revisions, sums = self._revisions, self._sums
+        revisions = self._revisions
+        sums = self._sums
         total = (sums[-1] if sums else self._base) + size
         if sums and total - (sums[-2] if len(sums) > 1 else self._base) <= resolution:
             revisions[-1], sums[-1] = revision, total

@@ -60,13 +60,19 @@ class Reclaimer:
         self, session: Session, quota: Quota, sweeper: Sweeper, health: StoreHealth, min_age: float | None
     ) -> None:
         self._health = health
-        self._keyspace, self._raft, self._clock = session.keyspace, session.raft, session.clock
-        self._metrics, self._quota, self._sweeper = session.metrics, quota, sweeper
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._clock = session.clock
+        self._metrics = session.metrics
+        self._quota = quota
+        self._sweeper = sweeper
         self.enabled = min_age is not None
         self.busy = False
         """Whether the next turn has more to count."""
-        self._ages, self._savings = Ages(min_age or 0.0), Savings()
-        self._kept_ages, self._growth = Ages(max(min_age or 0.0, policy.KEEP_SECONDS)), Growth()
+        self._ages = Ages(min_age or 0.0)
+        self._savings = Savings()
+        self._kept_ages = Ages(max(min_age or 0.0, policy.KEEP_SECONDS))
+        self._growth = Growth()
         self._turned_at = self._clock()
         self._current_at = 0.0  # from when the growth is that of the cluster, and not of this member catching up
         self._counting: Iterator[None] | None = None
@@ -84,15 +90,18 @@ class Reclaimer:
 
     def tick(self) -> None:
         if self.enabled:
-            now, newest = self._clock(), self._keyspace.revision
+            now = self._clock()
+            newest = self._keyspace.revision
             self._kept_ages.sample(now, newest)
             self._metrics.reclaimable_bytes.set(self._savings.upto(self._ages.sample(now, newest)))
 
     def turn(self, *, recovering: bool) -> None:
         """Call it only if `enabled`. `recovering`: the log is being replayed, so the store is out of date."""
-        keyspace, raft = self._keyspace, self._raft
+        keyspace = self._keyspace
+        raft = self._raft
         self._follow_compactions()
-        size, (quota, resume) = keyspace.size_bytes, self._limits()
+        size = keyspace.size_bytes
+        (quota, resume) = self._limits()
         is_leader = raft.status.leader == raft.member_id
         start = policy.START if is_leader else policy.FOLLOWER_START
         may_propose = bool(raft.status.leader) and not recovering and not keyspace.alarms.corrupt
@@ -141,10 +150,12 @@ class Reclaimer:
     # ---- compaction
 
     def _follow_compactions(self) -> None:
-        compacted, proposed = self._keyspace.compacted, self._proposed
+        compacted = self._keyspace.compacted
+        proposed = self._proposed
         if compacted <= self._compacted:
             return
-        self._compacted, self._counting = compacted, None
+        self._compacted = compacted
+        self._counting = None
         self._savings.forget(compacted)
         if proposed is not None and proposed.revision <= compacted:
             self._proposed = None
@@ -161,7 +172,9 @@ class Reclaimer:
         return not is_pending and not self._keyspace.sweeping
 
     def _decide(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Decision:
-        now, newest, savings = self._clock(), self._keyspace.revision, self._savings
+        now = self._clock()
+        newest = self._keyspace.revision
+        savings = self._savings
         old = self._ages.sample(now, newest)
         if young_goal is not None:
             return policy.decide(size, young_goal, quota, resume, savings, old, newest)
@@ -179,20 +192,24 @@ class Reclaimer:
             if next(self._counting, True):
                 self._counting = None
         elif decision.action is Action.COMPACT:
-            self._proposed, self._proposed_at = decision, self._raft.ticks
+            self._proposed = decision
+            self._proposed_at = self._raft.ticks
             self._raft.propose(Method.COMPACT, pb.CompactionRequest(revision=decision.revision))
         return decision.action
 
     def _count(self, last: int, resolution: int) -> Iterator[None]:
         """Add the revisions up to `last` to the savings, in steps. Only whole revisions are added."""
-        keyspace, savings = self._keyspace, self._savings
-        current, total = savings.counted, 0
+        keyspace = self._keyspace
+        savings = self._savings
+        current = savings.counted
+        total = 0
         sizes = obsolete(keyspace.engine, keyspace.tombstones, current + 1, last)
         for number, (revision, size) in enumerate(sizes, 1):
             if revision != current:
                 if total:
                     savings.add(current, total, resolution)
-                current, total = revision, 0
+                current = revision
+                total = 0
             total += size
             if number % STEP_CHANGES == 0:
                 yield None
@@ -205,7 +222,8 @@ class Reclaimer:
     def _clear_alarms(self, size: int) -> None:
         """Propose the end of each alarm for which there is space. Another member gets an election timeout to do that
         itself, because its sweep may be behind."""
-        raft, active = self._raft, self._keyspace.alarms.by_quota
+        raft = self._raft
+        active = self._keyspace.alarms.by_quota
         for ended in [member for member in self._clear_at if member not in active]:
             del self._clear_at[ended]
             if ended in self._clearing and not self._keyspace.alarms.is_active(NOSPACE, ended):
@@ -225,7 +243,8 @@ class Reclaimer:
 
     def _explain(self, action: Action) -> None:
         """Publish why writes are still refused."""
-        alarms, obstacle = self._keyspace.alarms, ""
+        alarms = self._keyspace.alarms
+        obstacle = ""
         if action is Action.LIVE_DATA:
             obstacle = _LIVE_DATA
         elif action is Action.TOO_YOUNG:

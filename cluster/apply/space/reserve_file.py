@@ -61,7 +61,8 @@ class ReserveFile:
         if self.held:
             log.warn(f"the disk is full: using the {self.file_bytes >> 20} MiB of {self._path} to free more")
         self._path.unlink(missing_ok=True)
-        self.held = self.is_lent = False
+        self.held = False
+        self.is_lent = False
 
     def _is_wal_allocated(self) -> bool:
         try:

@@ -30,7 +30,8 @@ PAUSE = 3
 """The length of a pause, as a multiple of the duration of the preceding step."""
 CHANGES_MAX = STEP_CHANGES // 2
 """A pause ends early after this many changes."""
-STEP_SECONDS, SHARE_MIN = 0.004, 1 / 32
+STEP_SECONDS = 0.004
+SHARE_MIN = 1 / 32
 
 
 class Sweeper:
@@ -46,8 +47,12 @@ class Sweeper:
         cost_clock: Callable[[], float],
         on_step: Callable[[float, float], None],
     ) -> None:
-        self._health, self._cost_clock = health, cost_clock
-        self._keyspace, self._replies, self._clock, self._on_step = keyspace, replies, clock, on_step
+        self._health = health
+        self._cost_clock = cost_clock
+        self._keyspace = keyspace
+        self._replies = replies
+        self._clock = clock
+        self._on_step = on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
         """Writes are about to be refused for lack of space, so there are no pauses, and no reader delays the sweep."""
@@ -88,7 +93,8 @@ class Sweeper:
         for _ in range(max(1, 2 * self._changes // STEP_CHANGES)):
             if self.sweeping:
                 self._step()
-        self._served, self._changes = False, 0
+        self._served = False
+        self._changes = 0
         if self.sweeping or not self._physical:
             return False
         for caller, revision in self._physical:
@@ -101,7 +107,8 @@ class Sweeper:
         if self.urgent:
             self._keyspace.sweep_limits.clear()
         share = self._keyspace.sweep_share = min(1.0, max(self._share, self._changes / CHANGES_MAX))
-        began, cost = self._clock(), self._cost_clock()
+        began = self._clock()
+        cost = self._cost_clock()
         try:
             self.sweeping = self._keyspace.sweep()
         except StoreDamaged as found:  # the next compaction or large deletion tries this step again

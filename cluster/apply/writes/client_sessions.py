@@ -35,13 +35,19 @@ class ClientSessions:
     """`propose` is Reception.propose."""
 
     def __init__(self, session: Session, replies: Replies, propose: Callable[[Caller, bytes, int], None]) -> None:
-        self._keyspace, self._raft, self._metrics = session.keyspace, session.raft, session.metrics
-        self._clock, self._rng, self._timeout_ticks = session.clock, session.rng, session.timeout_ticks
-        self._replies, self._propose = replies, propose
+        self._keyspace = session.keyspace
+        self._raft = session.raft
+        self._metrics = session.metrics
+        self._clock = session.clock
+        self._rng = session.rng
+        self._timeout_ticks = session.timeout_ticks
+        self._replies = replies
+        self._propose = propose
         self._waiting: list[tuple[Caller, int]] = []
         self._supported_ticks = 0  # for how long all published levels have included sessions
         self._patience = session.timeout_ticks  # the ticks left without a leader; more at the start, for a bootstrap
-        self._period, self._period_ends = -1, 0.0
+        self._period = -1
+        self._period_ends = 0.0
         self._is_refusing = False
 
     def _supported(self) -> bool | None:
@@ -109,7 +115,8 @@ class ClientSessions:
 
     def tick(self, is_refusing: bool) -> None:
         """`is_refusing`: see cluster/apply/readiness.py."""
-        raft, self._is_refusing = self._raft, is_refusing
+        raft = self._raft
+        self._is_refusing = is_refusing
         self._supported_ticks = self._supported_ticks + 1 if raft.features.level() >= SESSIONS else 0
         self._patience = raft.election_ticks if raft.status.leader else self._patience - 1
         if self._waiting:
@@ -127,9 +134,12 @@ class ClientSessions:
         return False
 
     def _advance_period(self) -> None:
-        raft, sessions, now = self._raft, self._keyspace.sessions, self._clock()
+        raft = self._raft
+        sessions = self._keyspace.sessions
+        now = self._clock()
         if sessions.period != self._period or not sessions.by_name:
-            self._period, self._period_ends = sessions.period, now + PERIOD_SECONDS
+            self._period = sessions.period
+            self._period_ends = now + PERIOD_SECONDS
         elif now >= self._period_ends and raft.status.leader == raft.member_id and self._supported():
             self._period_ends = now + PERIOD_SECONDS
             raft.propose(Method.SESSION_TICK, pb.SessionTick(period=sessions.period))

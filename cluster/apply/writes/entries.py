@@ -45,11 +45,13 @@ class Entries:
     only Write objects, so that what the store does not apply of it can return to the queue."""
 
     def __init__(self, raft: RaftClient) -> None:
-        self._raft, self._proposals = raft, raft.proposals
+        self._raft = raft
+        self._proposals = raft.proposals
         self._records: list[bytes] = []
         self._callers: list[Caller] = []
         self._writes: dict[int, Write] = {}  # by the index of their caller
-        self._size = self._cost = 0
+        self._size = 0
+        self._cost = 0
         self._lane = SHORT
         self._user: Principal | None = None  # of the last write
         self._session: wire.Record | None = None
@@ -65,11 +67,15 @@ class Entries:
             self._records.append(NO_SESSION)
         self._records.append(batch)
         self._callers += callers
-        self._user = self._session = None
+        self._user = None
+        self._session = None
 
     def add(self, write: Write, cost: int) -> None:
         self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
-        caller, session, callers, records = write.caller, write.session, self._callers, self._records
+        caller = write.caller
+        session = write.session
+        callers = self._callers
+        records = self._records
         if session is None:
             if callers and _in_session(callers[-1]):
                 records.append(NO_SESSION)
@@ -81,7 +87,8 @@ class Entries:
         records.append(wire.encode(caller.method, _CALL, 0, caller.id, write.payload))
         self._writes[len(callers)] = write
         callers.append(caller)
-        self._session, self._lane = session, max(self._lane, write.lane)
+        self._session = session
+        self._lane = max(self._lane, write.lane)
 
     def _extend(self, size: int, cost: int, *, alone: bool) -> None:
         if alone or self._size + size > ENTRY_BYTES or self._cost + cost > ENTRY_COST:
@@ -94,6 +101,11 @@ class Entries:
         if self._callers:
             load = Load(self._cost, self._lane, self._writes)
             self._proposals.add(self._records, self._callers, self._raft.ticks, load=load)
-            self._records, self._callers, self._writes = [], [], {}
-            self._size = self._cost = 0
-            self._lane, self._user, self._session = SHORT, None, None
+            self._records = []
+            self._callers = []
+            self._writes = {}
+            self._size = 0
+            self._cost = 0
+            self._lane = SHORT
+            self._user = None
+            self._session = None

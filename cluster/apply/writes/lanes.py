@@ -17,9 +17,11 @@ _COMPARES, _DELETES, _COUNTS, _PAGES, _LISTS, _SORTS, _REVOKES = 2, 4, 8, 16, 32
 
 def classified(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
     if isinstance(request, Op):
-        operations, shape = _operations(request), _shape(request)
+        operations = _operations(request)
+        shape = _shape(request)
     else:
-        operations, shape = 1, _REVOKES if caller.method == _REVOKE else 0
+        operations = 1
+        shape = _REVOKES if caller.method == _REVOKE else 0
     if shape:
         lane = RANGED
     elif operations > SHORT_OPERATIONS:
@@ -33,7 +35,8 @@ def _operations(op: Op) -> int:
     """Of the longer branch."""
     if not isinstance(op, Txn):
         return 1
-    success, failure = sum([_operations(each) for each in op.success]), sum([_operations(each) for each in op.failure])
+    success = sum([_operations(each) for each in op.success])
+    failure = sum([_operations(each) for each in op.failure])
     return max(1, len(op.compare) + max(success, failure))
 
 

@@ -20,13 +20,16 @@ from kvorum import errors
 
 class _Call:
     def __init__(self, caller: Caller, size: int, accept: Callable[[bool], None]) -> None:
-        self.caller, self.size, self.accept = caller, size, accept
+        self.caller = caller
+        self.size = size
+        self.accept = accept
         self.cancelled = False
 
 
 class _Queue:
     def __init__(self, owner: Transactions, client: Client) -> None:
-        self._owner, self.holder = owner, client.holder
+        self._owner = owner
+        self.holder = client.holder
         self.job = Share(client.share, self._step)
         self.calls: deque[_Call] = deque()
         self.by_id: dict[int, _Call] = {}  # the last call with each ID
@@ -37,8 +40,11 @@ class _Queue:
 
 class Transactions:
     def __init__(self, calls: Calls, clock: Callable[[], float]) -> None:
-        self._scheduler, self._budget, self._clients = calls.scheduler, calls.budget, calls.clients
-        self._replies, self._clock = calls.replies, clock
+        self._scheduler = calls.scheduler
+        self._budget = calls.budget
+        self._clients = calls.clients
+        self._replies = calls.replies
+        self._clock = clock
         self.queues: dict[Holder, _Queue] = {}
 
     def must_wait(self, caller: Caller, turn_began: float) -> bool:
@@ -48,7 +54,8 @@ class Transactions:
     def add(self, caller: Caller, payload: bytes, accept: Callable[[bool], None]) -> None:
         """Call `accept` later with whether the call was cancelled, and send its error to the caller. Raises
         TooManyRequests."""
-        client, size = self._clients.of(caller), ITEM_BYTES + len(payload)
+        client = self._clients.of(caller)
+        size = ITEM_BYTES + len(payload)
         if not self._budget.accepts_request(client.holder):
             raise errors.TooManyRequests
         queue = self.queues.get(client.holder)

@@ -205,7 +205,8 @@ class WriteQueue:
         for queue in waiting:
             self._orders[queue.lane].wake(queue)
             if cut_off or queue.writes[0].tick <= limit:
-                writes, queue.writes = queue.writes, deque()
+                writes = queue.writes
+                queue.writes = deque()
                 for write in writes:
                     if write.tick <= limit or (cut_off and write.caller.resendable):
                         self._count(queue, write, -1)

@@ -35,5 +35,6 @@ def _run(arguments: dict[str, Any]) -> int:
     for name in ("data_dir", "config_file", "password_file"):
         if arguments[name] == "":  # as from an unset variable, which must not select a default
             raise ConfigError(f"--{name.replace('_', '-')} is empty")
-    data_dir, config_file = arguments["data_dir"] or "", arguments["config_file"] or ""
+    data_dir = arguments["data_dir"] or ""
+    config_file = arguments["config_file"] or ""
     return reset(data_dir, config_file, arguments["password_file"] or "", prompt=arguments["prompt"])

@@ -147,7 +147,8 @@ def import_needed(directory: Path, reason: str, config: NodeConfig, state: State
 
 def _start_without(files: Files, config: NodeConfig) -> str:
     """How to start an empty member in the place of etcd's."""
-    data, wal = Path(config.data_dir), Path(config.wal_dir)
+    data = Path(config.data_dir)
+    wal = Path(config.wal_dir)
     moved = f"`member` out of {data}"
     if not wal.is_relative_to(data / "member") and any(path.parent == wal for path in files.wal):
         moved += f", and etcd's files out of {wal}"
@@ -179,7 +180,8 @@ def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_rec
 
 def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
     """Record the present stamps and times of the accepted data. Raises OSError."""
-    receipt, present = etcd_receipt.load(config.data_dir), []
+    receipt = etcd_receipt.load(config.data_dir)
+    present = []
     for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
         with contextlib.suppress(Refused):  # in a directory that the settings do not name
             present.append(_accepted(database, config, receipt, may_lack_receipt=may_lack_receipt))
@@ -218,7 +220,8 @@ def _identify(database: Path, config: NodeConfig, receipt: Receipt | None) -> Da
 
 def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
     """`directory` is etcd's folder `member`. The member's WAL can be in it, if --wal-dir names etcd's default."""
-    data, wal = Path(config.data_dir), Path(config.wal_dir)
+    data = Path(config.data_dir)
+    wal = Path(config.wal_dir)
     has_own_wal = wal.is_relative_to(directory)
     own = f"everything but `member` out of {data}" if directory.parent == data else access.away(data)
     if has_own_wal or not wal.is_relative_to(data):

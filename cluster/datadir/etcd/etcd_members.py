@@ -60,7 +60,8 @@ def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, appl
     members = {} if is_whole else dict(stored)
     removed = set() if is_whole else set(stored_removed)
     for change in changes:
-        id, is_applied = change.id, change.position <= applied
+        id = change.id
+        is_applied = change.position <= applied
         if not id or id in removed or (is_applied and not is_whole):
             continue
         if change.kind == REMOVE:

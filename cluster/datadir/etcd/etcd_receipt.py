@@ -121,5 +121,6 @@ def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
         return exists(epoch) and etcd_state.has_written_since(files, epoch.stat().st_mtime_ns)
     if not exists(receipt):
         return exists(member) and data.restored_at > member.stat().st_mtime_ns  # a migration renames it
-    known, written = receipt.stat().st_mtime_ns, receipt.read_bytes().strip()
+    known = receipt.stat().st_mtime_ns
+    written = receipt.read_bytes().strip()
     return written.isdigit() and _is_same_time(int(written), known) and data.restored_at != known

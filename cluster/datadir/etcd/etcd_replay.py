@@ -19,10 +19,26 @@ from cluster.datadir.etcd.etcd_wal import fields
 from kvorum import etcd_pb2 as pb
 from kvorum._shared.bbolt import Database
 
-_ID, _V2, _PUT, _DELETE, _TXN, _GRANT, _REVOKE, _ALARM, _HEADER = 1, 2, 4, 5, 6, 8, 9, 10, 100
-_ENABLE, _DISABLE = 1000, 1011
-_USER_ADD, _USER_DELETE, _PASSWORD, _USER_GRANT, _USER_REVOKE = 1100, 1101, 1103, 1104, 1105
-_ROLE_ADD, _ROLE_DELETE, _ROLE_GRANT, _ROLE_REVOKE = 1200, 1201, 1203, 1204
+_ID = 1
+_V2 = 2
+_PUT = 4
+_DELETE = 5
+_TXN = 6
+_GRANT = 8
+_REVOKE = 9
+_ALARM = 10
+_HEADER = 100
+_ENABLE = 1000
+_DISABLE = 1011
+_USER_ADD = 1100
+_USER_DELETE = 1101
+_PASSWORD = 1103
+_USER_GRANT = 1104
+_USER_REVOKE = 1105
+_ROLE_ADD = 1200
+_ROLE_DELETE = 1201
+_ROLE_GRANT = 1203
+_ROLE_REVOKE = 1204
 _HARMLESS = {3, 7, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900}
 """Reads, compactions, checkpoints, logins, and the versions and attributes of members (InternalRaftRequest)."""
 _TTL_MAX = 9_000_000_000
@@ -78,7 +94,8 @@ class _State:
     """The database, with the leases and alarms of the requests so far. `txns` name the keys that will be read."""
 
     def __init__(self, database: Database, txns: list[pb.TxnRequest]) -> None:
-        self._database, self._txns = database, txns
+        self._database = database
+        self._txns = txns
         self._leases = {int.from_bytes(id, "big", signed=True) for id, _ in database.entries(b"lease")}
         self._users = {name: pb.User.FromString(user) for name, user in database.entries(b"authUsers")}
         self._roles = {name: pb.Role.FromString(role) for name, role in database.entries(b"authRoles")}
@@ -187,8 +204,10 @@ class _State:
     def _changes_auth(self, kind: int, body: bytes) -> bool | None:
         """None if it is no such request. Each names its user or role in field 1."""
         found = fields(body)
-        name, argument = found.get(1, b""), found.get(2, b"")
-        user, role = self._users.get(name), self._roles.get(name)
+        name = found.get(1, b"")
+        argument = found.get(2, b"")
+        user = self._users.get(name)
+        role = self._roles.get(name)
         if kind == _ENABLE:
             return not self._has_auth and "root" in self._users.get(b"root", pb.User()).roles
         if kind == _DISABLE:

@@ -101,7 +101,8 @@ def has_written_since(files: Files, since_ns: int) -> bool:
     Unlike the times of files, this survives a copy. A request's id is 16 bits of the member's id, the low 40 bits of
     the process's start in milliseconds, and a counter of 8 bits, which carries into the time but cannot overtake it.
     """
-    since_ms, modulus = since_ns // 10**6, 1 << 40
+    since_ms = since_ns // 10**6
+    modulus = 1 << 40
     try:
         ids = (etcd_replay.write_id(one.data) for one in Wal(files.wal[-2:], 0).entries() if one.type == NORMAL)
         return any(id and 0 < ((id >> 8) - since_ms) % modulus < modulus // 2 for id in ids)

@@ -22,7 +22,8 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 from kvorum._shared.bbolt import Damaged
 from native._wal import lib
 
-NORMAL, CONF_CHANGE = 0, 1
+NORMAL = 0
+CONF_CHANGE = 1
 _METADATA, _ENTRY, _STATE, _CRC, _SNAPSHOT = range(1, 6)
 _SECTOR_BYTES = 512
 
@@ -43,7 +44,12 @@ class Wal:
         self._files = files[first:]
         self.is_whole = bool(files) and int(files[first].name[:16], 16) == 0
         """No entry since the cluster's first is skipped."""
-        self.cluster_id = self.member_id = self.term = self.commit = self.snapshot = self.last = 0
+        self.cluster_id = 0
+        self.member_id = 0
+        self.term = 0
+        self.commit = 0
+        self.snapshot = 0
+        self.last = 0
 
     def entries(self) -> Iterator[Entry]:
         """In the order of writing, with those that were replaced later. Raises Damaged, DecodeError and OSError."""

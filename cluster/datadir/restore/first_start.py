@@ -49,7 +49,8 @@ def restore_or_join(config: NodeConfig) -> None:
     """Raises one of from_snapshot.ERRORS."""
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
-    source, bump = config.initial_backup, config.initial_backup_bump_revision
+    source = config.initial_backup
+    bump = config.initial_backup_bump_revision
     running = join.running_cluster(config)
     # A node that cannot join goes on: only a member can record that its cluster runs
     # (cluster/replica/identity/lookout.py).

@@ -134,7 +134,9 @@ def restore_reading(
                 _warn(f"a CORRUPT alarm was active in {reading.chain.snapshot.name}; run `kvorumctl backup verify`")
 
     base = _bump_base(reading.catalogue.highest_revision, base, options.bump_revision)
-    store, scratch, history = Path(config.store_dir), Path(config.data_dir), reading.chain.snapshot.history
+    store = Path(config.store_dir)
+    scratch = Path(config.data_dir)
+    history = reading.chain.snapshot.history
     with space.explained(), target_dirs.restoring(config, 0, is_automatic=options.is_automatic):
         found, fingerprint = build(
             reading,

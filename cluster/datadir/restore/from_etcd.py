@@ -83,7 +83,8 @@ def main(argv: list[str]) -> int:
     except Shortage as shortage:
         code, cause = Exit.NO_SPACE, str(shortage)
     except Damaged as damage:
-        code, cause = Exit.DAMAGED, f"member/snap/db is damaged: {damage}"
+        code = Exit.DAMAGED
+        cause = f"member/snap/db is damaged: {damage}"
     except OSError as error:
         code, cause = Exit.USAGE if isinstance(error, PermissionError) else exit_for(error), str(error)
         cause += access.explain(error)

@@ -52,7 +52,8 @@ class Space:
     """
 
     def __init__(self, config: NodeConfig, *, is_manual: bool = False) -> None:
-        self._store, self._wal = Path(config.store_dir), Path(config.wal_dir)
+        self._store = Path(config.store_dir)
+        self._wal = Path(config.wal_dir)
         self._shown = self._store if os.path.ismount(self._store.resolve()) else Path(config.data_dir)
         self._shares_disk = _device(self._store) == _device(self._wal)
         self._sizes = disk_sizes(self._store)
@@ -119,7 +120,8 @@ class Space:
             raise Shortage(f"{self._shortage()}, and try again")
 
     def _require_wal(self) -> None:
-        sizes, free = disk_sizes(self._wal), _free(self._wal) + _allocated(_wal_files(self._wal))
+        sizes = disk_sizes(self._wal)
+        free = _free(self._wal) + _allocated(_wal_files(self._wal))
         needed = _wal_bytes() + sizes.reserve_bytes
         if sizes.total_bytes and free < needed:
             advised = _wal_bytes() + _enlarged(sizes, needed - free).reserve_bytes

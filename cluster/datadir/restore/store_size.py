@@ -16,7 +16,8 @@ from storage.row_keys import BLOCK_BYTES, LARGE_BYTES
 _ROW_BYTES_MIN, _ROW_BYTES_MAX = 12, 40
 """What a row takes in a table beyond its key and value, with its share of the index and the filter."""
 _EMPTY_STORE_BYTES = 64 << 10
-_SAMPLE_BYTES, _SAMPLE_PERIOD_BYTES = 32 << 10, 1 << 20
+_SAMPLE_BYTES = 32 << 10
+_SAMPLE_PERIOD_BYTES = 1 << 20
 _LARGE_SAMPLE_BYTES = 32 << 20
 _LZ4_TO_ZLIB_MAX = 4
 """LZ4's output is up to this many times as large as zlib's, because it has no entropy coding."""
@@ -42,7 +43,12 @@ class Bounds(NamedTuple):
 
 def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
     """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
-    changes = large_changes = large_bytes = small_bytes = key_bytes = user_key_bytes = 0
+    changes = 0
+    large_changes = 0
+    large_bytes = 0
+    small_bytes = 0
+    key_bytes = 0
+    user_key_bytes = 0
     compression = _Compression()
     blobs = _BlobSample(min(1.0, _LARGE_SAMPLE_BYTES / snapshot.size))
     for _, stored in snapshot.entries(b"key"):
@@ -125,7 +131,9 @@ class _Compression:
 
     def __init__(self) -> None:
         self._compressor = zlib.compressobj()
-        self._position = self._sampled_bytes = self._compressed_bytes = 0
+        self._position = 0
+        self._sampled_bytes = 0
+        self._compressed_bytes = 0
 
     def add(self, data: bytes) -> None:
         if self._position % _SAMPLE_PERIOD_BYTES < _SAMPLE_BYTES:

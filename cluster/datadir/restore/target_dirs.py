@@ -42,7 +42,8 @@ class Occupied(Exception):
 def check(config: NodeConfig) -> None:
     """Raises Occupied, UnusableDataDir or OSError unless the directories are missing, empty, or left by an interrupted
     restore. They can contain lost+found and etcd's files."""
-    data, wal = Path(config.data_dir), Path(config.wal_dir)
+    data = Path(config.data_dir)
+    wal = Path(config.wal_dir)
     if exists(data) and not is_dir(data):
         raise Occupied(f'data-dir "{data}" not empty or could not be read')
     seen = observe_node(config)
@@ -65,7 +66,9 @@ def restoring(
 
     Raises Occupied or OSError.
     """
-    data, wal, store = Path(config.data_dir), Path(config.wal_dir), Path(config.store_dir)
+    data = Path(config.data_dir)
+    wal = Path(config.wal_dir)
+    store = Path(config.store_dir)
     created = _create(data)
     lock = _lock(data)
     try:
@@ -146,7 +149,8 @@ def _sync(directory: Path) -> None:
 
 def _undo(config: NodeConfig) -> None:
     """Remove the files of an incomplete restore, if there is one."""
-    data, store = Path(config.data_dir), Path(config.store_dir)
+    data = Path(config.data_dir)
+    store = Path(config.store_dir)
     identity = member_file.read(config.data_dir, MEMBER_RESTORING)
     if identity is None or exists(data / MEMBER):
         return

@@ -36,7 +36,9 @@ class _Request:
     """A page request in flight."""
 
     def __init__(self, steps: Steps[Page], response: ResponseWriter, deadline: int) -> None:
-        self.steps, self.response, self.deadline = steps, response, deadline
+        self.steps = steps
+        self.response = response
+        self.deadline = deadline
 
 
 class ClientPages:
@@ -50,8 +52,11 @@ class ClientPages:
         tick_seconds: float,
         on_refusal: Callable[[], None],
     ) -> None:
-        self._internal, self._leader, self._metrics = internal, leader, MetricsFetcher(metrics_path, on_refusal)
-        self._cluster_version, self._run_dir = cluster_version, os.path.dirname(metrics_path)
+        self._internal = internal
+        self._leader = leader
+        self._metrics = MetricsFetcher(metrics_path, on_refusal)
+        self._cluster_version = cluster_version
+        self._run_dir = os.path.dirname(metrics_path)
         self._checks = HealthChecks(self._run_dir, gateways, tick_seconds)
         self._ticks_max = max(2, int(pages.CHECK_SECONDS_MAX / tick_seconds))  # the first tick may come at once
         self._ticks = 0
@@ -121,7 +126,8 @@ class ClientPages:
         for number in [number for number, (request, _) in self._calls.items() if request.deadline <= self._ticks]:
             request, failed = self._calls.pop(number)
             self._continue(request, failed(DEADLINE_EXCEEDED))
-        waiting, self._unready = self._unready, []
+        waiting = self._unready
+        self._unready = []
         unready = bool(waiting) and self._checks.is_unready()
         for request, until in waiting:
             if unready and self._ticks < until:
@@ -145,7 +151,8 @@ class MetricsFetcher:
     """
 
     def __init__(self, path: str, on_refusal: Callable[[], None]) -> None:
-        self._path, self._on_refusal = path, on_refusal
+        self._path = path
+        self._on_refusal = on_refusal
         self._pending = 0
         self._wanted: SimpleQueue[Callable[[Page], None]] = SimpleQueue()
         self._fetched: SimpleQueue[tuple[Callable[[Page], None], Page]] = SimpleQueue()

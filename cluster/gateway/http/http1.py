@@ -65,7 +65,8 @@ class _Response:
 
     def start(self, headers: Iterable[tuple[str, str]] = ()) -> None:
         if self._connection is not None:
-            kind, chunked = ("Content-Type", JSON), ("Transfer-Encoding", "chunked")
+            kind = ("Content-Type", JSON)
+            chunked = ("Transfer-Encoding", "chunked")
             fields = [*self._cors, kind, *headers, ("Date", _date()), chunked]
             self._connection.send(self._head(200, fields))
             self.started = True
@@ -91,13 +92,15 @@ class _Response:
 
     def finish(self) -> None:
         if self._connection is not None:
-            connection, self._connection = self._connection, None
+            connection = self._connection
+            self._connection = None
             connection.send(h11.EndOfMessage())
             connection.finished()
 
     def switch(self, headers: Iterable[tuple[str, str]], handler: Callable[[RawConnection], RequestHandler]) -> None:
         if self._connection is not None:
-            connection, self._connection = self._connection, None
+            connection = self._connection
+            self._connection = None
             connection.send(
                 h11.InformationalResponse(status_code=101, headers=[*headers], reason="Switching Protocols")
             )
@@ -119,12 +122,16 @@ class _Response:
 
 class _Connection:
     def __init__(self, connections: Connections, id: int, *, secure: bool) -> None:
-        self.connections, self.id, self.secure = connections, id, secure
+        self.connections = connections
+        self.id = id
+        self.secure = secure
         self.http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         self.response: _Response | None = None
         self.handler: RequestHandler | None = None
         self.held = 0  # buffered bytes of pending requests
-        self.blocked = self.paused = self.closing = False
+        self.blocked = False
+        self.paused = False
+        self.closing = False
         self.upgraded = False  # the connection carries another protocol
         self.is_http_1_1 = False  # the current request
         self.received = self.idle_at = 0  # the number of BYTES events: now, and at the last IDLE
@@ -304,7 +311,8 @@ class _Connection:
 
     def upgrade(self, handler: Callable[[RawConnection], RequestHandler]) -> None:
         pipelined = self.http.trailing_data[0]
-        self.response, self.upgraded = None, True
+        self.response = None
+        self.upgraded = True
         self.connections.clear_deadlines(self.id)
         found = handler(self)
         if self.closing:
@@ -318,7 +326,8 @@ class _Connection:
         self.job.wake()
 
     def finished(self) -> None:
-        self.response = self.handler = None
+        self.response = None
+        self.handler = None
         if self.connections.draining or self.http.our_state is not h11.DONE or self.http.their_state is not h11.DONE:
             self.close()
             return
@@ -350,7 +359,10 @@ class _Connection:
         self.job.end()
         self.input.clear()
         self.change_held(-self.held)
-        response, handler, self.response, self.handler = self.response, self.handler, None, None
+        response = self.response
+        handler = self.handler
+        self.response = None
+        self.handler = None
         if response is not None:
             response.abandon()
         if handler is not None:
@@ -373,7 +385,10 @@ class Connections:
         access: Access,
         on_refusal: Callable[[], None],
     ) -> None:
-        self.to_edge, self.jobs, self.route, self.access = to_edge, jobs, route, access
+        self.to_edge = to_edge
+        self.jobs = jobs
+        self.route = route
+        self.access = access
         self.held = 0
         self._on_refusal = on_refusal
         self._limit_warnings = log.RateLimited(60.0)
@@ -456,7 +471,8 @@ class Connections:
 
     def update_deadlines(self, connection: _Connection) -> None:
         """Update the head and body deadlines, and notify the edge if the connection is idle."""
-        state, handler = connection.http.their_state, connection.handler
+        state = connection.http.their_state
+        handler = connection.handler
         if state is h11.IDLE and not (
             connection.held or connection.closing or connection.idle_at == connection.received
         ):

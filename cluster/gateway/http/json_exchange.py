@@ -71,7 +71,8 @@ def error_text(code: int, text: str) -> bytes:
 
 def error_line(code: int, text: str) -> bytes:
     """Encode an error as the last line of a stream."""
-    status, message = status_of(code), quoted(text)
+    status = status_of(code)
+    message = quoted(text)
     phrase = "" if status == 499 else HTTPStatus(status).phrase
     old = f'"grpc_code":{code},"http_code":{status},"message":{message},"http_status":"{phrase}"'
     return f'{{"error":{{{old},"code":{code},"details":[]}}}}\n'.encode()
@@ -97,14 +98,20 @@ class Context:
 
     def __init__(self, dispatcher: Dispatcher, message_max: int) -> None:
         self.dispatcher = dispatcher
-        self.message_max, self.body_max = message_max, 2 * message_max
-        self.deadlines, self.lines = Deadlines(), Lines(dispatcher.backlogs)
+        self.message_max = message_max
+        self.body_max = 2 * message_max
+        self.deadlines = Deadlines()
+        self.lines = Lines(dispatcher.backlogs)
 
 
 class _Exchange:
     def __init__(self, context: Context, response: ResponseWriter, path: str, metadata: Metadata, id: int) -> None:
-        self._context, self._dispatcher, self._response = context, context.dispatcher, response
-        self._path, self._metadata, self.connection = path, metadata, id >> 32 << 32
+        self._context = context
+        self._dispatcher = context.dispatcher
+        self._response = response
+        self._path = path
+        self._metadata = metadata
+        self.connection = id >> 32 << 32
         self._method = NUMBERS[path]
         self._kind = _response_of(path) if self._method in LOCAL else wire.METHODS[Method(self._method)].response
         self._deadline = context.deadlines.add(self, metadata.ticks)
@@ -143,13 +150,15 @@ class _Exchange:
         self._on_response(edge.END, Code.DEADLINE_EXCEEDED, DEADLINE_EXCEEDED)
 
     def _cancel(self) -> None:
-        id, self._id = self._id, 0
+        id = self._id
+        self._id = 0
         if id:
             self._dispatcher.close_json_call(id)
         self._end()
 
     def _end(self) -> None:
-        self._id, self._ended = 0, True
+        self._id = 0
+        self._ended = True
         self._context.deadlines.remove(self, self._deadline)
 
     def _release(self) -> None:
@@ -275,7 +284,8 @@ class Stream(_Exchange):
     def data(self, chunk: bytes) -> None:
         if self._ignore_input or self._ended:
             return
-        kind, context = wire.METHODS[Method(self._method)].request, self._context
+        kind = wire.METHODS[Method(self._method)].request
+        context = self._context
         try:
             for text in self._splitter.feed(chunk):
                 if text.count(b",") > STREAM_VALUES_MAX:

@@ -134,7 +134,9 @@ class JsonGateway:
         access: Access,
         json_api: bool,
     ) -> None:
-        self.dispatcher, self._access, self._json_api = dispatcher, access, json_api
+        self.dispatcher = dispatcher
+        self._access = access
+        self._json_api = json_api
         self._context = Context(dispatcher, message_max)
         refused = dispatcher.metrics.refused.add
         self._pages = ClientPages(
@@ -280,7 +282,10 @@ class _Http2Response:
     """Writes the response to an HTTP/2 request."""
 
     def __init__(self, responses: Responses, id: int, cors: Headers, on_end: Callable[[], object]) -> None:
-        self._responses, self._id, self._cors, self._on_end = responses, id, cors, on_end
+        self._responses = responses
+        self._id = id
+        self._cors = cors
+        self._on_end = on_end
         self._rest = 0  # of a complete response
 
     def respond(

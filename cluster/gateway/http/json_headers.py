@@ -43,7 +43,8 @@ def metadata_of(headers: Mapping[str, str], tick_seconds: float) -> Metadata:
     token = b""
     for name, flag in _TOKENS:
         if name in headers:
-            token, flags = headers[name].encode("latin-1"), flags | flag
+            token = headers[name].encode("latin-1")
+            flags = flags | flag
             break
     text = headers.get("grpc-timeout", "")
     if not text:

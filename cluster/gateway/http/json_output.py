@@ -38,7 +38,8 @@ class Text:
     is charged for its memory."""
 
     def __init__(self, message: bytes, kind: type[Message], payer: int | None) -> None:
-        self.memory, self.payer = memory_of(len(message)), payer
+        self.memory = memory_of(len(message))
+        self.payer = payer
         self.key = (message, kind) if payer is not None else None
         self.rest: Iterator[bytes] | None = json_text.slices(message, kind, 0, len(message))
         self._is_small = len(message) <= json_text.SLICE_BYTES
@@ -50,7 +51,8 @@ class Text:
     def convert(self) -> None:
         """Take one step."""
         assert self.rest is not None
-        text, unjoined = next(self.rest, None), self._unjoined
+        text = next(self.rest, None)
+        unjoined = self._unjoined
         unjoined += text or b""
         if text is None or self._is_small:
             self.rest = None
@@ -108,13 +110,18 @@ class Output:
         response: ResponseWriter,
         on_pause: Callable[[bool], None],
     ) -> None:
-        self._jobs, self._job, self._lines, self._response, self._on_pause = jobs, job, lines, response, on_pause
+        self._jobs = jobs
+        self._job = job
+        self._lines = lines
+        self._response = response
+        self._on_pause = on_pause
         self._connection = connection
         self._queue: deque[Text] = deque()
         self._queued = 0  # the memory of the queue, shared or not
         self._at = 0  # the next piece of the first text
         self._poll = self._written = 0  # Jobs.polls at the last step, and the bytes written since that poll
-        self._blocked = self._paused = False
+        self._blocked = False
+        self._paused = False
         self._then: Callable[[], None] | None = None
         self._hold: Callable[[int], None] | None = None
         self.streaming = False
@@ -167,14 +174,17 @@ class Output:
             self._on_pause(paused)
 
     def drop(self) -> None:
-        self._then = self._hold = None
+        self._then = None
+        self._hold = None
         while self._queue:
             self._lines.release(self._queue.popleft(), self._connection)
 
     def step(self) -> bool:
         if self._poll != self._jobs.polls:
-            self._poll, self._written = self._jobs.polls, 0
-        queue, work = self._queue, 0
+            self._poll = self._jobs.polls
+            self._written = 0
+        queue = self._queue
+        work = 0
         while queue and not self._blocked:
             text = queue[0]
             if self._written >= PIECE_BYTES:
@@ -208,9 +218,11 @@ class Output:
         if self._at < len(text.pieces) or not self._queue:  # a write that fails drops the queue
             return
         self._lines.release(self._queue.popleft(), self._connection)
-        self._at, self._queued = 0, self._queued - text.memory
+        self._at = 0
+        self._queued = self._queued - text.memory
         if not self._queue:
-            then, self._then = self._then, None
+            then = self._then
+            self._then = None
             if then is not None:
                 then()
             else:

@@ -23,7 +23,9 @@ SLICE_BYTES = 8 << 10
 """A few hundred small messages, which take a millisecond or two."""
 KEY_VALUES_BYTES = 64 << 10
 """The text that C writes in one step."""
-_VARINT, _FIXED64, _DELIMITED = 0, 1, 2
+_VARINT = 0
+_FIXED64 = 1
+_DELIMITED = 2
 
 
 class Run(NamedTuple):
@@ -69,7 +71,9 @@ def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[byte
 
 def _run(data: bytes, start: int, end: int) -> Run:
     """At least one record, and further ones within SLICE_BYTES."""
-    at, payload, first_tag = start, 0, _varint(data, start)[0]
+    at = start
+    payload = 0
+    first_tag = _varint(data, start)[0]
     while at < end:
         tag, body = _varint(data, at)
         if tag & 7 == _DELIMITED:
@@ -80,15 +84,19 @@ def _run(data: bytes, start: int, end: int) -> Run:
             length = 8 if tag & 7 == _FIXED64 else 4
         if payload and (tag != first_tag or body + length - start > SLICE_BYTES):
             break
-        payload, at = payload or body, body + length
+        payload = payload or body
+        at = body + length
     return Run(start, payload, at)
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
     """Its value and its end."""
-    value = shift = 0
+    value = 0
+    shift = 0
     while data[at] >= 0x80:
-        value, shift, at = value | (data[at] & 0x7F) << shift, shift + 7, at + 1
+        value = value | (data[at] & 0x7F) << shift
+        shift = shift + 7
+        at = at + 1
     return value | data[at] << shift, at + 1
 
 

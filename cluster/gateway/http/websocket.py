@@ -46,7 +46,9 @@ class Handshake:
     endless = False
 
     def __init__(self, request: Request, response: ResponseWriter, route: Route) -> None:
-        self._request, self._response, self._route = request, response, route
+        self._request = request
+        self._response = response
+        self._route = route
 
     def __len__(self) -> int:
         return 0
@@ -57,7 +59,8 @@ class Handshake:
     def on_stop(self) -> None: ...
 
     def end(self) -> None:
-        headers, key = self._request.headers, self._request.headers.get("sec-websocket-key", "")
+        headers = self._request.headers
+        key = self._request.headers.get("sec-websocket-key", "")
         if self._request.method != "GET":
             self._refuse(405, b"Method Not Allowed\n")
         elif "13" not in (part.strip() for part in headers.get("sec-websocket-version", "").split(",")) or not key:
@@ -102,8 +105,10 @@ class WebSocket:
     endless = True
 
     def __init__(self, connection: RawConnection, request: Request, route: Route) -> None:
-        self._connection, self._protocol = connection, Connection(ConnectionType.SERVER)
-        self._ended = self._is_last = False
+        self._connection = connection
+        self._protocol = Connection(ConnectionType.SERVER)
+        self._ended = False
+        self._is_last = False
         self._rest = 0  # of the line that is being written
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._handler = route(request, self)

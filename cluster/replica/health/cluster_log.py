@@ -19,7 +19,9 @@ class ClusterLog:
     message."""
 
     def __init__(self, own: int, reach_ticks: int, tick_seconds: float) -> None:
-        self._own, self._reach_ticks, self._silence = own, reach_ticks, f"{reach_ticks * tick_seconds:.1f} s"
+        self._own = own
+        self._reach_ticks = reach_ticks
+        self._silence = f"{reach_ticks * tick_seconds:.1f} s"
         self._leader = 0
         self._lost: dict[int, None] = {}
         self._known_since: dict[int, int] | None = None  # the tick at which each peer was added; 0: before the start
@@ -27,7 +29,8 @@ class ClusterLog:
 
     def leader(self, leader: int, term: int, urls: Mapping[int, str]) -> None:
         """Log a change of the leader. `leader` is 0 if none is known."""
-        before, self._leader = self._leader, leader
+        before = self._leader
+        self._leader = leader
         if leader == before:
             return
         if leader:

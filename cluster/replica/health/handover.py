@@ -28,7 +28,9 @@ class Handover:
     """`hang_ticks`: if a WAL write takes longer, the disk is considered hung."""
 
     def __init__(self, core: Raft, peers: Peers, hang_ticks: int) -> None:
-        self._core, self._peers, self._hang_ticks = core, peers, hang_ticks
+        self._core = core
+        self._peers = peers
+        self._hang_ticks = hang_ticks
         self._succession = core.succession
         self._former_leaders: set[int] = set()  # since this member began to stop
         self.is_stopping = False

@@ -32,7 +32,9 @@ class LeaderContact:
         self._led_term = 0
         self._responded_at: dict[int, int] = {}  # as the leader, by member
         self._distrusted_until = 0  # until then, the leader's messages are no evidence
-        self._leader_commit = self._applied = self._applied_at = 0
+        self._leader_commit = 0
+        self._applied = 0
+        self._applied_at = 0
         self._commit = self._commit_at = 0  # the highest known commit index, and when it last rose
 
     @property
@@ -70,7 +72,8 @@ class LeaderContact:
         """If this member has just been elected, the votes count as a response of a majority."""
         core = self._core
         if core.leader == core.id and core.term != self._led_term:
-            self._led_term, self._contact_at = core.term, self._now
+            self._led_term = core.term
+            self._contact_at = self._now
 
     def on_quorum_silence(self, sender: int, ticks: int) -> None:
         if sender == self._core.leader:
@@ -83,7 +86,8 @@ class LeaderContact:
 
     def on_applied(self, index: int) -> None:
         if index != self._applied:
-            self._applied, self._applied_at = index, self._now
+            self._applied = index
+            self._applied_at = self._now
 
     def tick(self) -> int:
         """Returns the silence that a leader must report to the other members, or 0."""
@@ -92,7 +96,8 @@ class LeaderContact:
         self._now += 1
         commit = max(core.commit, self._leader_commit)
         if commit > self._commit:
-            self._commit, self._commit_at = commit, self._now
+            self._commit = commit
+            self._commit_at = self._now
         if self._applied >= commit:
             self._applied_at = self._now
         if core.leader != core.id:

@@ -46,8 +46,13 @@ class RaftReporter:
         cluster_log: ClusterLog,
         tick_seconds: float,
     ) -> None:
-        self._core, self._wal, self._metrics, self._peers = core, wal, metrics, peers
-        self._identity, self._handover, self._cluster_log = identity, handover, cluster_log
+        self._core = core
+        self._wal = wal
+        self._metrics = metrics
+        self._peers = peers
+        self._identity = identity
+        self._handover = handover
+        self._cluster_log = cluster_log
         self._stats = wal.stats()
         self._tick_seconds = tick_seconds
         self._commit_times = CommitTimes()
@@ -74,7 +79,8 @@ class RaftReporter:
             self._metrics.leader_changes.add()
 
     def _report_state(self) -> None:
-        core, metrics = self._core, self._metrics
+        core = self._core
+        metrics = self._metrics
         metrics.participating.set(self._identity.participates)
         metrics.has_leader.set(core.leader != 0)
         metrics.is_leader.set(core.role is Role.LEADER)
@@ -85,7 +91,8 @@ class RaftReporter:
         metrics.is_learner.set(core.id in self._peers.newest.learners)
 
     def _report_peers(self, now: int, stuck_peers: Sequence[int], durable: Callable[[int], int]) -> None:
-        metrics, peers = self._metrics, self._peers
+        metrics = self._metrics
+        peers = self._peers
         reachable = {peer_id: peers.reachable(peer_id, now) for peer_id in peers.urls}
         seconds = now * self._tick_seconds
         commit = self._core.commit
@@ -109,7 +116,9 @@ class RaftReporter:
         return max(core.commit - max(core.match(peer), stored), 0)
 
     def _report_writes(self) -> None:
-        metrics, before, stats = self._metrics, self._stats, self._wal.stats()
+        metrics = self._metrics
+        before = self._stats
+        stats = self._wal.stats()
         self._stats = stats
         metrics.wal_write_bytes.set(stats.bytes)
         _observe(

@@ -36,8 +36,12 @@ class MemberChanges:
     def __init__(
         self, core: Raft, link: Link, peers: Peers, logger: Logger, *, strict: bool, election_ticks: int
     ) -> None:
-        self._core, self._link, self._peers, self._logger = core, link, peers, logger
-        self._strict, self._election_ticks = strict, election_ticks
+        self._core = core
+        self._link = link
+        self._peers = peers
+        self._logger = logger
+        self._strict = strict
+        self._election_ticks = election_ticks
         self._applied = 0
         self._led_at = 0  # the last tick in which there was a leader
         self._ticks = 0
@@ -77,7 +81,8 @@ class MemberChanges:
     def on_forced_out(self, sender: int) -> None:
         """Disregard this peer's reports, including one that has just arrived."""
         if sender not in self._survivors and not self._peers.was_removed:
-            self._removed_at, self._removal_known = 0, False
+            self._removed_at = 0
+            self._removal_known = False
         self._survivors.add(sender)
 
     def on_removed(self, sender: int, base: int) -> None:

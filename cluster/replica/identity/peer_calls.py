@@ -19,7 +19,9 @@ class PeerCalls:
 
     def __init__(self, tls: PeerTls, network: PeerNetwork) -> None:
         self._network = network
-        self._tls, self._poller, self._refusals = tls, Poller(), sockets.Refusals()
+        self._tls = tls
+        self._poller = Poller()
+        self._refusals = sockets.Refusals()
         self._sockets: dict[str, int] = {}
 
     def ask(self, addresses: Sequence[str], application: Application) -> None:

@@ -38,8 +38,11 @@ class SecondCluster:
         now_ms: Callable[[], int] = lambda: 0,
         record: Callable[[LastQuorum, list[str]], None] = lambda quorum, heard: None,
     ) -> None:
-        self._logger, self._now_ms, self._record = logger, now_ms, record
-        self._led_ms, self._quorum = led_ms, UNKNOWN
+        self._logger = logger
+        self._now_ms = now_ms
+        self._record = record
+        self._led_ms = led_ms
+        self._quorum = UNKNOWN
         self._ticks = 0
         self._heard: dict[int, tuple[int, str]] = {}  # the tick of each member's last message, and its description
 

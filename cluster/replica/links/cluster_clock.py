@@ -53,7 +53,8 @@ class ClusterClock:
         if self._peers and not self._readings:
             return own
         clocks = sorted([own, *(min(max(own, low), high) for low, high, _ in self._readings.values())])
-        earlier, later = clocks[(len(clocks) - 1) // 2], clocks[len(clocks) // 2]
+        earlier = clocks[(len(clocks) - 1) // 2]
+        later = clocks[len(clocks) // 2]
         choices = {self._id: self.chosen} | {id: reading.chosen for id, reading in self._readings.items()}
         before = next((choice for _, choice in sorted(choices.items()) if choice is not None), later)
         median = earlier if abs(earlier - before) < abs(later - before) else later

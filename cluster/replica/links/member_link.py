@@ -53,7 +53,10 @@ class MemberLink:
     the core's messages. Times are seconds of a monotonic clock."""
 
     def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str, raft_type: int) -> None:
-        self._node, self._sockets, self._listener, self._id = node, own, listener, id
+        self._node = node
+        self._sockets = own
+        self._listener = listener
+        self._id = id
         self._network = node.peer_network
         self.route = PeerRoute(urls, self._network.redial_seconds)
         self._failures = PeerFailures(id)
@@ -187,8 +190,10 @@ class MemberLink:
     def loss(self, now: float) -> PeerLost | None:
         """The failure of the dialled connection since the last call, if any. There is none to report while the member
         works over the connections that it has dialled."""
-        poller, main = self._sockets.poller, self.connections.main
-        has_ended, refusals = poller.disconnected(main), poller.closed_ports(main)
+        poller = self._sockets.poller
+        main = self.connections.main
+        has_ended = poller.disconnected(main)
+        refusals = poller.closed_ports(main)
         if not has_ended and not refusals:
             return None
         if self._was_suspect:
@@ -287,8 +292,10 @@ class MemberLink:
         is_first_probe = bool(probed) and not probe.unanswered_seconds(now)
         if self._wants_return() and not is_first_probe:
             self._ask_for_introduction()
-        sent, failed = self._dialled_sent or bool(probed), self._dialled_failed or probed is False
-        self._dialled_sent = self._dialled_failed = False
+        sent = self._dialled_sent or bool(probed)
+        failed = self._dialled_failed or probed is False
+        self._dialled_sent = False
+        self._dialled_failed = False
         if self.route.switch(now, sent=sent, failed=failed) or self._give_up_address(now):
             self.connections.close()
             has_lost_messages = self.connections.has_lost_messages

@@ -51,7 +51,8 @@ class PeerConnections:
 
     def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes, network: PeerNetwork) -> None:
         self._network = network
-        self._sockets, self._dealer = sockets, dealer
+        self._sockets = sockets
+        self._dealer = dealer
         self.probe = Probe(sockets, ping_head, 0 if dealer.discard_input else OFFERS_RETURN)
         """The probe of the main connection. The owner sends it."""
         self._express_probe = Probe(sockets, ping_head)
@@ -137,7 +138,8 @@ class PeerConnections:
         if self._express != _NONE:
             self._sockets.remove(self._express)
             self._on_express_ended()
-        self._express, self.wants_express = _NONE, False
+        self._express = _NONE
+        self.wants_express = False
 
     def close(self) -> None:
         self.close_express()

@@ -21,13 +21,15 @@ class PeerFailures:
     """The failures of the connection to one member. `clock` returns monotonic seconds."""
 
     def __init__(self, member: int, clock: Callable[[], float] = time.monotonic) -> None:
-        self._member, self._clock = member, clock
+        self._member = member
+        self._clock = clock
         self._logged: dict[str, float] = {}  # the lines of this outage, and when each was logged
         self._lines: list[float] = []  # when the last LINES lines were logged
 
     def failed(self, url: str, reason: str) -> None:
         """A line that the rate limit suppresses is not recorded, so a later failure logs it."""
-        now, line = self._clock(), f"no connection to the member at {url} (ID {self._member:x}): {reason}"
+        now = self._clock()
+        line = f"no connection to the member at {url} (ID {self._member:x}): {reason}"
         self._logged = {text: at for text, at in self._logged.items() if now - at < REPEAT_SECONDS}
         self._lines = [at for at in self._lines if now - at < SECONDS]
         if line in self._logged or len(self._lines) == LINES:

@@ -25,7 +25,9 @@ class Probe:
     clock."""
 
     def __init__(self, sockets: Sockets, head: bytes, flags: int = 0) -> None:
-        self._sockets, self._head, self._flags = sockets, head, flags
+        self._sockets = sockets
+        self._head = head
+        self._flags = flags
         self.confirmed = False
         self._number = 0
         self._due = 0.0
@@ -35,7 +37,9 @@ class Probe:
     def reset(self) -> None:
         """Require a new confirmation. Responses to earlier probes no longer count."""
         self._number = int.from_bytes(os.urandom(7), "little") | protocol.PROBE | self._flags
-        self.confirmed, self._due, self._first_sent = False, 0.0, None
+        self.confirmed = False
+        self._due = 0.0
+        self._first_sent = None
 
     def tick(self, socket: int, now: float) -> bool | None:
         """Send a probe if one is due. Returns whether the connection took it; None if none was due."""

@@ -16,7 +16,8 @@ class PeerRoute:
         self._switch_seconds = switch_seconds
         self.urls = urls
         self._addresses = [peer_address(url) for url in urls.split(",")]
-        self._index = self._switches = 0
+        self._index = 0
+        self._switches = 0
         self._failing_since: float | None = None
 
     @property
@@ -28,12 +29,14 @@ class PeerRoute:
         """Account for the sends since the last call: whether one succeeded, and whether one failed. Returns whether
         `address` has changed."""
         if sent or len(self._addresses) == 1:
-            self._failing_since, self._switches = None, 0
+            self._failing_since = None
+            self._switches = 0
         elif self._failing_since is None:
             self._failing_since = now if failed else None
         elif failed and now - self._failing_since >= self._patience_seconds():
             self.advance()
-            self._failing_since, self._switches = now, self._switches + 1
+            self._failing_since = now
+            self._switches = self._switches + 1
             return True
         return False
 

@@ -86,8 +86,10 @@ class RaftLink:
     """
 
     def __init__(self, node: NodeConfig, metrics: RaftMetrics, wal_fd: int) -> None:
-        self._node, self._metrics = node, metrics
-        self._history, self._id = node.history_id, node.member_id
+        self._node = node
+        self._metrics = metrics
+        self._history = node.history_id
+        self._id = node.member_id
         self._ticker = Ticker(node.heartbeat_ms / 1000)
         self._sockets = own = Sockets(self._ticker)
         self._listener = own.add(
@@ -107,7 +109,8 @@ class RaftLink:
         self._log_id: int | None = None  # of this member, once it has introduced itself
         self._members: Encoded | None = None  # the last membership that was sent
         self._disk = own.add(wal_fd)
-        self._attached = self._sender = b""
+        self._attached = b""
+        self._sender = b""
         self.is_applying = False
         """This member may be replacing itself, so silent peers and messages for another member are no surprise."""
         self._malformed = log.RateLimited()
@@ -118,7 +121,8 @@ class RaftLink:
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
         self._has_withheld = False  # a proposal, since the last tick
         self._ping_at = 0.0
-        self._clock, self._shared_clock = ClusterClock(node.member_id), SharedClock(node.run_dir)
+        self._clock = ClusterClock(node.member_id)
+        self._shared_clock = SharedClock(node.run_dir)
         self._shared_status = SharedStatus(node.run_dir)
         self._own_offset = 0  # of this machine's wall clock at the last round of pings
         self._tls_watch = TlsWatch.for_raft(node)
@@ -294,7 +298,8 @@ class RaftLink:
                 self._metrics.peer_received_bytes[id].add(other.received)
                 if not self.is_applying:
                     self._versions.traffic(id, other.route.address, other.received)
-                other.sent = other.received = 0
+                other.sent = 0
+                other.received = 0
 
     def _forward_snapshot_chunks(self) -> None:
         head = self._head(FETCH, 0)
@@ -307,10 +312,12 @@ class RaftLink:
     def _ping(self) -> None:
         """Ping all peers periodically, and when this machine's clock steps: after a suspension, the readings of theirs
         are outdated. A peer that has just appeared is pinged at once, and so is one whose link waits for that."""
-        now, own = time.monotonic(), _own_offset()
+        now = time.monotonic()
+        own = _own_offset()
         is_due = now >= self._ping_at or abs(own - self._own_offset) > AGREEMENT
         if is_due:
-            self._ping_at, self._own_offset = now + PING_SECONDS, own
+            self._ping_at = now + PING_SECONDS
+            self._own_offset = own
         for id, other in self._peers.items():
             if is_due or (other.received and not other.has_ponged) or other.awaits_empty_return:
                 self._send_control(id, codec.encode_ping(time.monotonic_ns()))
@@ -354,7 +361,8 @@ class RaftLink:
             other.on_offer(identity, time.monotonic())
             if has_responded:
                 return
-        now, chosen = time.monotonic_ns(), self._clock.chosen
+        now = time.monotonic_ns()
+        chosen = self._clock.chosen
         cluster = 0 if chosen is None else now + chosen
         self._send_control(ping.sender, codec.encode_pong(ping, _in_range(now + _own_offset()), _in_range(cluster)))
 

@@ -34,7 +34,8 @@ class ReturnPath:
     """The latest connection at the peer port `listener` that one member has offered."""
 
     def __init__(self, sockets: Sockets, listener: int) -> None:
-        self._sockets, self._listener = sockets, listener
+        self._sockets = sockets
+        self._listener = listener
         self._identity = b""
         self._claimed_log: int | None = None
         self._has_verdict = False
@@ -48,8 +49,10 @@ class ReturnPath:
         return True
 
     def _use(self, identity: bytes) -> None:
-        self._identity, self._claimed_log = identity, None
-        self._has_verdict = self.is_proven = False
+        self._identity = identity
+        self._claimed_log = None
+        self._has_verdict = False
+        self.is_proven = False
 
     def is_open(self) -> bool:
         """Whether the connection is proven to be the member's, and has not ended."""
@@ -76,7 +79,8 @@ class ReturnPath:
         """`is_recorded`: whether that log is the member's. Returns whether this connection has claimed it."""
         if log_id != self._claimed_log:
             return False
-        self._has_verdict, self.is_proven = True, is_recorded
+        self._has_verdict = True
+        self.is_proven = is_recorded
         return True
 
     def send_verdict(self, head: bytes, body: bytes) -> None:

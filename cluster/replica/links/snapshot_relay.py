@@ -70,7 +70,8 @@ class SnapshotRelay:
     """Gives each fetcher a connection of its own to apply, because a snapshot belongs to a connection."""
 
     def __init__(self, own: Sockets, path: str, token: bytes = b"") -> None:
-        self._sockets, self._path = own, path
+        self._sockets = own
+        self._path = path
         self._login = wire.encode(0, Kind.TOKEN, 0, _SLOT, token)
         self._waiting: dict[bytes, _Waiting] = {}
         self._dropped = log.RateLimited()

@@ -17,9 +17,12 @@ class VersionPage:
     metrics."""
 
     def __init__(self, poller: Poller, listener: int, run_dir: str) -> None:
-        self._poller, self._listener = poller, listener
-        self._metrics, self._path = ApplyMetrics(), os.path.join(metrics_directory(run_dir), "apply")
-        self._known, self._due = "", 0.0
+        self._poller = poller
+        self._listener = listener
+        self._metrics = ApplyMetrics()
+        self._path = os.path.join(metrics_directory(run_dir), "apply")
+        self._known = ""
+        self._due = 0.0
         poller.serve_version(listener, version.page(""))
 
     def tick(self) -> None:

@@ -16,7 +16,8 @@ class LogRetention:
     """`catch_up`: how many entries before this member's durable index are kept for members that are down."""
 
     def __init__(self, own: int, catch_up: int) -> None:
-        self._own, self._catch_up = own, catch_up
+        self._own = own
+        self._catch_up = catch_up
         self._durable: dict[int, int] = {}
 
     def durable(self, member: int) -> int:

@@ -58,8 +58,11 @@ class Host(Protocol):
 
 class Snapshots:
     def __init__(self, host: Host, link: Link, peers: Peers) -> None:
-        self._host, self._link, self._peers = host, link, peers
-        self.damaged = self._stalled = False
+        self._host = host
+        self._link = link
+        self._peers = peers
+        self.damaged = False
+        self._stalled = False
         self.installing = NEVER
         """The index of the snapshot that apply was told to install in this session."""
         self._requested: dict[int, int] = {}  # members that need a snapshot, and the tick of the request
@@ -80,11 +83,13 @@ class Snapshots:
 
     def attached(self) -> None:
         """A session with apply has begun, perhaps with another store."""
-        self.damaged = self._stalled = False
+        self.damaged = False
+        self._stalled = False
         self.installing = NEVER
 
     def on_damaged(self, *, stalled: bool) -> None:
-        self.damaged, self._stalled = True, stalled
+        self.damaged = True
+        self._stalled = stalled
 
     @property
     def store_applies(self) -> bool:
@@ -96,7 +101,8 @@ class Snapshots:
         return self.damaged or self._host.store_has_gap
 
     def _find_store(self) -> None:
-        core, peers = self._host.core, self._peers
+        core = self._host.core
+        peers = self._peers
         index = core.log.first_index - 1
         if not index and core.log.last_index and peers.urls:
             self._install(0)
@@ -120,7 +126,8 @@ class Snapshots:
     def on_wanted(self, member: int, index: int) -> None:
         """Arrange a snapshot that contains entry `index` for `member`, preferably from the nearest healthy
         follower."""
-        core, session = self._host.core, self._host.session
+        core = self._host.core
+        session = self._host.session
         index = max(index, core.log.configurations.since)  # it must have the current membership, with `member`
         self._requested[member] = self._ticks
         source = core.succession.nearest(core.other_voters())
@@ -135,7 +142,8 @@ class Snapshots:
     # ---- the member that needs it
 
     def on_needed(self, message: SnapshotNeeded) -> None:
-        core, session = self._host.core, self._host.session
+        core = self._host.core
+        session = self._host.session
         if not message.sources:
             if core.role is Role.LEADER:
                 self.on_wanted(message.sender, message.index)

@@ -37,7 +37,8 @@ class _Server(LimitedServer):
     def __init__(self, listener: socket.socket, pages: NodePages, policy: Policy) -> None:
         connections_max = min(CONNECTIONS_MAX, resource.getrlimit(resource.RLIMIT_NOFILE)[0] // 3)
         super().__init__(listener, connections_max, HEAD_SECONDS_MAX)
-        self._pages, self._policy = pages, policy
+        self._pages = pages
+        self._policy = policy
         self._tls = TlsFiles(policy.tls) if policy.tls else None
         self._refusals = log.RateLimited()
         self._limit_warnings = log.RateLimited(60.0)
@@ -59,7 +60,8 @@ class _Server(LimitedServer):
         return connection, (address[0].removeprefix("::ffff:"), *address[1:])
 
     def handshake(self, connection: Any, host: str) -> bool:
-        deadline, is_tcp = time.monotonic() + self.head_seconds, connection.family != socket.AF_UNIX
+        deadline = time.monotonic() + self.head_seconds
+        is_tcp = connection.family != socket.AF_UNIX
         try:
             is_advised = self._policy.advice and is_tcp and ipaddress.ip_address(host).is_loopback
             if is_advised and signpost.serve(connection, self._policy.advice, self.head_seconds):

@@ -55,7 +55,9 @@ class NodeMetrics:
         pids: Callable[[], Mapping[str, int]],
         restarts: Callable[[], Mapping[str, int]],
     ) -> None:
-        self._config, self._pids, self._restarts = config, pids, restarts
+        self._config = config
+        self._pids = pids
+        self._restarts = restarts
         self._directory = metrics_directory(config.run_dir)
         self._metric_sets = served_sets(config.gateways)
         self._own_id = f"{config.member_id:x}"

@@ -32,7 +32,9 @@ class NodeCaller:
     """
 
     def __init__(self, config: NodeConfig, secret: Callable[[], bytes]) -> None:
-        self._config, self._context, self._secret = config, zmq.Context(), secret
+        self._config = config
+        self._context = zmq.Context()
+        self._secret = secret
         self._keys: ClusterKeys | None = None
 
     def read(self, serializable: bool, deadline: float) -> str:

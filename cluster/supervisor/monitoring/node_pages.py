@@ -36,7 +36,9 @@ class NodePages:
     def __init__(
         self, config: NodeConfig, pids: Callable[[], Mapping[str, int]], restarts: Callable[[], Mapping[str, int]]
     ) -> None:
-        self._config, self._pids, self._restarts = config, pids, restarts
+        self._config = config
+        self._pids = pids
+        self._restarts = restarts
         self._checks = HealthChecks(config.run_dir, config.gateways, config.heartbeat_ms / 1000)
         self._lock = threading.Lock()
         self._metrics: Any = None

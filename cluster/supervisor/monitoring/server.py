@@ -49,7 +49,9 @@ class MonitoringServer:
     def __init__(
         self, config: NodeConfig, pids: Callable[[], Mapping[str, int]], restarts: Callable[[], Mapping[str, int]]
     ) -> None:
-        self._config, self._pids, self._restarts = config, pids, restarts
+        self._config = config
+        self._pids = pids
+        self._restarts = restarts
         self._urls = [*config.listen_metrics, f"unix://{metrics_socket_path(config.run_dir)}"]
         self.listeners = [_listen(url, config.reuse_port) for url in self._urls]
         is_displaced = any(url.endswith(f":{NATIVE_PORT}") for url in config.listen_metrics)
@@ -64,7 +66,8 @@ class MonitoringServer:
         from cluster.supervisor.monitoring.node_pages import NodePages
 
         config = self._config
-        pages, advice = NodePages(config, self._pids, self._restarts), exposure.advice(config, at_metrics_port=True)
+        pages = NodePages(config, self._pids, self._restarts)
+        advice = exposure.advice(config, at_metrics_port=True)
         for listener, url in itertools.zip_longest(self.listeners, self._urls):
             policy = Policy(advice=advice, http=False)
             if url is not None:

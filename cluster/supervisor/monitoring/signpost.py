@@ -18,7 +18,8 @@ FRAME_BYTES_MAX = 4096
 _GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"NULL".ljust(52, b"\0")
 _MECHANISM = slice(12, 32)
 _READY = b"\x04\x1c\x05READY\x0bSocket-Type\0\0\0\x06ROUTER"
-_LONG, _COMMAND = 2, 4
+_LONG = 2
+_COMMAND = 4
 
 
 def serve(connection: socket.socket, advice: bytes, seconds: float) -> bool:
@@ -45,7 +46,8 @@ def serve(connection: socket.socket, advice: bytes, seconds: float) -> bool:
     if read(len(_GREETING))[_MECHANISM] != _GREETING[_MECHANISM]:
         return True
     socket.socket.sendall(connection, _GREETING[_MECHANISM.start :] + _READY)
-    flags, body = _COMMAND, b""
+    flags = _COMMAND
+    body = b""
     while flags & _COMMAND:
         flags = read(1)[0]
         size = int.from_bytes(read(8 if flags & _LONG else 1))

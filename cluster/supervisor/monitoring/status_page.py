@@ -65,7 +65,8 @@ class StatusPage:
         self._caller = caller
         self._lock = threading.Lock()
         self._before: Survey | None = None
-        self._made_at, self._page = float("-inf"), b""
+        self._made_at = float("-inf")
+        self._page = b""
 
     def _call(self, endpoint: str, method: Method, request: bytes) -> bytes:
         failure, body = self._caller.call(method, request, time.monotonic() + RESPONSE_SECONDS_MAX, endpoint)

@@ -48,7 +48,8 @@ class TlsFiles:
 
         Raises OSError if the files have never been usable.
         """
-        wrapped, error = self._server.wrap(connection), self._server.error
+        wrapped = self._server.wrap(connection)
+        error = self._server.error
         if error and error != self._error:
             log.warn(f"TLS of the metrics port: {error}")
         elif self._error and not error:

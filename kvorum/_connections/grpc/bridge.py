@@ -40,7 +40,10 @@ class Bridge:
     def __init__(
         self, url: ClientUrl, connection: Http2, tasks: asyncio.TaskGroup, respond: Callable[[bytes], None]
     ) -> None:
-        self._url, self._connection, self._tasks, self._respond = url, connection, tasks, respond
+        self._url = url
+        self._connection = connection
+        self._tasks = tasks
+        self._respond = respond
         self._running: dict[int, _Running] = {}
         self._snapshots = Snapshots(connection, tasks, self._announce_remainder)
         self._watches = Watches(connection, tasks)
@@ -108,7 +111,8 @@ class Bridge:
 
     async def _run(self, record: Record, metadata: Metadata, inbox: asyncio.Queue[bytes]) -> None:
         is_call = record.kind == Kind.CALL
-        status, payload = 0, b""
+        status = 0
+        payload = b""
         try:
             if is_call:
                 payload = await self._call(Method(record.method), record.payload, metadata)
@@ -158,7 +162,10 @@ class Bridge:
             raise
         self._require_first_call()
         self._setup_id = self._setup_id or self._connection.accepted_id
-        hello.protocol, hello.sessions, hello.cancellation, hello.watches = wire.PROTOCOL, False, True, request.watches
+        hello.protocol = wire.PROTOCOL
+        hello.sessions = False
+        hello.cancellation = True
+        hello.watches = request.watches
         del hello.members[:]
         hello.members.add(member_id=hello.header.member_id, name=hello.name)
         return hello

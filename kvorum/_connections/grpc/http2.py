@@ -49,7 +49,9 @@ UPLOAD_BYTES_PER_SECOND_MIN = 8000
 Metadata = Sequence[tuple[bytes, bytes]]
 
 _PREFIX = struct.Struct(">BI")
-_FRAME_HEADER_BYTES, _SETTINGS, _GOAWAY = 9, 4, 7
+_FRAME_HEADER_BYTES = 9
+_SETTINGS = 4
+_GOAWAY = 7
 _GOAWAY_FIELDS = struct.Struct(">II")
 _READ_BYTES = 1 << 18
 _DEBUG_BYTES_MAX = 200
@@ -75,13 +77,15 @@ class Http2:
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, authority: str, options: GrpcOptions
     ) -> None:
-        self.has_gone_away = self.has_ended = False
+        self.has_gone_away = False
+        self.has_ended = False
         self.accepted_id = 0
         """The last stream that has been opened and not rejected by GOAWAY."""
         self.complaint = ""
         """The error that GOAWAY has reported, if any."""
         self._options = options
-        self._reader, self._writer = reader, writer
+        self._reader = reader
+        self._writer = writer
         self._pid = os.getpid()
         tls = writer.get_extra_info("ssl_object")
         self.server_certificate: bytes = tls.getpeercert(binary_form=True) if tls else b""
@@ -316,7 +320,8 @@ class Call:
         self.has_oversized_response = False
         self.unconfirmed_bytes = 0
         """The size of the requests since the last response."""
-        self._connection, self._limits = connection, limits
+        self._connection = connection
+        self._limits = limits
         self._headers: dict[bytes, bytes] = {}
         self._data = bytearray()
         self._unacknowledged = 0

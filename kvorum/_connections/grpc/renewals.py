@@ -37,7 +37,8 @@ class _Batch:
 
 class Renewals:
     def __init__(self, connection: Http2, tasks: asyncio.TaskGroup) -> None:
-        self._connection, self._tasks = connection, tasks
+        self._connection = connection
+        self._tasks = tasks
         self._unsent: dict[Metadata, _Batch] = {}
 
     async def renew(self, request: bytes, metadata: Metadata) -> bytes:

@@ -50,7 +50,9 @@ class Snapshots:
     """The snapshots of one connection. `on_end` is called whenever one has left `open`."""
 
     def __init__(self, connection: Http2, tasks: asyncio.TaskGroup, on_end: Callable[[], None]) -> None:
-        self._connection, self._tasks, self._on_end = connection, tasks, on_end
+        self._connection = connection
+        self._tasks = tasks
+        self._on_end = on_end
         self.open: dict[int, _Download] = {}
 
     async def respond(self, request: pb.SnapshotRequest, metadata: Metadata) -> bytes:

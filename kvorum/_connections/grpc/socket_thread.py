@@ -52,8 +52,11 @@ class GrpcSocket:
 
     def __init__(self, url: ClientUrl, rotation: Rotation | None = None) -> None:
         self.curve: Curve | None = None
-        self.up = self.foreign = self.is_key_refused = False
-        self.unread = self.monitor_unread = True
+        self.up = False
+        self.foreign = False
+        self.is_key_refused = False
+        self.unread = True
+        self.monitor_unread = True
         self.reason = ""
         self._worker = _Worker(url, rotation)
         self.fds: tuple[int, ...] = (self._worker.readable.fileno(),)

@@ -40,7 +40,8 @@ class _Watch:
 
 class Watches:
     def __init__(self, connection: Http2, tasks: asyncio.TaskGroup) -> None:
-        self._connection, self._tasks = connection, tasks
+        self._connection = connection
+        self._tasks = tasks
         self._streams: dict[Metadata, _SharedStream] = {}
         self._has_progress: bool | None = None  # of a server other than kvorum; None until it has told
         self._inquiry: asyncio.Task[None] | None = None

@@ -104,9 +104,11 @@ def instant(words: str, now: float) -> float:
             rf"(?<!\S){re.escape(offset[0].removesuffix('00'))}\s*$"
         )  # Go repeats the offset of a zone that has no name
     relative = text.take(r"\b(today|yesterday|last)\b")
-    weekday, month = text.take_name(_WEEKDAYS), text.take_name(_MONTHS)
+    weekday = text.take_name(_WEEKDAYS)
+    month = text.take_name(_MONTHS)
     if month is not None and numeric is None:
-        year, day = text.take(r"\b\d{4}\b"), text.take(r"\b(\d\d?)(st|nd|rd|th)?\b\.?")
+        year = text.take(r"\b\d{4}\b")
+        day = text.take(r"\b(\d\d?)(st|nd|rd|th)?\b\.?")
         if day is None:
             raise NoDate
         numeric = int(year[0]) if year else None, month + 1, int(day[1])
@@ -151,7 +153,9 @@ def _numeric_date(text: _Text) -> tuple[int | None, int, int] | None:
     if found := text.take(r"^--(\d\d)-(\d\d)"):
         return None, int(found[1]), int(found[2])
     if found := text.take(r"(?<![\d:.])(\d\d?)([-/.])(\d\d?)\2(\d{4})(?!\d)"):
-        first, second, year = int(found[1]), int(found[3]), int(found[4])
+        first = int(found[1])
+        second = int(found[3])
+        year = int(found[4])
         if found[2] == "." or first > 12 or first == second:  # with dots, the day always comes first
             return year, second, first
         if second > 12:

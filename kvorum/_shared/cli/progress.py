@@ -47,8 +47,10 @@ class StatusLine:
     """One line that is overwritten at a terminal, otherwise a new line every LINE_SECONDS."""
 
     def __init__(self, file: TextIO) -> None:
-        self._file, self._terminal = file, file.isatty()
-        self._shown, self._next = "", 0.0
+        self._file = file
+        self._terminal = file.isatty()
+        self._shown = ""
+        self._next = 0.0
 
     def state(self, text: str) -> None:
         if text != self._shown and monotonic() >= self._next:
@@ -58,7 +60,8 @@ class StatusLine:
     def line(self, text: str, end: str = "\n") -> None:
         """Replace the state with `text`, which stays if `end` is a newline."""
         print(f"\r\x1b[K{text}" if self._terminal else text, end=end, file=self._file, flush=True)
-        self._shown, self._next = "", 0.0
+        self._shown = ""
+        self._next = 0.0
 
     def end(self) -> None:
         """End the state's line, so that other output starts on a new line."""
@@ -73,7 +76,9 @@ def clock(label: str) -> Iterator[None]:
     if not sys.stderr.isatty():
         yield
         return
-    began, ended, status = monotonic(), threading.Event(), StatusLine(sys.stderr)
+    began = monotonic()
+    ended = threading.Event()
+    status = StatusLine(sys.stderr)
 
     def show() -> None:
         while not ended.wait(1.0):

@@ -230,7 +230,10 @@ class Instance:
     """One registered instance. Returned by Service.register()."""
 
     def __init__(self, client: AsyncClient, key: bytes, metadata: Key, ttl: int) -> None:
-        self._client, self.key, self._metadata, self._ttl = client, key, metadata, ttl
+        self._client = client
+        self.key = key
+        self._metadata = metadata
+        self._ttl = ttl
         self._lease: KeptLease | None = None
         self._task: asyncio.Task[None] | None = None
 
@@ -263,7 +266,8 @@ class Instance:
                 self._task.cancel()  # an interrupted registration undoes itself
                 await asyncio.wait([self._task])
         finally:
-            lease, self._lease = self._lease, None
+            lease = self._lease
+            self._lease = None
             if lease is not None:
                 await run(self._client, end(lease), shielded=True)
 

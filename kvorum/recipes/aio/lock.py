@@ -68,7 +68,8 @@ class Hold(AsyncHolder):
     """One acquisition of a lock, from Lock.take(). Any task may use it. An `async with` releases it at the end."""
 
     def __init__(self, client: AsyncClient, entry: QueueEntry) -> None:
-        self._client, self._own = client, entry
+        self._client = client
+        self._own = entry
 
     def _entry(self) -> QueueEntry:
         return self._own

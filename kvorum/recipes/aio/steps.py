@@ -67,7 +67,8 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
             raise
         if cancelled is not None and (not shielded or isinstance(step, Pause)):
             shielded = True
-            resume, what = steps.throw, cancelled
+            resume = steps.throw
+            what = cancelled
             continue
         deadline = step if isinstance(step, Deadline) else deadline
         try:
@@ -86,11 +87,13 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
         except GeneratorExit:  # the task is destroyed, and can await nothing more
             raise
         except BaseException as error:
-            resume, what = steps.throw, error
+            resume = steps.throw
+            what = error
             if isinstance(error, asyncio.CancelledError):
                 cancelled = error
             if cancelled is not None and not shielded:  # a write that failed while the task was cancelled
-                shielded, what = True, cancelled
+                shielded = True
+                what = cancelled
 
 
 def _changes(step: Step) -> bool:

@@ -77,7 +77,8 @@ class Applicant:
         self._own_histories: set[int] = set()
         self._ticks = 0
         self._is_accepted = False
-        self._reason, self._reason_since = "", 0
+        self._reason = ""
+        self._reason_since = 0
 
     def on_membership(self, membership: KnownMembership) -> None:
         """Handle the membership that a running member sends to all others. It can name members that the settings lack,
@@ -102,7 +103,8 @@ class Applicant:
             self._bar()
         responses = self._collect()
         newest = max(responses, key=lambda response: (response.membership.base, response.is_leader), default=None)
-        approved, reason = None, ""
+        approved = None
+        reason = ""
         if newest is None:
             reason = self._without_cluster(must_apply=must_apply)
         elif len({(response.cluster_id, response.snapshot_id) for response in responses}) > 1:
@@ -136,14 +138,16 @@ class Applicant:
 
     def _is_own(self, response: Response) -> bool:
         """A member without a token would consent, although this node is meant to replace its cluster."""
-        history_id, membership = response.cluster_id ^ response.snapshot_id, response.membership
+        history_id = response.cluster_id ^ response.snapshot_id
+        membership = response.membership
         sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
         return history_id in self._own_histories or is_own_cluster(self._config, sighting)
 
     def _is_outdated(self, newest: Response) -> bool:
         """Whether the cluster has no place for the present identity. A founder's is valid only as long as the cluster
         has its first members, because later ones have not recorded its log."""
-        config, membership = self._config, newest.membership
+        config = self._config
+        membership = newest.membership
         if (newest.cluster_id, newest.snapshot_id) != (config.cluster_id, config.snapshot_id):
             return True
         return config.member_id not in membership.urls if config.joined else membership.base > 0
@@ -205,14 +209,16 @@ class Applicant:
 
     def _report(self, reason: str) -> None:
         if reason != self._reason:
-            self._reason, self._reason_since = reason, self._ticks
+            self._reason = reason
+            self._reason_since = self._ticks
         elif reason and (self._ticks - self._reason_since) % REPEAT_TICKS == QUIET_TICKS:
             self._logger.warn(f"this member is empty and waits (--auto-join): {reason}")
 
 
 def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
     """Why the application is not approved for the membership of `newest`; "" if it is."""
-    voters, base = newest.membership.voters, newest.membership.base
+    voters = newest.membership.voters
+    base = newest.membership.base
     current = [response for response in responses if response.sender in voters and response.membership.base == base]
     needed = len(voters) // 2 + 1
     if len(current) < needed:

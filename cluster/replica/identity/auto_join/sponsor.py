@@ -42,11 +42,16 @@ def policy_of(node: NodeConfig) -> Policy:
 class Sponsor:
     def __init__(self, policy: Policy, core: Raft, peers: Peers, changes: MemberChanges, logger: Logger) -> None:
         self.policy = policy
-        self._core, self._peers, self._changes, self._logger = core, peers, changes, logger
+        self._core = core
+        self._peers = peers
+        self._changes = changes
+        self._logger = logger
 
     def on_application(self, application: Application, tick: int) -> Response:
         """Judge the application. If it is approved for the present membership, the leader proposes its next step."""
-        policy, core, membership = self.policy, self._core, self._peers.newest
+        policy = self.policy
+        core = self._core
+        membership = self._peers.newest
         consent = self._judge(application, tick)
         is_leader = core.leader == core.id
         is_approved = application.approved == (policy.cluster_id, membership.base)
@@ -58,14 +63,16 @@ class Sponsor:
     def promote_self(self) -> None:
         """Ask for the promotion, if this member is a learner whose store has applied its own addition. The leader
         checks that its log has caught up."""
-        core, peers = self._core, self._peers
+        core = self._core
+        peers = self._peers
         if self.policy.is_enabled and core.leader and peers.up_to_date and core.id in peers.store.learners:
             hit("autoJoinBeforePromote")
             member = pb.Member(ID=core.id, peerURLs=peers.store.urls[core.id].split(","))
             self._changes.submit(NO_REQUEST, self._request(ChangeKind.VOTER, member))
 
     def _judge(self, application: Application, tick: int) -> Consent:
-        policy, peers = self.policy, self._peers
+        policy = self.policy
+        peers = self._peers
         if not policy.is_enabled:
             return Consent.SETTING_IS_OFF
         if policy.token not in (0, application.token):  # a member that was added by hand often has none
@@ -90,11 +97,13 @@ class Sponsor:
         if replaced := _members_at(self._peers.newest.urls, application.urls):
             hit("autoJoinBeforeRemove")
             member = pb.Member(ID=replaced[0], peerURLs=self._peers.newest.urls[replaced[0]].split(","))
-            request, step = self._request(ChangeKind.REMOVED, member), "removing the silent member"
+            request = self._request(ChangeKind.REMOVED, member)
+            step = "removing the silent member"
         else:
             hit("autoJoinBeforeAdd")
             member = pb.Member(ID=application.applicant, peerURLs=sorted(application.urls), isLearner=True)
-            request, step = self._request(ChangeKind.LEARNER, member), "adding it as the learner"
+            request = self._request(ChangeKind.LEARNER, member)
+            step = "adding it as the learner"
         if self._changes.propose(request) is None:
             urls = ",".join(application.urls)
             self._logger.warn(f"an empty member at {urls} asks to join (--auto-join): {step} {member.ID:x}")
@@ -103,7 +112,8 @@ class Sponsor:
         """The request that adds, replaces or removes this member's entry in the newest membership."""
         membership = self._peers.newest
         before = pb.Membership.FromString(decode(membership.data)[1])
-        members, removed = [one for one in before.members if one.ID != member.ID], [*before.removed]
+        members = [one for one in before.members if one.ID != member.ID]
+        removed = [*before.removed]
         (removed if kind is ChangeKind.REMOVED else members).append(member)
         roster = pb.Membership(members=_by_id(members), removed=_by_id(removed), forced=before.forced)
         roster.proposer = self._core.id
