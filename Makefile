@@ -29,7 +29,7 @@ help:
 	@echo "make test    lint, types, unit tests and a real cluster (5 minutes, no root); make check is the same"
 	@echo "make integration      system tests, Node and Java, the compiled build and sanitizers (15 minutes, as root)"
 	@echo "make coverage         the branch coverage of both, into build/coverage/; for all three, TESTS=... selects files"
-	@echo "make soak    the long tests, in the parts that have yet to pass; PART=... selects, AGAIN=yes repeats, OVERLAP=no times each alone"
+	@echo "make soak    the long tests, in the parts that have yet to pass; PART=... selects, AGAIN=yes repeats"
 	@echo "make fuzz    search for faults with new seeds and inputs; FUZZ_MINUTES=10 is the length of each search"
 	@echo "make bench   compare kvorum with etcd, into docs/internals/benchmarks.md (80 minutes); SECTIONS=... selects"
 	@echo "make dist    a tarball that runs on any current Linux, into build/packages/"
@@ -127,7 +127,7 @@ bindings: binding-tools
 
 soak fuzz: export TEST_KVORUM_SEGMENT_BYTES =
 
-SOAK_OPTIONS := --again="$${AGAIN:-no}" --overlap="$${OVERLAP:-yes}" -- "$$PART"
+SOAK_OPTIONS := --again="$${AGAIN:-no}" -- "$$PART"
 
 # The options are checked before the builds, which take minutes.
 soak: test-tools

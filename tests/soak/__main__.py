@@ -19,7 +19,6 @@ def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(by_name)} (default: all)")
     parser.add_argument("--again", type=str.lower, choices=("yes", "no"), help="also run the parts that have passed")
-    parser.add_argument("--overlap", type=str.lower, choices=("yes", "no"), help="no: run and time each part alone")
     parser.add_argument("--check", action="store_true", help="only check the names")
     options = parser.parse_args(arguments)
     names = dict.fromkeys(" ".join(options.parts).replace(",", " ").lower().split() or by_name)
@@ -38,7 +37,7 @@ def main(arguments: list[str]) -> int:
             parser.error("another `make soak` is running in this clone")
         try:
             chosen = [by_name[name] for name in names]
-            return 0 if runner.run(chosen, again=options.again == "yes", overlap=options.overlap != "no") else 1
+            return 0 if runner.run(chosen, again=options.again == "yes") else 1
         except KeyboardInterrupt:
             print("Interrupted. The same command continues with the parts that have not passed.", file=sys.stderr)
             return 130

@@ -4,20 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 
 class Part(NamedTuple):
     name: str
     prefixes: tuple[str, ...]
     """Paths below tests/."""
-    budget_minutes: float
-    """For its tests on two idle cores, without the builds."""
     builds: tuple[str, ...] = ()
     """Functions, as "module:name", that run before the tests and keep their results in build/. A test would call them
     too, but their minutes would count against its timeout."""
-    lane: Literal["waits", "computes"] | None = None
-    """A part that often waits runs beside one that only computes. In both, all timed cases need the mark `alone`."""
     idle: tuple[str, ...] = ()
     """Prefixes of its files whose timed cases hardly use the CPU. One of those runs for each core."""
     also_runs: tuple[str, ...] = ()
@@ -31,50 +27,44 @@ PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packa
 MODELS = ("deploy/", "raft/", "storage/", "undo/", "watch/")
 
 PARTS = (
-    Part("units", ("",), 5, ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire")),
-    Part("models", MODELS, 4, lane="computes", reads_manual=False),
-    Part("simulation", ("simulation/",), 9, lane="computes", reads_manual=False),
+    Part("units", ("",), ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire")),
+    Part("models", MODELS, reads_manual=False),
+    Part("simulation", ("simulation/",), reads_manual=False),
     Part(
         "clients",
         ("bindings/", "client/", "system/client/", "system/console/"),
-        7,
         (ETCD,),
         idle=("bindings/test_stalls", "system/client/test_slow_links", "system/client/test_stalled_connections"),
     ),
     Part(
         "releases",
         ("releases/old_tests/",),
-        8,
         (ETCD, "tests.releases.old_tests.staging:all_clients"),
         also_runs=("cli/", "client/", "system/client/", "system/operations/"),
     ),
-    Part("api", ("system/api/", "system/security/"), 5, (ETCD,), reads_manual=False),
-    Part("faults", ("system/faults/",), 7),
+    Part("api", ("system/api/", "system/security/"), (ETCD,), reads_manual=False),
+    Part("faults", ("system/faults/",)),
     Part(
         "member-states",
         ("system/member_states/",),
-        5,
         (ETCD, "tests.system.member_states.libraries:commands"),
         reads_manual=False,
     ),
-    Part("sharing", ("system/sharing/",), 3, reads_manual=False),
-    Part("members", ("system/members/",), 11),
-    Part("operations", ("system/",), 6, (ETCD, "tests.backup.seaweed:program")),
-    Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards"), 5),
-    Part("etcd-clients", ("system/realclients/",), 5, (ETCD, "tests.system.realclients.kubernetes:program")),
-    Part("etcd-suite", ("system/etcd_suite/",), 5, (ETCD, "tests.etcd_build:common_tests"), reads_manual=False),
-    Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python"), 6, also_runs=("",)),
+    Part("sharing", ("system/sharing/",), reads_manual=False),
+    Part("members", ("system/members/",)),
+    Part("operations", ("system/",), (ETCD, "tests.backup.seaweed:program")),
+    Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards")),
+    Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
+    Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests"), reads_manual=False),
+    Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python"), also_runs=("",)),
     Part(
         "packages",
         ("test_bundled", "system/operations/test_archive", "system/operations/test_image"),
-        4,
         (ETCD, PACKAGES[1]),
-        lane="waits",
     ),
     Part(
         "kubernetes",
         ("system/kubernetes/", "helm/"),
-        8,
         (
             "tests.system.kubernetes.programs:installed",
             "tests.system.kubernetes.programs:image",
@@ -84,16 +74,12 @@ PARTS = (
     Part(
         "hosts",
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
-        9,
         PACKAGES,
-        lane="waits",
     ),
     Part(
         "recoveries",
         ("system/operations/test_recoveries", "system/operations/test_etcd_move"),
-        8,
         (ETCD, *PACKAGES),
-        lane="waits",
     ),
 )
 

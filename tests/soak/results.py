@@ -62,7 +62,6 @@ class Result:
 
     inputs: str = ""
     version: str = ""
-    overlapped: bool = False
     passed: int = 0
     failed: list[str] = field(default_factory=list)
     skipped: list[str] = field(default_factory=list)
@@ -106,17 +105,15 @@ def table(results: Mapping[Part, Result | None], inputs: Mapping[Part, str]) -> 
     """What went wrong in each part, and then one row for each. The last row adds up the results for these `inputs`."""
     valid = {part: result for part, result in results.items() if result and result.inputs == inputs[part]}
     lines = [f"{part.name}: {problem}" for part, result in valid.items() for problem in _problems(result)]
-    lines += ["", _row("part", "result", ["passed", "failed", "skipped", "builds", "tests", "budget"], "commit")]
+    lines += ["", _row("part", "result", ["passed", "failed", "skipped", "builds", "tests"], "commit")]
     for part, result in results.items():
         if result is None:
-            lines.append(_row(part.name, "no result", [""] * 5 + [clock(60 * part.budget_minutes)]))
+            lines.append(_row(part.name, "no result", []))
         else:
             verdict = result.verdict if part in valid else "outdated"
-            notes = [result.version, "overlapped" if result.overlapped else ""]
-            lines.append(_totals(part.name, verdict, [result], part.budget_minutes, *notes))
+            lines.append(_totals(part.name, verdict, [result], result.version))
     passed = sum(result.verdict == "passed" for result in valid.values())
-    budget_minutes = sum(part.budget_minutes for part in results)
-    lines.append(_totals("all", f"{passed} of {len(results)}", list(valid.values()), budget_minutes))
+    lines.append(_totals("all", f"{passed} of {len(results)}", list(valid.values())))
     return "\n".join(lines)
 
 
@@ -128,22 +125,20 @@ def _problems(result: Result) -> list[str]:
     return problems
 
 
-def _totals(name: str, verdict: str, results: list[Result], budget_minutes: float, *notes: str) -> str:
-    test_seconds = sum(result.test_seconds for result in results)
+def _totals(name: str, verdict: str, results: list[Result], commit: str = "") -> str:
     numbers = [
         sum(result.passed for result in results),
         sum(len(result.failed) for result in results),
         sum(len(result.skipped) for result in results),
         clock(sum(result.build_seconds for result in results)),
-        clock(test_seconds),
-        clock(60 * budget_minutes),
+        clock(sum(result.test_seconds for result in results)),
     ]
-    return _row(name, verdict, numbers, *notes, "OVER BUDGET" if test_seconds > 60 * budget_minutes else "")
+    return _row(name, verdict, numbers, commit)
 
 
-def _row(name: str, verdict: str, numbers: Sequence[object], *notes: str) -> str:
+def _row(name: str, verdict: str, numbers: Sequence[object], commit: str = "") -> str:
     columns = "".join(f"{number:>8}" for number in numbers)
-    return "  ".join([f"{name:14}{verdict:10}{columns}", *filter(None, notes)])
+    return f"{name:14}{verdict:10}{columns}  {commit}".rstrip()
 
 
 def clock(seconds: float) -> str:

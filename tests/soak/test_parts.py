@@ -72,10 +72,6 @@ def test_a_part_declares_the_test_files_and_pages_that_its_code_names(part: Part
             assert not re.findall(r'(?<!")"(?:docs\b|[A-Z]+\.md|ops/package\.sh)|copytree\(ROOT,', source(file)), file
 
 
-def test_the_budgets_add_up_to_two_hours() -> None:
-    assert sum(part.budget_minutes for part in PARTS) <= 120
-
-
 def test_the_workflow_and_the_manual_list_the_parts() -> None:
     names = [part.name for part in PARTS]
     assert re.findall(r"^\| `([\w-]+)` \|", source("docs/internals/release.md"), re.M) == names

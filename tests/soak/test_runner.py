@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -14,6 +12,7 @@ from tests.soak import inputs, results, runner
 from tests.soak.__main__ import main
 from tests.soak.parts import Part
 from tests.soak.runner import Runner
+from tests.timing import eventually
 
 HEAD = """
 import signal, time, pathlib, pytest
@@ -23,8 +22,7 @@ def ran(name):
         print(name, file=file)
 """
 FILE_A = Path("tests", "test_a.py")
-FIRST, SECOND = BOTH = Part("first", ("",), 1), Part("second", ("b/",), 2, reads_manual=False)
-LANES = FIRST._replace(lane="waits"), SECOND._replace(lane="computes")
+FIRST, SECOND = BOTH = Part("first", ("",)), Part("second", ("b/",), reads_manual=False)
 
 
 class Project:
@@ -64,7 +62,7 @@ class Project:
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Project:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setattr(runner, "PYTEST", [*runner.PYTEST, "-p", "pytest_timeout"])
-    monkeypatch.setattr(runner, "_parallel_options", lambda part, stage: [])
+    monkeypatch.setattr(runner, "_parallel_options", lambda stage: [])
     return Project(tmp_path)
 
 
@@ -158,92 +156,48 @@ def test_the_packages_outlast_a_change_of_the_tests_but_no_other(project: Projec
     assert inputs.of_packages(project.root) != before
 
 
-def test_an_overrun_is_marked_and_fails_nothing(project: Project, capsys) -> None:
+def test_the_table_adds_up_the_parts(project: Project, capsys) -> None:
     project.has_passed(FIRST, seconds=61)
     project.has_passed(SECOND, seconds=120)
     assert project.run(*BOTH) == (True, [])
     assert [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()[-3:]] == [
-        "first passed 1 0 0 0:00 1:01 1:00 abc OVER BUDGET",
-        "second passed 1 0 0 0:00 2:00 2:00 abc",
-        "all 2 of 2 2 0 0 0:00 3:01 3:00 OVER BUDGET",
+        "first passed 1 0 0 0:00 1:01 abc",
+        "second passed 1 0 0 0:00 2:00 abc",
+        "all 2 of 2 2 0 0 0:00 3:01",
     ]
 
 
-@pytest.mark.parametrize("overlap", [True, False])
-def test_only_untimed_stages_of_different_lanes_overlap(project: Project, monkeypatch, overlap: bool) -> None:
-    stages = {marks: stage for stage, marks in runner.STAGES.items()}
-    running = set()
-    moments = []
-
-    def execute(_: Runner, command: list[str], log: Path):
-        step = (log.stem, next((stages[word] for word in command if word in stages), "build"))
-        running.add(step)
-        moments.append(dict(running))
-        yield
-        running.remove(step)
-        return 0
-
-    monkeypatch.setattr(Runner, "_execute", execute)
-    monkeypatch.setattr(runner, "POLL_SECONDS", 0)
-    for name in ("test_a", "test_c", "test_d"):
-        project.write(name, "")
-    parts = [*LANES, Part("third", ("test_c",), 1), Part("fourth", ("test_d",), 1, lane="waits")]
-    project.run(*(part._replace(builds=("os:getpid",)) for part in parts), overlap=overlap)
-    assert len(moments) == len({step for moment in moments for step in moment.items()}) == 4 * len(parts)
-    shared = [moment for moment in moments if len(moment) > 1]
-    assert bool(shared) == overlap
-    for moment in shared:
-        assert moment.keys() in ({"first", "second"}, {"fourth", "second"})
-        assert set(moment.values()) <= {"parallel", "machine"}
-
-
-@pytest.mark.parametrize("lane", [None, "waits"])
-def test_only_the_timed_cases_of_idle_files_run_together(project: Project, monkeypatch, lane) -> None:
+def test_only_the_timed_cases_of_idle_files_run_together(project: Project, monkeypatch) -> None:
     timed = []
 
     def execute(_: Runner, command: list[str], log: Path):
-        if log.stem == "first" and runner.STAGES["alone"] in command:
+        if runner.STAGES["alone"] in command:
             timed.append(("-n" in command, [Path(word).stem for word in command if word.endswith(".py")]))
-        yield
         return 0
 
     monkeypatch.undo()  # the real options for workers
     monkeypatch.setattr(Runner, "_execute", execute)
     for name in ("test_a", "test_c"):
         project.write(name, "")
-    project.run(FIRST._replace(lane=lane, idle=("test_c",)), LANES[1])
+    project.run(FIRST._replace(idle=("test_c",)))
     assert timed == [(True, ["test_c"]), (False, ["test_a"])]
 
 
-def test_a_machine_runs_beside_a_computation(project: Project, capsys) -> None:
-    meet = """
-@pytest.mark.timeout(120)
-def test_it():
-    ran('here')
-    while pathlib.Path('build/ran').read_text().count('here') < 2: time.sleep(0.01)"""
-    project.write("test_a", f"@pytest.mark.machine{meet}")
-    project.write("b/test_b", meet)
-    assert project.run(*LANES) == (True, ["here", "here"])
-    assert capsys.readouterr().out.count("  overlapped") == 2
+def test_an_interrupt_stops_the_running_step(project: Project, monkeypatch) -> None:
+    monkeypatch.setattr(runner, "PYTEST", ["sh", "-c", "echo $$ > build/ran; exec sleep 600"])
+    pid_file = project.root / "build/ran"
+    wait = subprocess.Popen.wait
 
-
-def test_an_interrupt_stops_both_lanes(project: Project, monkeypatch) -> None:
-    script = """case "$*" in *"not fuzz"*) exit; esac
-    echo $$ >> build/ran
-    exec sleep 600"""
-    pids = project.root / "build/ran"
-
-    def sleep(seconds: float) -> None:
-        if len(pids.read_text().split()) == 2:
+    def interrupted_wait(process: subprocess.Popen, timeout: float | None = None) -> int:
+        if timeout == runner.STEP_SECONDS_MAX:
+            eventually(pid_file.read_text)
             raise KeyboardInterrupt
-        time.sleep(seconds)
+        return wait(process, timeout)
 
-    monkeypatch.setattr(runner, "PYTEST", ["sh", "-c", script])
-    monkeypatch.setattr(runner, "time", SimpleNamespace(monotonic=time.monotonic, sleep=sleep))
-    project.write("test_a", "")
-    with pytest.raises(KeyboardInterrupt) as _interrupt:  # its traceback keeps the lanes from being collected
-        project.run(*LANES)
-    assert not any(Path("/proc", pid).exists() for pid in pids.read_text().split())
+    monkeypatch.setattr(subprocess.Popen, "wait", interrupted_wait)
+    with pytest.raises(KeyboardInterrupt):
+        project.run(SECOND)
+    assert not Path("/proc", pid_file.read_text().strip()).exists()
     assert not list(project.root.glob("build/soak/*.json"))
 
 
@@ -305,7 +259,7 @@ def test_an_interrupted_repetition_leaves_no_result(project: Project, monkeypatc
     monkeypatch.setattr(Runner, "_execute", interrupt)
     with pytest.raises(KeyboardInterrupt):
         project.run(SECOND, again=True)
-    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "no", "result", "2:00"]
+    assert capsys.readouterr().out.splitlines()[-2].split() == ["second", "no", "result"]
 
 
 @pytest.mark.parametrize("content", ["", "null", "{}", '{"passed": 1, "other": 2}'])
