@@ -1,8 +1,8 @@
 """What the result of a part depends on.
 
-The inputs are the interpreter, VARIABLES and every file that git does not ignore, with two exceptions: the test files
-of other parts, which no file may import (tests/test_layout.py), and the manual if the part declares that it reads none
-of it. So a new kind of file is an input of every part.
+The inputs are the interpreter, VARIABLES and every file that git does not ignore, with three exceptions: the test
+files of other parts, which no file may import (tests/test_layout.py), and the manual and RECORDS, if the part does not
+read them. So a new kind of file is an input of every part.
 """
 
 from __future__ import annotations
@@ -11,12 +11,22 @@ import hashlib
 import os
 import sys
 from collections.abc import Sequence
+from fnmatch import fnmatch
 from pathlib import Path
 
 from tests.soak import results
 from tests.soak.parts import Part, files_of
 
 VARIABLES = ("CFLAGS", "MORE_ETCDS")
+RECORDS = (
+    "CHANGELOG.md",
+    "docs/internals/benchmarks.md",
+    "ops/bench/runs.jsonl",
+    "docs/*.png",
+    "docs/*.svg",
+    "ops/grafana/*.png",
+)
+"""The files that describe a release, and so change last: its changelog, benchmarks and pictures."""
 
 
 def checksums(parts: Sequence[Part], root: Path) -> dict[Part, str]:
@@ -47,6 +57,8 @@ def of_packages(root: Path) -> str:
 def _is_input(name: str, owner: Part | None, part: Part) -> bool:
     if owner is not None:
         return owner == part or name.removeprefix("tests/").startswith(part.also_runs)
+    if any(fnmatch(name, pattern) for pattern in RECORDS):
+        return part.reads_records
     is_page = name.endswith(".md") and (name.startswith("docs/") or "/" not in name)
     return part.reads_manual or not is_page
 

@@ -20,6 +20,8 @@ class Part(NamedTuple):
     """Prefixes of the test files of other parts that its tests run or read."""
     reads_manual: bool = True
     """Whether its tests execute, read or package a page."""
+    reads_records: bool = False
+    """Whether its tests check the changelog, the recorded benchmarks or a picture, in the clone or in a package."""
 
 
 ETCD = "tests.etcd_build:programs"
@@ -27,7 +29,9 @@ PACKAGES = ("tests.system.harness.machines:debians", "tests.system.harness.packa
 MODELS = ("deploy/", "raft/", "storage/", "undo/", "watch/")
 
 PARTS = (
-    Part("units", ("",), ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire")),
+    Part(
+        "units", ("",), ("tests.backup.seaweed:program",), also_runs=(*MODELS, "client/test_wire"), reads_records=True
+    ),
     Part("models", MODELS, reads_manual=False),
     Part("simulation", ("simulation/",), reads_manual=False),
     Part(
@@ -56,11 +60,17 @@ PARTS = (
     Part("alerts", ("monitoring/", "system/operations/test_drills", "system/operations/test_dashboards")),
     Part("etcd-clients", ("system/realclients/",), (ETCD, "tests.system.realclients.kubernetes:program")),
     Part("etcd-suite", ("system/etcd_suite/",), (ETCD, "tests.etcd_build:common_tests"), reads_manual=False),
-    Part("pip", ("system/operations/test_installation", "system/operations/test_newest_python"), also_runs=("",)),
+    Part(
+        "pip",
+        ("system/operations/test_installation", "system/operations/test_newest_python"),
+        also_runs=("",),
+        reads_records=True,
+    ),
     Part(
         "packages",
         ("test_bundled", "system/operations/test_archive", "system/operations/test_image"),
         (ETCD, PACKAGES[1]),
+        reads_records=True,
     ),
     Part(
         "kubernetes",
@@ -75,6 +85,7 @@ PARTS = (
         "hosts",
         tuple(f"system/operations/test_{name}" for name in ("deploy", "package_upgrade", "secured_by_hand", "servers")),
         PACKAGES,
+        reads_records=True,
     ),
     Part(
         "recoveries",

@@ -68,6 +68,10 @@ def test_a_part_declares_the_test_files_and_pages_that_its_code_names(part: Part
             named = re.findall(r'(?<!")"tests[/.]([\w/.]+)', source(file))
             prefixes = tuple(name.removesuffix(".py").replace(".", "/") for name in named)
             assert not [other for other in undeclared if other.startswith(prefixes)], file
+        if not part.reads_records and file != "tests/soak/inputs.py":
+            assert not re.findall(
+                r"CHANGELOG|benchmarks\.md|runs\.jsonl|(?:docs|grafana)/\S*\.(?:png|svg)", source(file)
+            )
         if not part.reads_manual:
             assert not re.findall(r'(?<!")"(?:docs\b|[A-Z]+\.md|ops/package\.sh)|copytree\(ROOT,', source(file)), file
 

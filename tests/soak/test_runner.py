@@ -116,6 +116,7 @@ def test_a_result_outlasts_commits_until_an_input_changes(project: Project, caps
         ("", "unknown", "first second"),
         ("product", "test_mode.py", "first second"),
         ("product", "help.md", "first second"),
+        ("product", "icon.svg", "first second"),
         ("docs", "program.py", "first second"),
         ("tests", "b/helper.py", "first second"),
         ("tests", "b/test_data.json", "first second"),
@@ -137,6 +138,16 @@ def test_each_change_of_a_file_affects_these_parts(project: Project, folder: str
         after = inputs.checksums(parts, project.root)
         assert [part.name for part in parts if before[part] != after[part]] == affected.split()
         before = after
+
+
+@pytest.mark.parametrize("name", ["CHANGELOG.md", "ops/bench/runs.jsonl", "docs/start/a.png", "docs/reference/a.svg"])
+def test_a_record_affects_only_the_parts_that_read_it(project: Project, name: str) -> None:
+    parts = (FIRST, SECOND._replace(reads_records=True))
+    before = inputs.checksums(parts, project.root)
+    (project.root / name).parent.mkdir(parents=True, exist_ok=True)
+    (project.root / name).touch()
+    after = inputs.checksums(parts, project.root)
+    assert [part.name for part in parts if before[part] != after[part]] == ["second"]
 
 
 def test_no_result_is_valid_for_another_interpreter_or_without_git(project: Project, monkeypatch) -> None:
