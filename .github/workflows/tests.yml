@@ -53,3 +53,18 @@ jobs:
         uses: ./.github/actions/keep-logs
         with:
           name: integration
+
+  # The artifact is what actions/deploy-pages publishes.
+  site:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    steps:
+      - uses: actions/checkout@v5
+      - run: make site
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: build/site
+      - if: failure() || cancelled()
+        uses: ./.github/actions/keep-logs
+        with:
+          name: site

@@ -22,8 +22,8 @@ RECORDS = (
     "CHANGELOG.md",
     "docs/internals/benchmarks.md",
     "ops/bench/runs.jsonl",
-    "docs/*.png",
-    "docs/*.svg",
+    "docs/*/*.png",
+    "docs/*/*.svg",
     "ops/grafana/*.png",
 )
 """The files that describe a release, and so change last: its changelog, benchmarks and pictures."""

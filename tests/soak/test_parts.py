@@ -88,3 +88,10 @@ def test_every_job_keeps_the_logs_of_a_failure() -> None:
     last_steps = [job["steps"][-1] for workflow in workflows for job in workflow["jobs"].values()]
     assert {step.get("uses") for step in last_steps} == {"./.github/actions/keep-logs"}
     assert {step["if"] for step in last_steps} == {"failure() || cancelled()"}
+
+
+def test_the_workflows_search_with_new_seeds_and_build_the_site() -> None:
+    fuzz, tests = (yaml.safe_load(source(f".github/workflows/{name}.yml")) for name in ("fuzz", "tests"))
+    assert "schedule" in fuzz[True]  # YAML 1.1 reads the key `on` as true
+    assert {"run": "make fuzz"} in fuzz["jobs"]["fuzz"]["steps"]
+    assert {"run": "make site"} in tests["jobs"]["site"]["steps"]

@@ -140,7 +140,9 @@ def test_each_change_of_a_file_affects_these_parts(project: Project, folder: str
         before = after
 
 
-@pytest.mark.parametrize("name", ["CHANGELOG.md", "ops/bench/runs.jsonl", "docs/start/a.png", "docs/reference/a.svg"])
+@pytest.mark.parametrize(
+    "name", ["CHANGELOG.md", "ops/bench/runs.jsonl", "docs/start/console.png", "docs/reference/noisy.svg"]
+)
 def test_a_record_affects_only_the_parts_that_read_it(project: Project, name: str) -> None:
     parts = (FIRST, SECOND._replace(reads_records=True))
     before = inputs.checksums(parts, project.root)
