@@ -22,7 +22,7 @@ from kvorum.backup.store import open_store
 from tests.backup.fake_s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Blob, FakeS3, Fault, Request, Upload, error
 from tests.backup.s3 import fake_s3, point_at, raw_client, seaweed  # noqa: F401
 from tests.backup.seaweed import FaultyProxy
-from tests.support.stalling_relay import StallingRelay
+from tests.support.relay import Relay
 
 PATIENT = Patience(connect_seconds=120, silence_seconds=120, retry_seconds=600, backoff_seconds=0)
 SMALL, LARGE = b"small", random.Random(0).randbytes(2500)
@@ -101,7 +101,7 @@ def test_a_hung_server_gets_two_attempts(server: FakeS3, monkeypatch: pytest.Mon
 @pytest.mark.integration
 def test_the_attempt_after_a_stall_gets_a_new_connection(server: FakeS3, monkeypatch: pytest.MonkeyPatch) -> None:
     server.objects["archive/a"] = Blob(LARGE)
-    with StallingRelay(server.endpoint.removeprefix("http://")) as relay:
+    with Relay(server.endpoint.removeprefix("http://")) as relay:
         point_at(f"http://{relay.address}", monkeypatch)
         with S3Store(server.location, replace(PATIENT, silence_seconds=2, attempts=2)) as store:
             downloads = [store.get("a") for _ in range(3)]

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
-import socket
 import threading
 from functools import partial
 
 from tests.bindings.driver import Client, Handle
-from tests.support.relay import PIECE_BYTES, Relay
+from tests.support.relay import Connection, Relay
 from tests.system.harness.cluster import eventually
 
 PATTERN_BYTES_MAX = 32
@@ -24,26 +22,22 @@ class LosingRelay(Relay):
         self.has_struck = threading.Event()
         self._pattern: re.Pattern[bytes] | None = None
         self._lost = ""
-        self._muted: set[socket.socket] = set()
+        self._muted: set[tuple[Connection, str]] = set()
+        self._recent: dict[tuple[Connection, str], bytes] = {}
         super().__init__(target)
 
     def lose(self, what: str, pattern: bytes) -> None:
         self._lost = what
         self._pattern = re.compile(pattern, re.DOTALL)
 
-    def _copy(self, source: socket.socket, sink: socket.socket) -> None:
-        recent = b""
-        with contextlib.suppress(OSError):
-            while data := source.recv(PIECE_BYTES):
-                recent = recent[-PATTERN_BYTES_MAX:] + data
-                if not self.has_struck.is_set() and self._pattern and self._pattern.search(recent):
-                    self._muted.add(sink if self._lost == "response" else source)
-                    self.has_struck.set()
-                if source not in self._muted:
-                    sink.sendall(data)
-        for each in (source, sink):
-            with contextlib.suppress(OSError):
-                each.shutdown(socket.SHUT_RDWR)
+    def _passes(self, connection: Connection, direction: str, data: bytes) -> bool:
+        recent = self._recent.get((connection, direction), b"")[-PATTERN_BYTES_MAX:] + data
+        self._recent[connection, direction] = recent
+        if not self.has_struck.is_set() and self._pattern and self._pattern.search(recent):
+            opposite = "responses" if direction == "requests" else "requests"
+            self._muted.add((connection, opposite if self._lost == "response" else direction))
+            self.has_struck.set()
+        return (connection, direction) not in self._muted
 
 
 def await_queue(client: Client, name: bytes, length: int) -> None:

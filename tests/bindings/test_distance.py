@@ -12,7 +12,6 @@ import pytest
 from tests.bindings.driver import CALL_SECONDS
 from tests.bindings.faults import isolated, member
 from tests.support.curve_cluster import CurveCluster
-from tests.support.delaying_relay import DelayingRelay
 from tests.support.relay import Relay
 from tests.timing import HANG_SECONDS
 
@@ -58,10 +57,10 @@ def test_a_distant_client_reconnects(route, connect, tmp_path, fault):
     keys = {"curve_server_key": str(cluster.server), "curve_client_key": f"{cluster.key('app')}_secret"}
     with cluster, contextlib.ExitStack() as stack:
         round_trips = [0 if fault == "dead near member" else ROUND_TRIP_SECONDS, ROUND_TRIP_SECONDS, ROUND_TRIP_SECONDS]
-        relays = [stack.enter_context(DelayingRelay(cluster.endpoint(0), each)) for each in round_trips]
+        relays = [stack.enter_context(Relay(cluster.endpoint(0), round_trip=each)) for each in round_trips]
         clients = connected(route, connect, [relay.address for relay in relays], **keys)
         if fault == "forgotten connection":
-            relays[0].forget()
+            relays[0].stall()
         elif fault == "closed connection":
             relays[0].reset()
         else:
@@ -75,7 +74,7 @@ def test_a_near_member_without_a_leader_does_not_hide_the_distant_ones(route, co
     with contextlib.ExitStack() as stack:
         relays = [stack.enter_context(Relay(cluster.endpoint(victim)))]
         for other in {0, 1, 2} - {victim}:
-            relays.append(stack.enter_context(DelayingRelay(cluster.endpoint(other), 1.5 * ROUND_TRIP_SECONDS)))
+            relays.append(stack.enter_context(Relay(cluster.endpoint(other), round_trip=1.5 * ROUND_TRIP_SECONDS)))
         clients = connected(route, connect, [relay.address for relay in relays])
         with isolated(cluster, victim):
             assert_recovery(clients, 0, timeout_ms=3000)

@@ -9,7 +9,7 @@ from cluster.cli import local
 from tests.bindings.driver import Handle
 from tests.bindings.locks import is_held
 from tests.bindings.programs import LANGUAGES
-from tests.support.stalling_relay import DIRECTIONS, StallingRelay
+from tests.support.relay import DIRECTIONS, Relay
 from tests.system.harness.cluster import Cluster
 from tests.timing import upper_bound
 
@@ -26,7 +26,7 @@ def relays(tmp_path):
         cluster = Cluster(tmp_path, nodes=1)
         by_port = {}
         for name, step in PORTS.items():
-            by_port[name] = stack.enter_context(StallingRelay(f"127.0.0.1:{cluster.places[0].port + step}"))
+            by_port[name] = stack.enter_context(Relay(f"127.0.0.1:{cluster.places[0].port + step}"))
             cluster.settings[f"advertise-{name}-url"] = f"tcp://{by_port[name].address}"
         stack.enter_context(cluster)
         yield by_port

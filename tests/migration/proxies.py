@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 import socket
 
-from tests.support.stalling_relay import StallingRelay
+from tests.support.relay import Relay
 
 
-class Proxy(StallingRelay):
+class Proxy(Relay):
     """Unless it `passes_grpc`, it closes connections that begin with HTTP/2, as etcd's HTTP-only ports do."""
 
     def __init__(self, target: str, *, passes_grpc: bool) -> None:

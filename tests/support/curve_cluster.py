@@ -9,7 +9,7 @@ from zmq.auth import load_certificate
 
 import kvorum
 from cluster.cli import keygen, local
-from tests.support.recording_relay import Relay
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster
 
 STEP_RELAY = 10
@@ -28,7 +28,10 @@ class CurveCluster(Cluster):
         own = {"native-curve-secret-key": f"{self.server}_secret", "native-curve-allowed-keys": str(self.allowed)}
         super().__init__(directory, nodes=1, settings=own, shared=True)
         (place,) = self.places
-        self.relays = {name: Relay(place.port + step + STEP_RELAY, place.port + step) for name, step in PORTS.items()}
+        self.relays = {
+            name: Relay(f"127.0.0.1:{place.port + step}", port=place.port + step + STEP_RELAY, records=True)
+            for name, step in PORTS.items()
+        }
         self.settings |= {f"advertise-{name}-url": place.url(step + STEP_RELAY) for name, step in PORTS.items()}
 
     def close(self) -> None:

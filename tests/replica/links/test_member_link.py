@@ -21,7 +21,7 @@ from cluster.replica.links import peer_probe, return_path
 from cluster.replica.links.raft_link import RaftLink
 from cluster.runtime.metrics import RaftMetrics
 from tests.conftest import PortBlock
-from tests.support.recording_relay import Relay
+from tests.support.relay import Relay
 from tests.system.harness.cluster import eventually
 
 STAYER, MOVER, OTHER = 1, 2, 3
@@ -79,12 +79,12 @@ class World:
         return member
 
     def relay(self, to: int) -> Relay:
-        relay = Relay(self._base + OLD_ADDRESS, self._base + to)
+        relay = Relay(f"127.0.0.1:{self._base + to}", port=self._base + OLD_ADDRESS, records=True)
         self._stack.callback(relay.close)
         return relay
 
     def redirect(self, relay: Relay, to: int) -> None:
-        relay.to = self._base + to
+        relay.target = f"127.0.0.1:{self._base + to}"
 
     def until(self, condition: Callable[[], object]) -> None:
         def attempt() -> object:
@@ -178,7 +178,7 @@ def test_a_member_is_reached_while_the_connection_to_its_old_address_looks_open(
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
     world.confirm(stayer)
-    relay.freeze()
+    relay.stall()
     world.redirect(relay, NOWHERE)
     mover.link.connect({}, {})
     mover.link.connect({STAYER: world.url(STAYER)}, {})
@@ -203,7 +203,7 @@ def test_a_stuck_connection_is_reported_and_replaced(world: World, direction: st
     assert not stayer.link.stuck_peers()
     stayer.were_stuck.clear()
     accepted = relay.accepted
-    relay.freeze(direction)
+    relay.stall(direction)
     world.until(lambda: stayer.were_stuck == {MOVER})
     world.deliver(stayer, mover)
     world.deliver(mover, stayer)
@@ -217,9 +217,9 @@ def test_a_path_that_passes_only_probes_is_avoided_for_a_while(world: World, mon
     relay = world.relay(MOVER)
     stayer, mover = world.start(STAYER, {MOVER: OLD_ADDRESS}), world.start(MOVER, {STAYER: STAYER})
     world.until(lambda: world.deliver(stayer, mover) in relay.seen)
-    relay.freezes_at = lambda data: b"request" in data
+    relay.stalls_at = lambda data: b"request" in data
     assert world.deliver(stayer, mover) not in relay.seen
-    relay.freezes_at = lambda data: False
+    relay.stalls_at = lambda data: False
     world.until(lambda: world.deliver(stayer, mover) in relay.seen)
 
 

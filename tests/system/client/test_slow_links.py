@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import socket
-import threading
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,36 +13,20 @@ from kvorum import etcd_pb2 as pb
 from kvorum import wire
 from kvorum._connections import sockets
 from kvorum.wire import Kind, Method
+from tests.support.relay import Relay
 from tests.system.harness.cluster import Cluster
 
 BYTES_PER_SECOND = 125_000
 VALUE = bytes(4 * BYTES_PER_SECOND)
 
 
-def _copy(source: socket.socket, sink: socket.socket) -> None:
-    with contextlib.suppress(ConnectionError):
-        while data := source.recv(4096):
-            sink.sendall(data)
-            time.sleep(len(data) / BYTES_PER_SECOND)
-    with contextlib.suppress(OSError):  # the other direction may have ended it
-        sink.shutdown(socket.SHUT_RDWR)
-
-
 @contextlib.contextmanager
 def slow_connection(port: int) -> Iterator[sockets.Socket]:
     """The client's socket, with its heartbeats, at a relay of 1 Mbit/s to this port."""
-    with socket.create_server(("127.0.0.1", 0)) as relay, socket.create_connection(("127.0.0.1", port)) as far:
-        client = sockets.Socket(f"tcp://127.0.0.1:{relay.getsockname()[1]}")
-        with relay.accept()[0] as near:
-            threads = [threading.Thread(target=_copy, args=pair) for pair in ((near, far), (far, near))]
-            for thread in threads:
-                thread.start()
-            try:
-                yield client
-            finally:
-                client.close()
-                for thread in threads:
-                    thread.join()
+    with Relay(f"127.0.0.1:{port}") as relay:
+        relay.bytes_per_second = BYTES_PER_SECOND
+        with contextlib.closing(sockets.Socket(f"tcp://{relay.address}")) as client:
+            yield client
 
 
 def exchange(client: sockets.Socket, batch: bytes) -> bytes:

@@ -15,7 +15,7 @@ from tests.conftest import environment
 from tests.support import etcds
 from tests.support.backup_agents import await_backup
 from tests.support.children import Child
-from tests.support.stalling_relay import DIRECTIONS, StallingRelay
+from tests.support.relay import DIRECTIONS, Relay
 from tests.system.harness.cluster import ROOT, Cluster, eventually
 from tests.system.harness.commands import kvorumctl, kvorumctl_command
 from tests.timing import HANG_SECONDS, upper_bound
@@ -45,7 +45,7 @@ class Stage:
         self.relays, self._outputs = [], {}
 
     def relay(self, target):
-        self.relays.append(self._stack.enter_context(StallingRelay(target)))
+        self.relays.append(self._stack.enter_context(Relay(target)))
         return self.relays[-1].address
 
     def client_url(self):

@@ -73,7 +73,7 @@ def test_only_the_connections_with_entries_stop(cluster: RelayedCluster, followe
     value = os.urandom(16)
     for step in range(1, followers + 1):
         unused = [True]
-        cluster.relays[(leader + step) % 3].freezes_at = lambda data, unused=unused: (
+        cluster.relays[(leader + step) % 3].stalls_at = lambda data, unused=unused: (
             value in data and bool(unused) and unused.pop()
         )
     _expect_service(cluster, value)
@@ -87,7 +87,7 @@ def test_only_the_connections_with_entries_stop(cluster: RelayedCluster, followe
 def test_all_open_connections_of_a_proxy_stop(cluster: RelayedCluster, steps: tuple[int, ...], direction: str) -> None:
     leader = cluster.leader()
     for step in steps:
-        cluster.relays[(leader + step) % 3].freeze(direction)
+        cluster.relays[(leader + step) % 3].stall(direction)
     _expect_service(cluster)
 
 
@@ -97,10 +97,10 @@ def test_a_proxy_stops_for_good_and_then_the_remaining_connections_stop(
     cluster: RelayedCluster, step: int, direction: str
 ) -> None:
     node = (cluster.leader() + step) % 3
-    cluster.relays[node].freezes_at = lambda data: True
+    cluster.relays[node].stalls_at = lambda data: True
     _expect_service(cluster)
     for relay in cluster.relays.values():
-        relay.freeze(direction)
+        relay.stall(direction)
     _expect_service(cluster)
 
 
@@ -117,13 +117,13 @@ def test_a_member_of_an_earlier_release_is_reached_again(tmp_path: Path) -> None
     with MixedCluster(tmp_path) as mixed:
         for _ in range(2):  # the first stall makes the members use return paths
             for relay in mixed.relays.values():
-                relay.freeze()
+                relay.stall()
             _expect_service(mixed)
 
 
 def test_every_connection_to_a_follower_stops_at_its_first_entry(cluster: RelayedCluster) -> None:
     value = os.urandom(16)
-    cluster.relays[(cluster.leader() + 1) % 3].freezes_at = lambda data: value in data
+    cluster.relays[(cluster.leader() + 1) % 3].stalls_at = lambda data: value in data
     _expect_service(cluster, value)
 
 
@@ -131,7 +131,7 @@ def test_a_leader_whose_entry_passes_no_connection_is_replaced(cluster: RelayedC
     leader = cluster.leader()
     value = os.urandom(16)
     for relay in cluster.relays.values():
-        relay.freezes_at = lambda data: value in data
+        relay.stalls_at = lambda data: value in data
     with ExitStack() as stack:
         at_leader, at_follower = (
             stack.enter_context(kvorum.client([cluster.endpoint(node)], discover=False, timeout=timeout))
@@ -143,7 +143,7 @@ def test_a_leader_whose_entry_passes_no_connection_is_replaced(cluster: RelayedC
         at_follower.put("key", "value")
         assert time.monotonic() - began < upper_bound(STUCK_SECONDS, busy=True)
     for relay in cluster.relays.values():
-        relay.freezes_at = lambda data: False
+        relay.stalls_at = lambda data: False
     _expect_service(cluster)
 
 
@@ -166,7 +166,7 @@ def test_a_stuck_snapshot_transfer_is_repeated(cluster: RelayedCluster) -> None:
     away = leave_behind(cluster, size=20_000)
     stalls = [True] * 5  # more than the sources have slots
     for relay in cluster.relays.values():
-        relay.freezes_at = lambda data: len(data) > 10_000 and bool(stalls) and stalls.pop()
+        relay.stalls_at = lambda data: len(data) > 10_000 and bool(stalls) and stalls.pop()
     began = time.monotonic()
     cluster.start(away, wait=False)
     eventually(lambda: cluster.healthy(away) and received(cluster, away), timeout=3 * HANG_SECONDS, what="a snapshot")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from cluster.cli import local
-from tests.support.recording_relay import Relay
+from tests.support.relay import Relay
 from tests.system.harness.catch_up import SETTINGS
 from tests.system.harness.cluster import Cluster
 
@@ -20,7 +20,8 @@ class RelayedCluster(Cluster):
         self.settings["initial-cluster"] = ",".join(f"{one.name}={one.url(STEP_URL, 'http')}" for one in self.places)
 
     def relay(self, node: int, to: int) -> Relay:
-        return Relay(self.places[node].port + STEP_URL, self.places[to].port + local.STEP_PEER)
+        target = f"127.0.0.1:{self.places[to].port + local.STEP_PEER}"
+        return Relay(target, port=self.places[node].port + STEP_URL, records=True)
 
     def start(self, node: int, *, wait: bool = True, settings: dict[str, str] | None = None, **more: str) -> None:
         own = {"initial-advertise-peer-urls": self.places[node].url(STEP_URL, "http")}

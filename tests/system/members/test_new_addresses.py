@@ -56,15 +56,15 @@ def test_two_members_move_while_clients_keep_calling(tmp_path: Path) -> None:
             cluster.start(first)
             assert received(cluster, first) > 0
 
-            cluster.relays[second].freeze()
-            cluster.relays[second].to = cluster.places[leader].port + local.STEP_PEER
+            cluster.relays[second].stall()
+            cluster.relays[second].target = f"127.0.0.1:{cluster.places[leader].port + local.STEP_PEER}"
             cluster.stop(second)
             cluster.start(second)
             fill(cluster, "moved", 5)
             expect_same_contents(cluster)
 
             cluster.relays[first] = cluster.relay(first, first)
-            cluster.relays[second].to = cluster.places[second].port + local.STEP_PEER
+            cluster.relays[second].target = f"127.0.0.1:{cluster.places[second].port + local.STEP_PEER}"
             for relay in (cluster.relays[first], cluster.relays[second]):
                 relay.seen.clear()
                 eventually(lambda relay=relay: b"writer" in relay.seen, what="entries at the member's URL")

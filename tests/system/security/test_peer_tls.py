@@ -10,7 +10,7 @@ from pathlib import Path
 
 import kvorum
 from cluster.cli import local
-from tests.support.recording_relay import Relay
+from tests.support.relay import Relay
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.catch_up import SETTINGS, expect_same_contents, leave_behind, received
 from tests.system.harness.cluster import Cluster, eventually
@@ -25,7 +25,10 @@ class EncryptedCluster(Cluster):
         super().__init__(directory, settings=SETTINGS)
         directory.mkdir()
         self.files = files
-        self.relays = [Relay(place.port + STEP_RELAY, place.port + local.STEP_PEER) for place in self.places]
+        self.relays = [
+            Relay(f"127.0.0.1:{place.port + local.STEP_PEER}", port=place.port + STEP_RELAY, records=True)
+            for place in self.places
+        ]
         urls = {place.name: place.url(STEP_RELAY, "https") for place in self.places}
         self.settings |= {
             "initial-cluster": ",".join(f"{name}={url}" for name, url in urls.items()),
@@ -77,7 +80,7 @@ def test_members_with_mutual_tls_show_nothing_on_the_wire(tmp_path: Path) -> Non
         old = cluster.shown(away)
         cluster.install(away)
         for relay in cluster.relays:
-            relay.cut()
+            relay.reset()
         assert cluster.shown(away) != old
         with kvorum.client(cluster.endpoints, timeout=20.0) as client:
             retry(lambda: client.put("last/key", "last value"))

@@ -23,7 +23,7 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 from tests.support import zmtp
 from tests.support.curve_cluster import CurveCluster
-from tests.support.recording_relay import Relay
+from tests.support.relay import Relay
 from tests.support.tls_files import TlsFiles
 from tests.system.harness.cluster import Cluster
 from tests.timing import HANG_SECONDS, slowness
@@ -190,7 +190,7 @@ def test_without_locks_the_same_openings_read_the_key(tmp_path: Path) -> None:
 
 def test_an_eavesdropper_sees_nothing_of_an_etcd_client(cluster: LockedCluster) -> None:
     port = cluster.places[0].port + local.STEP_GATEWAY
-    relay = Relay(port + STEP_RELAY, port)
+    relay = Relay(f"127.0.0.1:{port}", port=port + STEP_RELAY, records=True)
     try:
         cluster.put(port + STEP_RELAY)
     finally:

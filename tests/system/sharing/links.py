@@ -1,14 +1,16 @@
-"""A TCP relay that sets the pace at which a client reads. Requests pass at full speed."""
+"""Sets the pace at which a client reads, on all its ports together. Requests pass at full speed."""
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import math
 import socket
+import threading
+import time
+
+from tests.support.relay import Connection, Relay
 
 BUFFER_BYTES = 1 << 16
-"""Of the relay's socket to the member. By default, Linux would let it take a whole list."""
+"""The receive buffer of a relay's socket to the member. By default, Linux would let it take a whole list."""
 
 
 class Link:
@@ -16,53 +18,53 @@ class Link:
     can change at any time."""
 
     def __init__(self, rate: float = math.inf, limit: float = math.inf) -> None:
-        self.rate, self.limit, self.passed = rate, limit, 0
-        self._servers: list[asyncio.Server] = []
-        self._tasks: list[asyncio.Task] = []
+        self.rate = rate
+        self.limit = limit
+        self.passed = 0
+        self._lock = threading.Lock()
+        self._relays: list[Relay] = []
 
     def release(self) -> None:
         self.rate = self.limit = math.inf
 
-    async def to(self, port: int) -> int:
+    def to(self, port: int) -> int:
         """Returns a port that leads to this one."""
+        self._relays.append(_PacedRelay(self, port))
+        return self._relays[-1].port
 
-        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            self._tasks.append(asyncio.create_task(self._relay(reader, writer, port)))
+    def close(self) -> None:
+        for relay in self._relays:
+            relay.close()
+        self.release()
 
-        self._servers.append(await asyncio.start_server(accept, "127.0.0.1", 0, backlog=1024))
-        return self._servers[-1].sockets[0].getsockname()[1]
+    def pace(self, size: int) -> None:
+        """Wait until so many bytes of a response may pass."""
+        while self.passed >= self.limit:
+            time.sleep(0.1)
+        with self._lock:
+            self.passed += size
+        time.sleep(size / self.rate)
 
-    async def close(self) -> None:
-        for server in self._servers:
-            server.close()
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    async def _relay(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, port: int) -> None:
-        """When either side ends, both connections are closed, so the client's calls report it."""
-        with contextlib.closing(writer), socket.socket() as member:
-            member.setblocking(False)
+class _PacedRelay(Relay):
+    piece_bytes = BUFFER_BYTES
+
+    def __init__(self, link: Link, port: int) -> None:
+        self._link = link
+        self._member = ("127.0.0.1", port)
+        super().__init__(f"127.0.0.1:{port}")
+
+    def _connect(self) -> socket.socket:
+        member = socket.socket()
+        try:
             member.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, BUFFER_BYTES)
-            member.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            await asyncio.get_running_loop().sock_connect(member, ("127.0.0.1", port))
-            copies = [asyncio.create_task(each) for each in (self._up(reader, member), self._down(member, writer))]
-            try:
-                await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
-            finally:
-                for copy in copies:
-                    copy.cancel()
-                await asyncio.gather(*copies, return_exceptions=True)
+            member.connect(self._member)
+        except OSError:
+            member.close()
+            raise
+        return member
 
-    async def _up(self, client: asyncio.StreamReader, member: socket.socket) -> None:
-        while data := await client.read(BUFFER_BYTES):
-            await asyncio.get_running_loop().sock_sendall(member, data)
-
-    async def _down(self, member: socket.socket, client: asyncio.StreamWriter) -> None:
-        while data := await asyncio.get_running_loop().sock_recv(member, BUFFER_BYTES):
-            while self.passed >= self.limit:
-                await asyncio.sleep(0.1)
-            self.passed += len(data)
-            client.write(data)
-            await client.drain()
-            await asyncio.sleep(len(data) / self.rate)
+    def _passes(self, connection: Connection, direction: str, data: bytes) -> bool:
+        if direction == "responses":
+            self._link.pace(len(data))
+        return True

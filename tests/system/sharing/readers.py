@@ -173,7 +173,7 @@ async def abandoned_reads(stage: Stage, disconnect: bool) -> None:
     assert pending > count / 2, "the reads are too cheap to be abandoned"
     given_up = True
     if disconnect:
-        await link.close()
+        link.close()
     for task in reads:
         task.cancel()
 

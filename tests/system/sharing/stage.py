@@ -80,8 +80,8 @@ class Stage:
         """A new client, which has made one call."""
         ports = self._ports
         if link:
-            self._closing.push_async_callback(link.close)
-            ports = Ports(*[await link.to(port) for port in ports])
+            self._closing.callback(link.close)
+            ports = Ports(*[link.to(port) for port in ports])
         client = self._transport(ports)
         self._closing.push_async_callback(client.close)
         await self.finish("the first call of a client", client.call(Method.RANGE, pb.RangeRequest(key=b"none")))
