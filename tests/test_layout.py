@@ -24,7 +24,7 @@ PACKAGES = ("kvorum", "cluster", "storage", "native")
 CLIENT_LAYERS = {
     "protocol": "__version__ etcd_pb2 errors wire json_codec keys",
     "shared libraries": "_shared backup overview",
-    "client core": "_deprecation _callbacks _iterators results txn core _waiting _connections transport",
+    "client core": "_deprecation _callbacks _iterators results txn core _waiting _connections",
     "clients and recipes": (
         "recipes undo keyfiles sync aio events exceptions utils aiolease lease pipeline verbs watcher watches __init__"
     ),

@@ -3,6 +3,7 @@
 A test that changes together with the code cannot show that a program keeps working. These come from git.
 
     suites.py       which tests run
+    selection.py    which of them are omitted, because they only test internals
     repeated.py     which of them are left to a later release, which has them unchanged
     exceptions.py   which of them need not pass, and why
     staging.py      a tree with a release's tests and today's code

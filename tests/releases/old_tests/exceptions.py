@@ -1,7 +1,8 @@
 """The tests of earlier releases that need not pass. Paths are below tests/.
 
-There are two reasons: the test expects a wrong result that was corrected, or it uses internals. Any other failure is a
-broken program, and the code must change. An entry that no longer applies fails the run.
+There are two reasons: the test expects a wrong result that was corrected, or it uses internals beside public behaviour
+(selection.py omits the tests of internals alone). Any other failure is a broken program, and the code must change. An
+entry that no longer applies fails the run.
 """
 
 from __future__ import annotations
@@ -15,20 +16,6 @@ FAILING = (
         Reason.INTERNALS,
         "It finds the private class of a refused CURVE key by reflection, and takes it for an error of a node.",
         "assert None",
-    ),
-    Excepted(
-        ("0.4.0", "0.5.0", "0.6.0", "0.7.0"),
-        "client/test_endpoints.py::test_a_reconnect_alternates_between_the_given_endpoint_and_the_discovered_ones",
-        Reason.INTERNALS,
-        "It calls Endpoints.handshake_seconds(), whose limit depended on the clock.",
-        "no attribute 'handshake_seconds'",
-    ),
-    Excepted(
-        ("0.7.0",),
-        "client/test_failover.py::test_silent_endpoints_hardly_delay_the_return_after_a_stalled_connection",
-        Reason.INTERNALS,
-        "It drives a Channel whose native endpoints stand for client URLs. Today's version uses client URLs.",
-        "harness.now - began",
     ),
     Excepted(
         ("0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"),
@@ -101,13 +88,6 @@ FAILING = (
         "manual.blocks",
     ),
     Excepted(
-        ("0.3.0", "0.4.0", "0.5.0", "0.6.0"),
-        "client/test_login.py::test_a_call_is_sent_again_once_when_its_token_was_refused",
-        Reason.CORRECTED,
-        "A call failed if other users changed twice while it ran. Now it is repeated until its deadline.",
-        "assert ada.finished() == calls",
-    ),
-    Excepted(
         ("0.3.0", "0.4.0", "0.5.0"),
         "client/test_ctl.py::test_a_script_prints_the_recorded_output[refused]",
         Reason.CORRECTED,
@@ -163,55 +143,6 @@ FAILING = (
         Reason.INTERNALS,
         "It uses the package-private class Members.",
         "io.kvorum.Members.next()",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_range_stream.py::test_a_stream_that_a_node_cannot_serve_is_opened_elsewhere",
-        Reason.INTERNALS,
-        "It uses the dial timers of kvorum.core.channel.",
-        "it dials nobody",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_range_stream.py::test_a_stream_ends_when_its_connection_is_drained",
-        Reason.INTERNALS,
-        "It uses the dial timers of kvorum.core.channel.",
-        "it dials nobody",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_routes.py::test_clients_of_a_failed_member_spread_over_all_others",
-        Reason.INTERNALS,
-        "It uses the order of dials in kvorum.core.endpoints.",
-        "set(tried[:4])",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_routes.py::test_an_idle_watch_advances_without_telling_its_reader",
-        Reason.INTERNALS,
-        "It uses the progress requests of kvorum.core.watch_channel.",
-        "assert [] == [1]",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_watch_failover.py::test_a_waiter_reads_again_if_its_history_is_compacted_while_it_moves",
-        Reason.INTERNALS,
-        "It uses QueueEntry._wait().",
-        "'float' and 'NoneType'",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_watch_failover.py::test_a_waiter_outlasts_an_outage_while_its_lease_lives",
-        Reason.INTERNALS,
-        "It uses QueueEntry._wait().",
-        "'float' and 'NoneType'",
-    ),
-    Excepted(
-        ("0.3.0",),
-        "client/test_watch_failover.py::test_a_double_barrier_reads_the_ready_key_after_a_compaction",
-        Reason.INTERNALS,
-        "It uses BaseDoubleBarrier._wait_ready().",
-        "_wait_ready() missing",
     ),
     Excepted(
         ("0.3.0", "0.4.0"),
@@ -305,31 +236,10 @@ FAILING = (
 FAILING_WITH_OLD_CLIENTS: tuple[Excepted, ...] = ()
 """On the release's own clients and today's server."""
 
-OF_INTERNALS = {
-    "bindings/test_interface.py": ("tests.releases.compatibility",),
-    "cli/test_salvage.py": ("storage.keyspace",),
-    "cli/test_tools_on_damaged_store.py": ("storage.keyspace",),
-    "client/test_channel.py": ("kvorum.core.channel",),
-    "client/test_channel_at_random.py": ("kvorum.core.channel",),
-    "client/test_chunks.py": ("kvorum.core.chunks",),
-    "client/test_diagnosis.py": ("kvorum.overview.diagnosis",),
-    "client/test_json_codec.py": ("kvorum.json_codec",),
-    "client/test_lookup.py": ("kvorum._lookup", "kvorum._connections.lookup"),
-    "client/test_printable.py": ("kvorum._printable", "kvorum._shared.printable"),
-    "client/test_progress.py": ("kvorum._cli", "kvorum._shared.cli"),
-    "client/test_publications.py": ("kvorum.core.publications",),
-    "client/test_quorum.py": ("kvorum.overview.quorum",),
-    "client/test_sessions_at_random.py": ("kvorum.core.session",),
-    "client/test_time_marks.py": ("kvorum._time_marks", "kvorum._shared.time_marks"),
-    "client/test_watch.py": ("kvorum.core.watch_channel",),
-    "system/operations/test_etcdutl_restore.py": ("cluster.startup.data_dir", "cluster.datadir.data_dir"),
-    "system/operations/test_restore_refusals.py": ("cluster.startup.data_dir", "cluster.datadir.data_dir"),
-}
-"""Files that do not run, each with a module on whose private names its tests are built, under each name it has had."""
-
 _SNAPSHOTS_MAX = {"cluster.apply.snapshots.sender:SNAPSHOTS_MAX": "storage.sizes.memory:SIZES.exports"}
 _DATA_DIR = {"cluster.startup.data_dir": "cluster.datadir.data_dir"}
 _SHARED = {f"kvorum._{name}": f"kvorum._shared.{name}" for name in ("bbolt", "cli", "durations")}
+_SOCKETS = {"kvorum.transport": "kvorum._connections.sockets"}
 _RECOVERY = {f"cluster.startup:{name}": f"cluster.datadir.{name}" for name in ("force_new_cluster", "whole_log")}
 _PRESENCE = {
     "cluster.startup.join": "cluster.ipc.join",
@@ -347,11 +257,12 @@ MOVED = {
         "cluster.monitoring.status_page": "cluster.supervisor.monitoring.status_page",
         **_SNAPSHOTS_MAX,
         **_SHARED,
+        **_SOCKETS,
         **_PRESENCE,
         **_connections("resolver"),
     },
-    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _PRESENCE | _connections("lookup resolver"),
-    "0.5.0": _DATA_DIR | _SHARED | _RECOVERY | _PRESENCE | _connections("lookup resolver grpc"),
+    "0.4.0": _SNAPSHOTS_MAX | _DATA_DIR | _SHARED | _SOCKETS | _PRESENCE | _connections("lookup resolver"),
+    "0.5.0": _DATA_DIR | _SHARED | _SOCKETS | _RECOVERY | _PRESENCE | _connections("lookup resolver grpc"),
     "0.6.0": _PRESENCE | _connections("lookup resolver grpc sockets etcd3"),
 }
 """Private modules, and private names as module:name, that tests of public behaviour import, each with its present

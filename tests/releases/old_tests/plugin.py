@@ -39,6 +39,7 @@ def pytest_sessionstart() -> None:
 
 @pytest.hookimpl(trylast=True)  # after the release has marked the cases outside a `sample`
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    items[:] = [item for item in items if _function(item) not in PLAN["omitted"]]
     items[:] = [item for item in items if not _is_search(item) and _has_wanted_route(item)]
     soak = {item for item in items if item.get_closest_marker("soak")}
     regular = {_function(item) for item in items if item not in soak}

@@ -15,6 +15,7 @@ from xml.etree import ElementTree
 
 from tests.conftest import environment
 from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, STUBBED
+from tests.releases.old_tests.selection import omitted_tests
 from tests.releases.old_tests.staging import MAVEN
 from tests.releases.old_tests.suites import ON_ALL_ROUTES, SAMPLED
 from tests.releases.old_tests.verdict import ENDLESS, Outcome
@@ -39,6 +40,7 @@ def python(
         "sampled": SAMPLED,
         "on_all_routes": ON_ALL_ROUTES,
         "clients": clients,
+        "omitted": [test for file in files for test in omitted_tests(file, tree)],
         "repeated": sorted(repeated),
     }
     (tree / "plan.json").write_text(json.dumps(plan, default=str))

@@ -12,7 +12,8 @@ import pytest
 
 from tests.releases import compatibility, trees
 from tests.releases.old_tests import repeated, running, staging
-from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, OF_INTERNALS, STUBBED
+from tests.releases.old_tests.exceptions import FAILING, FAILING_WITH_OLD_CLIENTS, MOVED, STUBBED
+from tests.releases.old_tests.selection import OF_INTERNALS, PUBLIC_TESTS, omitted_tests
 from tests.releases.old_tests.suites import (
     ALONE,
     CONFORMANCE,
@@ -31,6 +32,7 @@ pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
 
 RENEWALS = "bindings/test_contract.py::test_c6_large_messages_on_a_slow_link_stop_no_renewal"
 """It runs alone, not with its suite: it loads the CPU itself, and needs each renewal answered within a second."""
+USES_A_CLIENT = re.compile(r"\b(kvorum|aio)\.(client|Client)\(")
 
 
 @pytest.fixture
@@ -130,6 +132,7 @@ def imported(file: Path, module: str) -> set[str]:
 def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
     """The runs above see only the exceptions of their own files."""
     seen = set()
+    seen_tests = set()
     for release, commit in RELEASES.items():
         staging.stage(release, tree := tmp_path / release)
         files = {file for suite in SUITES for file in files_of(suite, tree)}
@@ -137,6 +140,11 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
         public = {re.match(r"[\w.]+:\w+", line)[0] for line in compatibility.recorded(commit[:7], "python")}
         for file in files & OF_INTERNALS.keys():
             assert any(imported(tree / "tests" / file, name) - public for name in OF_INTERNALS[file]), (release, file)
+        for file in files & PUBLIC_TESTS.keys():
+            functions = ast.parse((tree / "tests" / file).read_text()).body
+            sources = {f"{file}::{one.name}": ast.unparse(one) for one in functions if hasattr(one, "name")}
+            seen_tests |= sources.keys()
+            assert not [test for test in omitted_tests(file, tree) if USES_A_CLIENT.search(sources[test])]
         for old in MOVED.get(release, ()):
             assert not any(name == old or name.startswith(f"{old}:") for name in public)
             with pytest.raises((ImportError, AttributeError)):
@@ -152,6 +160,7 @@ def test_each_listed_file_and_module_applies(tmp_path: Path) -> None:
             (FAILING_WITH_OLD_CLIENTS, {file for suite in CONFORMANCE for file in selected(suite, tree)}),
         ):
             assert {file_of(one) for one in exceptions if release in one.releases} <= running_files
+    assert {f"{file}::{name}" for file, names in PUBLIC_TESTS.items() for name in names} <= seen_tests
     for prefix in (
         *OF_INTERNALS,
         *SAMPLED,
