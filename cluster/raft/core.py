@@ -156,8 +156,8 @@ class Raft(ReadIndexes):
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether `appended` would have an effect now. It has none for a leader that makes no offers, and whose
-        followers have not responded yet."""
+        """Whether `appended` would have an effect now, so that a completed write should wake the process. It has none
+        for a leader that makes no offers, and whose followers have not responded yet."""
         in_flight = self.writes.in_flight
         if not in_flight or self._leading is None or self._leading.offers.near:
             return bool(in_flight)
@@ -211,7 +211,7 @@ class Raft(ReadIndexes):
         self._heartbeat_elapsed += 1
         if self._heartbeat_elapsed >= self.config.heartbeat_ticks:
             self._heartbeat_elapsed = 0
-            self._reads.round += 1  # a round without reads, which shows who responds, and how soon
+            self._reads.round += 1  # a round without reads, to measure which members respond, and how fast
             leading.heartbeat(self._reads.round)
 
     def set_distances(self, distances: Mapping[int, float]) -> None:
@@ -264,11 +264,12 @@ class Raft(ReadIndexes):
             self._elapsed = 0  # the transfer has a whole election timeout
 
     def other_voters(self) -> dict[int, Progress]:
-        """The members among which `succession` chooses. Empty unless this member leads."""
+        """The progress of the other voters, among which `succession` chooses. Empty unless this member leads."""
         return self._leading.other_voters() if self._leading else {}
 
     def best_successor(self) -> int:
-        """The first in the ranking of cluster/raft/succession.py. 0 if no other voter has responded lately."""
+        """The voter that ranks first as this leader's successor (succession.py).
+        0 if no other voter has responded lately."""
         return self.succession.best(self.other_voters(), self.transferee)
 
     def change(self, changes: Sequence[Change], context: bytes = b"") -> int:
@@ -349,8 +350,8 @@ class Raft(ReadIndexes):
             self._leading.released()
 
     def appended(self, append: Append) -> None:
-        """Report that `append` is durable. Call this once for each Append, in the order in which `ready` returned
-        them."""
+        """Report that `append` is durable.
+        Call this once for each Append, in the order in which `ready` returned them."""
         self._out.messages += self.writes.complete(append)
         if not self._is_current(append):
             return
@@ -469,7 +470,8 @@ class Raft(ReadIndexes):
             self._send(Message(MessageType.HEARTBEAT_REPLY, leader, self.id, self.term, context=context))
 
     def _reported(self) -> int:
-        """The most that this member can have committed by itself in this term, even before a crash."""
+        """The index for a REPORT: the most that this member can have committed by itself in this term, even before a
+        crash (offers.py)."""
         stable = self.log.stable_index
         return stable if self.log.matches(stable, self.term) else 0
 
@@ -478,6 +480,7 @@ class Raft(ReadIndexes):
         self._take_offer()
 
     def _take_offer(self) -> None:
+        """Commit the entries that the leader has offered, as far as they are on this member's disk (offers.py)."""
         if self._offer > self.log.committed:
             self.learn_commit(min(self._offer, self.log.stable_index), self.term)
 
@@ -527,7 +530,8 @@ class Raft(ReadIndexes):
         self._confirm_reads(leading)
 
     def _effective_up_to(self) -> int:
-        """A change takes effect when it is committed, not when it is in the log."""
+        """The index up to which membership changes are in force. A change takes effect when it is committed, not when
+        it is in the log."""
         return self.log.committed
 
     def _was_removed(self) -> bool:
@@ -560,7 +564,8 @@ class Raft(ReadIndexes):
         self._out.snapshots.append((member, index))
 
     def _should_restore(self, snapshot: SnapshotMetadata) -> bool:
-        """Restore only if the log lacks the snapshot's last entry. An older state never replaces committed entries."""
+        """Whether the snapshot must replace the log, which is so only if the log lacks the snapshot's last entry. An
+        older state never replaces committed entries. If the log has that entry, commit up to it instead."""
         log = self.log
         if self._leading or snapshot.index <= log.committed or snapshot.term < log.term(log.committed):
             return False
@@ -612,6 +617,7 @@ class Raft(ReadIndexes):
             self._confirm_reads(leading)
 
     def _send_offers(self, index: int) -> None:
+        """Offer the entries up to `index` to the followers that may commit them by themselves (offers.py)."""
         leading = self._leading
         if leading and self._may_offer(leading) and leading.voters_keep_up:
             for member in leading.offers.recipients():
@@ -619,17 +625,20 @@ class Raft(ReadIndexes):
                     leading.offer(member, index)
 
     def _may_offer(self, leading: Leadership) -> bool:
-        """With no change pending, the present voters decide about the whole log."""
+        """Whether the leader may make offers. That requires that no membership change is pending, so that the present
+        voters decide about the whole log."""
         return self._may_change(leading)
 
     def _may_commit_alone(self, follower: int) -> bool:
+        """Whether `follower` may commit an offered entry by itself, because it forms a majority with the leader."""
         return self._confirms_alone(follower)
 
     def _durable_at_majority(self, leading: Leadership) -> int:
         return leading.durable_at_majority()
 
     def _may_commit_by_counting(self, index: int) -> bool:
-        """Paper 5.4.2: an entry of an earlier term may still be replaced, even if a majority has it (figure 8)."""
+        """Whether the entry at `index` is committed once a majority has it, which holds only for entries of this term.
+        An entry of an earlier term may still be replaced (paper 5.4.2, figure 8)."""
         return self.log.term(index) == self.term
 
     def _on_heartbeat_reply(self, message: Message) -> None:

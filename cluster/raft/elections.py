@@ -31,7 +31,8 @@ from cluster.raft.writes import Writes
 from storage.log.entry import HardState
 
 SPLIT_TICKS: Final = 2
-"""How long a candidate that hurries waits for the result once it knows of a rival."""
+"""The shortened election timeout of a candidate that hurries after a leader's crash,
+once it knows of a rival of lower rank."""
 
 
 class Role(IntEnum):
@@ -56,7 +57,7 @@ class Elections:
         self.voters = self._voters()
         self.writes = Writes(log, hard_state)
         self.eligible = True
-        """False: never campaign, because this member could not serve clients. The caller sets it."""
+        """Whether this member may campaign. The caller sets it to False while this member could not serve clients."""
         self.role = Role.FOLLOWER
         self.leader = 0
         """The leader of this term; 0 if it is unknown."""
@@ -70,19 +71,19 @@ class Elections:
         self._rng = rng
         self._elapsed = 0
         self._timeout = 0
-        self._hurry = 0  # ticks left; they count down while this member does not lead
+        self._hurry = 0  # ticks left of the fast election after a leader's crash (see the module docstring)
         self._votes: dict[int, bool] = {}
         self._is_forced = False  # the last candidacy was requested by the leader
         self._out = Ready()
 
     @property
     def own_vote_pending(self) -> bool:
-        """Whether this member is a candidate whose vote for itself is not durable yet, so that it has not requested
-        votes."""
+        """Whether this member is a candidate whose vote for itself is not durable yet,
+        so that it has not requested votes."""
         return self.role is Role.CANDIDATE and self.id not in self._votes
 
     def _voters(self) -> Voters:
-        """Learners have no vote."""
+        """The members that may vote. Learners are not among them."""
         return Voters(self.configuration.voters, self.configuration.outgoing)
 
     def campaign(self) -> None:
@@ -91,14 +92,15 @@ class Elections:
             self._campaign(pre=True)
 
     def replace_leader(self) -> None:
-        """Give up the leader, which seems to have crashed, and campaign at once. If it has not, the other members
-        ignore the campaign, and the leader's next message ends it. A leader ignores this."""
+        """Give up the leader, which seems to have crashed, and campaign at once. If the leader is alive after all, the
+        other members ignore the campaign, and the leader's next message ends it. A leader ignores this call."""
         if self.role is not Role.LEADER:
             self._hurry = self.config.election_ticks
             self._campaign(pre=True)
 
     def _tick_election(self) -> None:
-        """A tick of a member that does not lead."""
+        """Handle a tick of a member that does not lead: campaign after the timeout, or repeat the unanswered pre-vote
+        requests while it hurries."""
         self._hurry = max(0, self._hurry - 1)
         # A candidate that waits for its disk has not requested votes yet. With a slow disk, another term would only
         # make the queue of writes longer.
@@ -138,12 +140,14 @@ class Elections:
         self._votes = {}
 
     def _become_follower(self, term: int) -> None:
-        """The leader is unknown until a message from it arrives."""
+        """Become a follower in `term`. The leader is unknown until a message from it arrives."""
         self.writes.withdraw(MessageType.VOTE)  # a candidate's requests that still wait for the disk
         self._reset(term)
         self.role = Role.FOLLOWER
 
     def _campaign(self, *, pre: bool, force: bool = False) -> None:
+        """Start a pre-vote if `pre`, or else an election in the next term. With `force`, the voters ignore their
+        leader's lease. A member that may not lead becomes a follower instead."""
         if not self.eligible or self.id not in self.voters:
             self._become_follower(self.term)
             return
@@ -209,7 +213,9 @@ class Elections:
             self._send(reply)
 
     def _prevails(self, m: Message) -> bool:
-        """Settle the rivalry with the sender of a request by rank. Returns whether this member is a rival and wins."""
+        """Whether this member is a pre-candidate that outranks the sender of a pre-vote request, and so refuses it. As
+        a side effect, a pre-candidate of lower rank withdraws, and a candidate of higher rank shortens its timeout. The
+        module docstring explains the ranks."""
         outranks = (self.log.last_term, self.log.last_index, self.id) > (m.log_term, m.index, m.sender)
         if m.type is MessageType.PRE_VOTE and self.role is Role.PRE_CANDIDATE and m.term == self.term + 1:
             if not outranks:
@@ -222,14 +228,15 @@ class Elections:
         return False
 
     def _may_vote(self, m: Message) -> bool:
-        """A member votes once per term, for the first candidate that asks, and not if it already knows the term's
-        leader."""
+        """Whether this member is still free to vote for the sender. A member votes once per term, for the first
+        candidate that asks, and not if it already knows the term's leader."""
         if m.type is MessageType.PRE_VOTE and m.term > self.term:
             return True
         return self.vote == m.sender or (self.vote == 0 and self.leader == 0)
 
     def _is_up_to_date(self, m: Message) -> bool:
-        """Paper 5.4.1: no vote for a candidate whose log ends before ours."""
+        """Whether the candidate's log is at least as up to date as this member's,
+        which a vote requires (paper 5.4.1)."""
         return (m.log_term, m.index) >= (self.log.last_term, self.log.last_index)
 
     def _may_lack_change(self, m: Message, granted: bool) -> bool:

@@ -33,18 +33,21 @@ from cluster.raft.writes import WRITTEN_BYTES, Writes
 from storage.log.entry import Entry, EntryKind
 
 REPEATED_PROBE_BYTES_MAX = 512
-"""A probe is repeated with every heartbeat, so the copies of a larger one could fill a slow link."""
+"""The largest probe that is repeated with its entries. A probe is repeated with every heartbeat, so the copies of a
+larger one could fill a slow link."""
 
 
 BACKLOG_HEARTBEATS = 1
-"""A member has a backlog if an entry takes so many heartbeat intervals longer than its distance explains."""
+"""How many heartbeat intervals an acknowledgement may take beyond the member's round trip. A slower member counts as
+having a backlog."""
 DISTANCE_STEP = 0.01
-"""The distance follows the round trips by at most so much at each heartbeat. So neither a new queue nor a late tick
-changes it."""
+"""The most by which `Progress.distance_heartbeats` moves toward the measured round trip at each heartbeat. It is small,
+so that neither a new queue nor a late tick changes the estimate."""
 
 
 class TransferRefused(ValueError):
-    """The leadership can't be transferred: this member is not the leader, or the other one is not a voter."""
+    """The error for a leadership transfer that is impossible: this member is not the leader,
+    or the other one is not a voter."""
 
 
 class Leadership:
@@ -78,7 +81,8 @@ class Leadership:
         self.transferee = 0
         """The member that is to become the leader; 0 if no transfer is pending."""
         self.last_change = 0
-        """The newest entry that may change the configuration. No other change is allowed until it is committed."""
+        """The index of the newest entry that may change the configuration.
+        No other change is allowed until it is committed."""
         self.offers = Offers()
         # The round and the last index at each recent periodic heartbeat, the newest first.
         self._heartbeats: deque[tuple[int, int]] = deque(maxlen=config.election_ticks)
@@ -88,8 +92,8 @@ class Leadership:
         self._own.match = log.stable_index
 
     def _set_members(self, members: Sequence[int]) -> None:
-        """The leader probes a new member starting at the end of the log. The member counts as active, because it has
-        had no time to respond yet."""
+        """Keep a `Progress` for exactly these members and the leader. A new member is probed starting at the end of the
+        log. It counts as active, because it has had no time to respond yet."""
         known = self._progress
         next = self._log.last_index + 1
         self._progress = {
@@ -121,6 +125,7 @@ class Leadership:
 
     @property
     def has_open_offer(self) -> bool:
+        """Whether a follower was offered an entry that this leader has not committed yet (offers.py)."""
         return self.offers.highest > self._log.committed
 
     @property
@@ -184,7 +189,7 @@ class Leadership:
         return None
 
     def committed(self, index: int) -> None:
-        """Entries up to `index` no longer count as uncommitted."""
+        """Stop counting the proposals up to `index` toward the limit on uncommitted bytes."""
         while self._uncommitted and self._uncommitted[0][0] <= index:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
 
@@ -222,8 +227,8 @@ class Leadership:
             self._send(Message(MessageType.TIMEOUT_NOW, successor, self._id, self._term))
 
     def _send_last_append(self, peers: list[tuple[int, Progress]]) -> None:
-        """Send the commit index to `peers`. An append can do that for entries that a member has not acknowledged
-        yet."""
+        """Send the commit index to `peers`. An append is used, because it can also commit entries that a member has not
+        acknowledged yet."""
         for peer, progress in peers:
             if progress.state is not ProgressState.SNAPSHOT:
                 self._send_append(peer, progress)
@@ -231,7 +236,7 @@ class Leadership:
     # Responses
 
     def on_append_reply(self, m: Message) -> bool:
-        """Returns whether the sender's match index has advanced."""
+        """Record a member's acknowledgement or rejection of an append. Returns whether its match index has advanced."""
         progress = self._progress.get(m.sender)
         if progress is None:
             return False
@@ -262,7 +267,8 @@ class Leadership:
         progress.next = max(progress.next, released + 1)
 
     def snapshot_ended(self, peer: int) -> None:
-        """If that member still lacks the beginning of the log, request another snapshot."""
+        """Record that the snapshot transfer to `peer` has ended. If the member still lacks the beginning of the log,
+        its next rejection requests another snapshot."""
         progress = self._progress.get(peer)
         if progress:
             progress.snapshot_requested = False
@@ -273,8 +279,8 @@ class Leadership:
             progress.next = max(progress.next, self._log.first_index)
 
     def on_report(self, m: Message) -> bool:
-        """A report acknowledges the entries that its sender may have committed. Returns whether its match index has
-        advanced."""
+        """Treat a REPORT as an acknowledgement of the offered entries that its sender may have committed. Returns
+        whether the sender's match index has advanced."""
         progress = self._progress.get(m.sender)
         if progress is None:
             return False
@@ -283,7 +289,8 @@ class Leadership:
         return index > progress.match and self._acknowledge(progress, index)
 
     def on_heartbeat_reply(self, m: Message, newest: int) -> None:
-        """`newest` is the leader's latest round of reads."""
+        """Record that the sender is active, and which round of reads it confirms.
+        `newest` is the leader's latest round."""
         progress = self._progress.get(m.sender)
         if progress is None:
             return
@@ -309,8 +316,9 @@ class Leadership:
             self._send_heartbeat(peer, progress, round)
 
     def _check_backlog(self, progress: Progress) -> None:
-        """Judge whether the member's entries wait. That then holds for an election timeout, because the offers that a
-        shorter pause allows would bring the backlog back."""
+        """Update the member's estimated round trip, and mark it as having a backlog if its acknowledgements are
+        overdue. The mark lasts for an election timeout,
+        because offers that resumed sooner would bring the backlog back."""
         if progress.read_round:
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
             distance = progress.distance_heartbeats or float(unanswered)
@@ -321,7 +329,7 @@ class Leadership:
             progress.backlog_heartbeats -= 1
 
     def _due_index(self, progress: Progress) -> int:
-        """The last entry that the member has had time to acknowledge, at its distance."""
+        """The last entry that the member has had time to acknowledge, given its round trip; 0 if that is unknown."""
         heartbeats = self._heartbeats
         if not progress.distance_heartbeats:
             return 0
@@ -329,7 +337,7 @@ class Leadership:
         return heartbeats[age][1] if age < len(heartbeats) else 0
 
     def resend(self, peer: int, round: int) -> None:
-        """Send this member its periodic heartbeat now, and repeat a request to take over."""
+        """Send `peer` its periodic heartbeat now. If it is the transferee, also repeat the request to take over."""
         progress = self._progress.get(peer)
         if progress is None:
             return
@@ -360,14 +368,15 @@ class Leadership:
         self._send(heartbeat)
 
     def offer(self, peer: int, index: int) -> None:
-        """Let a member commit up to `index`. This replaces the message with that commit index."""
+        """Let a member commit up to `index` by itself (offers.py). The member then needs no separate message with that
+        commit index."""
         if index > self._log.committed:
             self.offers.record(peer, index)
             self._progress[peer].sent_commit = index
             self._send(Message(MessageType.OFFER, peer, self._id, self._term, index=index))
 
     def replicate(self) -> None:
-        """Send each member what it needs."""
+        """Send each member the entries, the commit index or the probe that is due for it."""
         for peer, progress in self._peers:
             if self._is_due(progress):
                 self._replicate(peer, progress)

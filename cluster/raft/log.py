@@ -37,7 +37,7 @@ from storage.log.entry import Entry
 _EMPTY = Configuration()
 
 ENTRY_OVERHEAD_BYTES: Final = 32
-"""Counted for each entry in addition to its data, so that many tiny entries are limited, too."""
+"""The size that is counted for each entry in addition to its data, so that many tiny entries are limited, too."""
 
 
 def entry_bytes(entry: Entry) -> int:
@@ -106,7 +106,7 @@ class Log:
 
     @property
     def first_index(self) -> int:
-        """The oldest entry; last_index + 1 if there is none."""
+        """The index of the oldest entry; last_index + 1 if there is none."""
         return self._prev_index + 1
 
     @property
@@ -115,12 +115,12 @@ class Log:
 
     @property
     def durably_committed(self) -> int:
-        """Entries up to here are committed and on this member's disk."""
+        """The highest index that is both committed and on this member's disk."""
         return min(self.committed, self.stable_index)
 
     @property
     def memory_bytes(self) -> int:
-        """The size of the tail, by `entry_bytes`."""
+        """The size of the entries that are kept in memory, as `entry_bytes` counts it."""
         return self._tail_bytes
 
     @property
@@ -155,8 +155,8 @@ class Log:
         return index
 
     def slice(self, first: int, last: int, max_bytes: int) -> list[Entry]:
-        """Entries from `first` to at most `last`: as many as fit into max_bytes, but at least one; none if
-        first > last."""
+        """The entries from `first` to at most `last`: as many as fit into max_bytes, but at least one. The list is
+        empty if first > last."""
         assert first > self._prev_index, (first, self._prev_index)
         assert last <= self.last_index, (last, self.last_index)
         if first > last:
@@ -271,8 +271,8 @@ class Log:
         self.configurations = Configurations(index, configuration)
 
     def stable_to(self, index: int) -> None:
-        """Mark the entries up to `index` as durable. The caller must ensure that none was replaced since it was
-        written."""
+        """Mark the entries up to `index` as durable.
+        The caller must ensure that none was replaced since it was written."""
         assert index < self._unsaved, (index, self._unsaved)
         if index > self.stable_index:
             self.stable_index = index
@@ -280,8 +280,8 @@ class Log:
             self._trim()
 
     def _trim(self) -> None:
-        """Drop the oldest stable entries, until the tail is an eighth below its limit, so that trimming is
-        infrequent."""
+        """Drop the oldest stable entries from memory, until the tail is an eighth below its limit. The margin keeps
+        trimming infrequent."""
         target = self._memory_bytes_max - self._memory_bytes_max // 8
         count = 0
         for entry in self._tail:

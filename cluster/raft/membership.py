@@ -52,14 +52,14 @@ class ChangeKind(Enum):
 
 
 class Change(NamedTuple):
-    """Make member `id` a voter or a learner, or remove it. It may have that role already."""
+    """A request to make member `id` a voter or a learner, or to remove it. It may have that role already."""
 
     kind: ChangeKind
     id: int
 
 
 class ChangeRefused(ValueError):
-    """The change was refused, and nothing was appended to the log."""
+    """The error for a membership change that was refused. Nothing was appended to the log."""
 
 
 NEVER: Final = 1 << 61
@@ -80,7 +80,7 @@ class Configurations:
         self.since = index
         """The index of the entry of the configuration in force."""
         self.next = NEVER
-        """The first entry with a configuration that is not in force yet; NEVER if there is none."""
+        """The index of the first configuration entry that is not in force yet; NEVER if there is none."""
         for entry in entries:
             self.add(entry)
 
@@ -125,8 +125,8 @@ class Configurations:
 
 def changed(configuration: Configuration, changes: Sequence[Change]) -> Configuration:
     """The first configuration to append for these changes. If at most one voter changes, it is the final one; otherwise
-    it is a joint one, which the leader ends by itself. Without changes, a joint configuration is ended. Raises
-    ChangeRefused."""
+    it is a joint one, which the leader ends by itself. Without changes, a joint configuration is ended.
+    Raises ChangeRefused."""
     if configuration.outgoing and not changes:
         return leave_joint(configuration)
     if not configuration.outgoing:
@@ -137,7 +137,7 @@ def changed(configuration: Configuration, changes: Sequence[Change]) -> Configur
 
 
 def simple(configuration: Configuration, changes: Sequence[Change]) -> Configuration:
-    """Change at most one voter, and any learners. Raises ChangeRefused."""
+    """The configuration after changes of at most one voter, and of any learners. Raises ChangeRefused."""
     if configuration.outgoing:
         raise ChangeRefused("the configuration is joint")
     after = _apply(configuration, changes)
@@ -147,8 +147,8 @@ def simple(configuration: Configuration, changes: Sequence[Change]) -> Configura
 
 
 def enter_joint(configuration: Configuration, changes: Sequence[Change], *, auto_leave: bool) -> Configuration:
-    """Enter a joint configuration with any changes. The current voters become the outgoing ones. Raises
-    ChangeRefused."""
+    """The joint configuration that makes these changes. The current voters become the outgoing ones.
+    Raises ChangeRefused."""
     if configuration.outgoing:
         raise ChangeRefused("the configuration is joint")
     if not configuration.voters:
@@ -157,7 +157,8 @@ def enter_joint(configuration: Configuration, changes: Sequence[Change], *, auto
 
 
 def leave_joint(configuration: Configuration) -> Configuration:
-    """Remove the outgoing voters, or make them learners if they are in learners_next. Raises ChangeRefused."""
+    """The configuration that ends a joint one. The outgoing voters are removed, or become learners if they are in
+    learners_next. Raises ChangeRefused."""
     if not configuration.outgoing:
         raise ChangeRefused("the configuration is not joint")
     learners = {*configuration.learners, *configuration.learners_next}

@@ -26,49 +26,60 @@ from storage.log.entry import Entry, EntryKind, MalformedEntries
 
 VERSION: Final = 2
 NUMBER_MAX: Final = 1 << 62
-"""Terms and indexes are below this, so that sums fit into 64 bits. Member ids and contexts may use all 64 bits."""
+"""The exclusive limit for terms and indexes, so that sums fit into 64 bits.
+Member ids and contexts may use all 64 bits."""
 
 
 class MessageType(IntEnum):
-    """The numbers never change, because members of two versions talk to each other during an upgrade."""
+    """The type of a Raft message.
+
+    The numbers never change, because members of two versions talk to each other during an upgrade.
+    """
 
     PRE_VOTE = 1
-    """Would you vote for me in `term`, which I have not begun? My log ends at `index`@`log_term`."""
+    """Asks whether the receiver would vote for the sender in `term`, which has not begun yet.
+    The sender's log ends at `index`@`log_term`."""
     PRE_VOTE_REPLY = 2
-    """If granted, `term` is the requested term. If rejected, it is the voter's own term."""
+    """The response to PRE_VOTE. If it is granted, `term` is the requested term. If it is rejected, `term` is the
+    voter's own."""
     VOTE = 3
-    """Vote for me in `term`. `force`: the leader asked for this election, so voters ignore its lease."""
+    """Requests a vote in `term`. With `force`, the leader asked for this election, so voters ignore its lease."""
     VOTE_REPLY = 4
     APPEND = 5
-    """`entries` follow `index`@`log_term`. The leader has committed up to `commit`."""
+    """Replicates `entries`, which follow `index`@`log_term`. The leader has committed up to `commit`."""
     APPEND_REPLY = 6
-    """I have everything up to `index` on disk. `reject`: my log doesn't match at `index`; it may match at or before
-    `hint`, where I have `log_term`."""
+    """Acknowledges that the sender has everything up to `index` on disk. With `reject`, its log doesn't match at
+    `index`; it may match at or before `hint`, where it has `log_term`."""
     HEARTBEAT = 7
-    """I am the leader. You have entry `commit`, and it is committed. `context`: the newest round of reads, 0 for
-    none. `force`: respond with a REPORT."""
+    """Asserts the sender's leadership, and commits entry `commit`, which the receiver has. `context` is the newest
+    round of reads, 0 for none. `force` asks for a REPORT as the response."""
     HEARTBEAT_REPLY = 8
-    """`force`: I was asked for a REPORT, which my release does not know."""
+    """The response to HEARTBEAT.
+    `force` means that a REPORT was requested, which the sender's release does not know."""
     COMMIT = 9
-    """You have entry `commit`, and it is committed. There is no response."""
+    """Tells a follower that entry `commit`, which it has acknowledged, is committed. There is no response."""
     TIMEOUT_NOW = 10
-    """Campaign at once, to take over the leadership."""
+    """Tells the receiver to campaign at once, to take over the leadership."""
     PROPOSE = 11
-    """Append `data` to the log. `context` is the proposer's id for it (request_ids.py)."""
+    """Asks the leader to append `data` to the log. `context` is the proposer's id for the proposal (request_ids.py)."""
     PROPOSE_REPLY = 12
-    """Proposal `context` was refused for `reason`. An accepted proposal gets no response."""
+    """Reports that proposal `context` was refused for `reason`. An accepted proposal gets no response."""
     READ_INDEX = 13
-    """Which index must I have applied to serve a read that arrived before I sent this?"""
+    """Asks the leader which index the sender must have applied to serve the reads that arrived before this request."""
     READ_INDEX_REPLY = 14
-    """`index` is the read index. `reject`: I am not the leader."""
+    """The response to READ_INDEX, with the read index in `index`. `reject` means that the sender is not the leader, or
+    has too many pending reads."""
     COMMITTED = 15
-    """`index`@`log_term` is committed. Any member that knows this may send it, in any term, because it stays true."""
+    """Announces that `index`@`log_term` is committed. Any member that knows this may send it, in any term, because it
+    stays true."""
     OFFER = 16
-    """I have my log up to `index` on disk, and we two are a majority: commit what you have of it on yours."""
+    """Lets a follower commit the entries up to `index` once they are on its disk. The leader has them on its own disk,
+    and the two are a majority (offers.py)."""
     REPORT = 17
-    """A HEARTBEAT_REPLY with `index`: the last entry on my disk if it is of this term, or else 0."""
+    """A HEARTBEAT_REPLY that also has `index`: the last entry on the sender's disk if it is of this term, or else 0."""
     READ_BOUND = 18
-    """`index` is a read index for request `context` once you have committed it. A READ_INDEX_REPLY follows."""
+    """Tells a follower that `index` is a read index for its request `context` once it has committed that entry. A
+    READ_INDEX_REPLY follows."""
 
 
 class DropReason(StrEnum):
@@ -81,7 +92,7 @@ class DropReason(StrEnum):
 
 
 class ProposalDropped(Exception):
-    """The proposal was refused for `reason`. It is certainly not in the log."""
+    """The error for a proposal that was refused for `reason`. It is certainly not in the log."""
 
     def __init__(self, reason: DropReason) -> None:
         super().__init__(reason.value)
@@ -141,7 +152,7 @@ class Message:
 
 
 class MalformedMessage(ValueError):
-    """Head and body are not exactly one valid message."""
+    """The error for a head and body that are not exactly one valid message."""
 
 
 _INDEX: Final = 1
@@ -155,7 +166,8 @@ _FORCE_IN_CONTEXT: Final = 1 << 63
 
 
 class _Layout:
-    """The head of one type. `fields` and `flags` have a bit for each one that the type has."""
+    """The binary layout of the head of one message type.
+    `fields` and `flags` have a bit for each one that the type has."""
 
     def __init__(self, type: MessageType, fields: int, flags: int = 0) -> None:
         self.type = type
@@ -293,7 +305,8 @@ def _decode(head: bytes, data: bytes) -> Message:
 
 
 def _check_entries(entries: tuple[Entry, ...], term: int, index: int, log_term: int) -> None:
-    """The entries must follow `index`@`log_term`, and a leader of `term` must be able to send them."""
+    """Check that the entries follow `index`@`log_term`, and that a leader of `term` could send them.
+    Raises MalformedMessage."""
     for found in entries:
         index += 1
         if found.index != index:
@@ -315,7 +328,8 @@ def _check_configuration(data: bytes) -> None:
 
 
 def _check(m: Message, layout: _Layout) -> None:
-    """Check the numbers. An index and its term are either both 0 or both positive."""
+    """Check that a message's indexes and terms are in range and consistent. An index and its term are either both 0 or
+    both positive. Raises MalformedMessage."""
     if max(max(m.index, m.log_term), max(m.commit, m.hint)) + len(m.entries) >= NUMBER_MAX:
         raise MalformedMessage(f"{m.type.name} with a number out of range")
     if m.type is MessageType.APPEND_REPLY:

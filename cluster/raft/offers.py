@@ -42,13 +42,14 @@ class Offers:
     def __init__(self) -> None:
         self.highest = 0
         self.near: list[int] = []
-        """The members that would gain from offers."""
+        """The followers that are close enough to the leader to gain from offers."""
         self._offered: dict[int, int] = {}
-        self._reported: dict[int, int] = {}  # the newest round, by member that has reported on its present connection
+        self._reported: dict[int, int] = {}  # by member: the newest round reported on its present connection
         self._old_members: set[int] = set()
 
     def choose(self, distances: Mapping[int, float]) -> None:
-        """`distances` has the members that respond, and that make a majority with the leader."""
+        """Select the `near` followers: those less than twice as far as the nearest. `distances` has the round trips to
+        the members that respond, and that make a majority with the leader."""
         limit = 2 * min(distances.values(), default=0.0)
         self.near = [member for member, distance in distances.items() if distance < limit]
 
@@ -63,11 +64,13 @@ class Offers:
         self._reported[member] = max(round, self._reported.get(member, 0))
 
     def on_old_member(self, member: int) -> None:
+        """Stop all offers, because this member runs a release that sends no reports."""
         self._old_members.add(member)
         self.on_reconnected(member)
 
     def on_reconnected(self, member: int) -> None:
-        """The member may have gone back to an earlier release."""
+        """Stop the offers to this member until it reports again,
+        because it may have gone back to an earlier release."""
         self._reported.pop(member, None)
 
     def on_removed(self, member: int) -> None:

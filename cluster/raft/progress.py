@@ -84,25 +84,27 @@ class Progress:
     match: int = 0
     state: ProgressState = ProgressState.PROBE
     paused: bool = False
-    """PROBE and SNAPSHOT: an append was sent and has no response yet."""
+    """Whether an append was sent and has no response yet. Used in the states PROBE and SNAPSHOT."""
     large_probe_sent: bool = False
-    """PROBE: the entries from `next` on were sent, and are too large to repeat."""
+    """Whether the entries from `next` on were sent, and are too large to repeat. Used in the state PROBE."""
     snapshot_requested: bool = False
-    """SNAPSHOT: the snapshot was requested, and `Raft.snapshot_ended` has not been called yet."""
+    """Whether a snapshot was requested, and `Raft.snapshot_ended` has not been called yet.
+    Used in the state SNAPSHOT."""
     append_due: bool = False
-    """REPLICATE: send an append, even an empty one. The response shows whether an earlier one was lost."""
+    """Whether an append must be sent, even an empty one, whose response shows whether an earlier one was lost. Used in
+    the state REPLICATE."""
     heartbeat_acknowledged: bool = True
-    """The member has responded to the latest periodic heartbeat. Only the first response makes an append due, because
-    reads cause many heartbeats."""
+    """Whether the member has responded to the latest periodic heartbeat. Only the first response makes an append due,
+    because reads cause many heartbeats."""
     distance_heartbeats: float = 0.0
-    """Its round trip without a queue, in heartbeat intervals and rounded up; 0 until it has responded."""
+    """The member's round trip without queueing, in heartbeat intervals and rounded up; 0 until it has responded."""
     backlog_heartbeats: int = 0
-    """For so many more periodic heartbeats it counts as having a backlog: entries that wait for its link or its
-    disk."""
+    """For how many more periodic heartbeats the member counts as having a backlog, which means that entries wait for
+    its link or its disk."""
     recent_active: bool = False
-    """The leader has received a message from this member since the last quorum check."""
+    """Whether the leader has received a message from this member since the last quorum check."""
     silent_ticks: int = 1 << 30
-    """How long ago this voter has last responded."""
+    """The ticks since this voter last responded."""
     steady_ticks: int = 0
     """For how long this voter has been fit to lead without a break (cluster/raft/succession.py)."""
     sent_commit: int = 0
@@ -140,12 +142,13 @@ class Progress:
             self.become_probe(max(min(index, probe + 1), self.match + 1))
 
     def suspect_loss(self, last_index: int) -> None:
-        """The member is alive, so appends that it has not acknowledged may be lost: make another one due."""
+        """Make another append due if the member lacks entries. It is alive, so appends that it has not acknowledged may
+        be lost."""
         self.paused = False
         self.append_due = self.state is ProgressState.REPLICATE and self.match < last_index
 
     def become_snapshot(self) -> None:
-        """The member lacks the entry before `next`, and our log begins at `next`."""
+        """Enter the state SNAPSHOT: the member lacks the entry before `next`, and the leader's log begins at `next`."""
         self.become_probe(self.next)
         self.state = ProgressState.SNAPSHOT
         self.paused = True

@@ -34,7 +34,7 @@ class Voters:
         self._all = tuple(sorted({*ids, *outgoing})) if outgoing else self.incoming
 
     def __iter__(self) -> Iterator[int]:
-        """In ascending order."""
+        """Iterate over the voters in ascending order."""
         return iter(self._all)
 
     def __contains__(self, id: object) -> bool:
@@ -55,7 +55,8 @@ class Voters:
         return quorum_value if self._outgoing is None else min(quorum_value, self._outgoing.quorum_value(values))
 
     def vote_result(self, votes: Mapping[int, bool]) -> VoteResult:
-        """WON: a majority has voted yes. LOST: no majority can vote yes any more."""
+        """The outcome of a vote: WON if a majority has voted yes, LOST if no majority can do so any more,
+        or else PENDING."""
         granted = 0
         refused = 0
         for id in self.incoming:

@@ -18,7 +18,7 @@ from storage.log.entry import HardState
 
 
 class ReadIndexes(Elections):
-    """`Raft` describes the arguments."""
+    """One member's part in linearizable reads. `Raft` describes the arguments."""
 
     def __init__(self, config: Config, log: Log, hard_state: HardState, rng: random.Random) -> None:
         super().__init__(config, log, hard_state, rng)
@@ -33,7 +33,7 @@ class ReadIndexes(Elections):
 
     @property
     def read_bound(self) -> int:
-        """At a leader: no member has committed more in this term."""
+        """The highest index that any member can have committed in this term. Valid only at a leader."""
         return max(self.log.committed, self._leading.offers.highest if self._leading else 0)
 
     def read_index(self, context: int) -> None:
@@ -58,7 +58,11 @@ class ReadIndexes(Elections):
         return [(read.context, bound) for read, bound in delayed if read.sender == self.id]
 
     def _fail_stalled_reads(self, leading: Leadership) -> None:
-        """Call this at each quorum check, so that reads do not pile up while the followers' disks hang or are full."""
+        """Fail the reads that cannot finish: all of them if nothing is committed in this term yet, and those that have
+        waited for an open offer since the last quorum check.
+
+        Call this at each quorum check, so that reads do not pile up while the followers' disks hang or are full.
+        """
         if not self._committed_in_term():
             self._out.failed_reads += self._reads.drop(self.id)
         delayed = self._reads.abandon(self._checked_round)

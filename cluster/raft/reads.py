@@ -49,7 +49,7 @@ class Round(NamedTuple):
 
 
 class Forwarded(NamedTuple):
-    """A request to the leader. It fails at the tick `deadline`."""
+    """A follower's pending request to the leader, for the reads in `contexts`. It fails at the tick `deadline`."""
 
     deadline: int
     contexts: list[int]
@@ -59,7 +59,7 @@ class Reads:
     """The reads of one member, as leader (`open_round`, `confirm`) or follower (`forward`, `complete`, `expire`)."""
 
     def __init__(self, request: int) -> None:
-        """Requests to the leader are numbered from `request` + 1; see the module docstring."""
+        """Number the requests to the leader from `request` + 1. A number must not repeat after a restart."""
         self._waiting: list[Read] = []
         self._rounds: deque[Round] = deque()
         self._forwarded: dict[int, Forwarded] = {}
@@ -67,7 +67,8 @@ class Reads:
         self._request = request
         self._count = 0
         self.round = 0
-        """The newest round. It never restarts within a process, so no response can match a round of another term."""
+        """The number of the newest round. It never restarts within a process, so no response can match a round of
+        another term."""
 
     @property
     def waiting(self) -> bool:
@@ -78,7 +79,7 @@ class Reads:
         return bool(self._rounds)
 
     def add(self, sender: int, context: int) -> bool:
-        """Returns False if there are too many reads already."""
+        """Add a read to those that wait for a round or a request. Returns False if there are too many reads already."""
         if self._count >= READS_MAX:
             return False
         self._count += 1
@@ -93,8 +94,12 @@ class Reads:
         self._waiting = []
 
     def confirm(self, number: int, *, committed: int, reported: int) -> list[tuple[Read, int]]:
-        """A majority has confirmed round `number`. Returns the reads of the rounds up to it, with their indexes. A
-        round waits while its bound is not `committed`, unless all open offers were `reported` on in that round."""
+        """Remove and return the reads of the rounds up to `number`, which a majority has confirmed, each with its read
+        index.
+
+        A round whose bound is above `committed` keeps waiting, unless its number is at most `reported`: the last round
+        in which all members with an open offer have reported.
+        """
         confirmed: list[tuple[Read, int]] = []
         while self._rounds and self._rounds[0].number <= number:
             if self._rounds[0].bound > committed and self._rounds[0].number > reported:
@@ -113,8 +118,8 @@ class Reads:
         return [read for read, _ in self.confirm(number, committed=0, reported=number)]
 
     def forward(self, deadline: int) -> int:
-        """Put all waiting reads into one request to the leader, which fails at the tick `deadline`. Returns its
-        number."""
+        """Put all waiting reads into one request to the leader, which fails at the tick `deadline`. Returns the
+        request's number."""
         self._request = (self._request + 1) & (1 << 64) - 1
         self._forwarded[self._request] = Forwarded(deadline, [read.context for read in self._waiting])
         self._waiting = []

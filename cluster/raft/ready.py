@@ -17,8 +17,8 @@ from storage.log.entry import Entry, HardState
 
 
 class SnapshotMetadata(NamedTuple):
-    """What a snapshot of the store contains: everything up to entry `index`@`term`. `configuration` is in force
-    there."""
+    """What a snapshot of the store contains: everything up to entry `index`@`term`.
+    `configuration` is in force there."""
 
     index: int  # type: ignore[assignment]  # hides tuple.index, which is not used
     term: int

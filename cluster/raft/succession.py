@@ -24,17 +24,20 @@ from cluster.raft.log import Log
 from cluster.raft.progress import Progress, ProgressState
 
 READY_ENTRIES: Final = 1000
-"""A member that is at most this many entries behind can take over at once."""
+"""How many entries a member may be behind, and still count as able to take over at once."""
 PROMPT_HEARTBEATS: Final = 2
-"""A healthy member responds, and acknowledges a committed entry, within this many heartbeat intervals."""
+"""The heartbeat intervals within which a healthy member responds, and acknowledges a committed entry."""
 PROBATION_ELECTIONS: Final = 5
-"""The first probation, in election timeouts."""
+"""How long a member must be steady before the first attempt to yield the leadership to it, in election timeouts."""
 MEMORY_ELECTIONS: Final = 600
-"""The probation starts over after this many election timeouts without an attempt."""
+"""The election timeouts without an attempt after which a member's probation returns to its initial length."""
 
 
 class Succession:
-    """Outlives the terms. `voters` are always the other voters, as the leader sees them. A choice of 0 means nobody."""
+    """Ranks the voters that could succeed this member as the leader. The object outlives the terms.
+
+    In all methods, `voters` are the other voters, as the leader sees them, and a result of 0 means nobody.
+    """
 
     def __init__(self, config: Config, log: Log) -> None:
         self._config = config
@@ -42,9 +45,9 @@ class Succession:
         self._prompt_ticks = PROMPT_HEARTBEATS * config.heartbeat_ticks
         self._commits: deque[int] = deque([0], maxlen=config.election_ticks)  # at the last ticks, the newest first
         self._ticks = 0
-        self._attempts: dict[int, tuple[int, int]] = {}  # the tick of the last one, and the next probation
+        self._attempts: dict[int, tuple[int, int]] = {}  # by member: the last attempt's tick, and the next probation
         self.priorities: dict[int, int] = {}
-        """Those that are not 0."""
+        """The members' --leader-priority, by member id. Priorities of 0 are omitted."""
         self.unable: set[int] = set()
         """The other members that have reported that they can't lead."""
 
@@ -57,16 +60,17 @@ class Succession:
             progress.steady_ticks = progress.steady_ticks + 1 if is_steady else 0
 
     def on_disconnected(self, progress: Progress) -> None:
-        """The member may have died, so it counts as silent until its next response."""
+        """Count a member as silent until its next response, because it may have died."""
         progress.silent_ticks = max(progress.silent_ticks, self._prompt_ticks + 1)
         progress.steady_ticks = 0
 
     def best(self, voters: Mapping[int, Progress], transferee: int) -> int:
-        """For a leader that cannot continue: even an unhealthy voter. A healthy `transferee` remains the choice."""
+        """The successor of a leader that cannot continue, even if that is an unhealthy voter. A healthy `transferee`
+        remains the choice."""
         return self._first(voters, transferee, self.priorities)
 
     def nearest(self, voters: Mapping[int, Progress]) -> int:
-        """The first voter by health and distance alone, for a task other than leading."""
+        """The best voter by health and distance alone, for a task other than leading, such as sending a snapshot."""
         return self._first(voters, 0, {})
 
     def _first(self, voters: Mapping[int, Progress], transferee: int, priorities: Mapping[int, int]) -> int:
@@ -75,11 +79,12 @@ class Succession:
         return max(ranks)[1] if ranks else 0
 
     def ready(self, voters: Mapping[int, Progress], transferee: int) -> int:
-        """For a leader that still serves: only a voter that can take over at once."""
+        """The successor of a leader that still serves: the best of the voters that can take over at once."""
         return self.best({id: one for id, one in voters.items() if self._is_ready(id, one)}, transferee)
 
     def preferred(self, voters: Mapping[int, Progress]) -> int:
-        """For a leader without a problem. Call `record_attempt` if a transfer follows."""
+        """The voter to which a leader without a problem should yield: one with a higher priority that has passed its
+        probation. Call `record_attempt` if a transfer follows."""
         own = self.priorities.get(self._config.id, 0)
         higher = [id for id in voters if self.priorities.get(id, 0) > own]
         return self.ready({id: voters[id] for id in higher if voters[id].steady_ticks >= self._probation_ticks(id)}, 0)
@@ -88,7 +93,8 @@ class Succession:
         self._attempts[id] = (self._ticks, 2 * self._probation_ticks(id))
 
     def on_handed_over(self, leader: int) -> None:
-        """A leader reports its problem before it hands over. Without one, it has not failed."""
+        """Reset the probation of a former leader that handed over in good order. A failing leader reports its problem
+        before it hands over, so one without a report has not failed."""
         if leader not in self.unable:
             self._attempts.pop(leader, None)
 
@@ -100,6 +106,8 @@ class Succession:
         return PROBATION_ELECTIONS * self._config.election_ticks
 
     def _rank(self, id: int, progress: Progress, transferee: int, priority: int) -> list[float]:
+        """The sort key of a candidate, the highest being the best.
+        Every healthy voter ranks above every unhealthy one."""
         if not self._is_ready(id, progress) or not self._keeps_up(progress):
             return [0.0, float(id not in self.unable), float(self._responds(progress)), float(progress.match)]
         has_commit = progress.match >= self._log.committed

@@ -25,7 +25,7 @@ from cluster.raft.message import Message, MessageType
 from storage.proposal_format import origin_of
 
 TERMS_MAX: Final = 1 << 32
-"""At one election per second, this many terms last 136 years."""
+"""How far a peer's term may be ahead of this member's. At one election per second, this many terms last 136 years."""
 
 
 def validate_message(raft: Raft, m: Message) -> str:
@@ -46,7 +46,8 @@ def validate_message(raft: Raft, m: Message) -> str:
 
 
 def _validate_in_current_term(raft: Raft, m: Message) -> str:
-    """A response must match a request of this member, and a member proposes only for its own clients."""
+    """The reason why a response or proposal of the current term is impossible, or "". A response must match a request
+    of this member, and a member proposes only for its own clients."""
     if m.type is MessageType.APPEND_REPLY:
         if raft.leader == raft.id and not m.reject and m.index > raft.log.last_index:
             return f"it acknowledges entry {m.index}, and the log ends at {raft.log.last_index}"

@@ -58,7 +58,7 @@ class Writes:
     """The writes of one member: what is new, what is in flight, and the messages that wait for them."""
 
     def __init__(self, log: Log, hard_state: HardState) -> None:
-        """`hard_state`: the one on disk."""
+        """Start from `hard_state`, which is the one on disk."""
         self._log = log
         self._hard_state = hard_state  # the last one handed to the WAL
         self._snapshot: SnapshotMetadata | None = None
@@ -66,8 +66,8 @@ class Writes:
         """Messages that wait for the next write."""
         self.in_flight: deque[Append] = deque()
         self.free_bytes = 1 << 62
-        """The bytes that certainly fit on the disk. The caller sets it before each turn's inputs; new entries reduce
-        it."""
+        """The bytes that certainly fit on the disk.
+        The caller sets it before each turn's inputs; new entries reduce it."""
         since = log.configurations.since
         self.unproven_change = since if max(hard_state.commit, log.first_index - 1) < since else NEVER
         """The index of the first membership change that is in force but not covered by the commit index on disk."""
@@ -102,8 +102,8 @@ class Writes:
         )
 
     def _must_write_commit(self) -> bool:
-        """Whether the commit index must be written on its own, which is the case only if it covers a new membership
-        change."""
+        """Whether the commit index needs a write of its own,
+        which is the case only if it covers a new membership change."""
         if self.unproven_change == NEVER:
             return False
         return self._hard_state.commit < self._log.configurations.since <= self._log.durably_committed
@@ -133,7 +133,7 @@ class Writes:
         self.in_flight.append(out.append)
 
     def complete(self, append: Append) -> list[Message]:
-        """`append` is durable. Returns the messages that waited for it."""
+        """Record that `append` is durable. Returns the messages that waited for it."""
         oldest = self.in_flight.popleft()
         assert append is oldest, "appends complete in the order of submission"
         if append.hard_state is not None and append.hard_state.commit >= self._log.configurations.since:
