@@ -32,17 +32,18 @@ class Refusal(IntEnum):
     """Why a request was refused. These numbers never change."""
 
     BUSY = 1
-    """There is no leader, or it can't change the membership yet. The same request may succeed later."""
+    """Refused because there is no leader, or it can't change the membership yet. The same request may succeed later."""
     OUTDATED = 2
-    """Another membership is in force."""
+    """Refused because the request is based on a membership that is no longer in force."""
     UNHEALTHY = 3
-    """Too few members are reachable (--strict-reconfig-check)."""
+    """Refused because too few members are reachable (--strict-reconfig-check)."""
     LEARNER_NOT_READY = 4
     NO_SPACE = 5
 
 
 class ChangeRequest(NamedTuple):
-    """`kind` None changes only the context: a member's URL."""
+    """A request to give `member` the role `kind`, based on the membership of entry `base`. With `kind` None, only the
+    context changes: a member's URL."""
 
     base: int
     kind: ChangeKind | None
@@ -64,7 +65,7 @@ def unpack(data: bytes) -> ChangeRequest:
 
 
 def check_urls(urls: Sequence[str]) -> None:
-    """Raises MemberBadURLs."""
+    """Check the number, size and syntax of a member's peer URLs. Raises MemberBadURLs."""
     if len(urls) > PEER_URLS_MAX:
         raise errors.MemberBadURLs(f"kvorum: a member has at most {PEER_URLS_MAX} peer URLs")
     if sum(len(url.encode()) for url in urls) > URL_BYTES_MAX:

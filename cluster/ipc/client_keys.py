@@ -53,7 +53,8 @@ class ClientKeys:
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
         self.failures: dict[str, str] = {}
-        """For the cluster's key file and the directory: why the previous keys are in use, or ""."""
+        """Why the last reload failed, or "", by the path of the cluster's key file and of the key directory. After a
+        failure the previous keys stay in use."""
         self._allowed = self._read(self._scan())
         self.users = self._users()
         """The allowed keys, each with its user, or "". The cluster's own keys are included: the status pages of other

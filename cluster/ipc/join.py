@@ -28,8 +28,8 @@ from native.poller import Dealer, Poller
 
 TIMEOUT_SECONDS = 10.0
 MISMATCH_SECONDS = 3.0
-"""A member may not have applied this node's MemberAdd yet. A mismatch is therefore an error only if it persists this
-long, and for an election timeout."""
+"""How long the member list must differ from --initial-cluster before that is an error; at least an election timeout
+applies. A member may not have applied this node's MemberAdd yet."""
 RETRY_SECONDS = 0.2
 POLL_MS = 20
 ADDRESSES_MAX = 60
@@ -37,11 +37,12 @@ ADDRESSES_MAX = 60
 
 
 class CannotJoin(Exception):
-    """The settings don't match the cluster."""
+    """The error for settings that don't match the cluster."""
 
 
 class NoResponse(Exception):
-    """No member of the cluster responds, or the name of one does not resolve. A later attempt may succeed."""
+    """The error if no member of the cluster responds, or the name of one does not resolve.
+    A later attempt may succeed."""
 
 
 class JoinResponse(NamedTuple):
@@ -57,8 +58,8 @@ class JoinResponse(NamedTuple):
 
 
 def join(config: NodeConfig) -> NodeConfig:
-    """Query the cluster, and return the configuration with the ids that it has assigned. Raises CannotJoin or
-    NoResponse."""
+    """Query the cluster, and return the configuration with the ids that it has assigned.
+    Raises CannotJoin or NoResponse."""
     others = _peer_addresses(config)
     if not others:
         raise CannotJoin("--initial-cluster-state existing: --initial-cluster must name the cluster's members, too")
@@ -106,7 +107,8 @@ def running_cluster(config: NodeConfig) -> JoinResponse | None:
 
 
 def lists_members(config: NodeConfig, response: JoinResponse) -> bool:
-    """Whether --initial-cluster may name exactly the members of that cluster, as `join` requires."""
+    """Whether --initial-cluster names exactly the members in `response`, as `join` requires. A name that does not
+    resolve yet counts as a match."""
     try:
         _joined(config, response)
     except CannotJoin:
@@ -206,6 +208,8 @@ def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Mem
 
 
 def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
+    """The configuration with the ids that the cluster in `response` has assigned. Raises CannotJoin or NoResponse if
+    --initial-cluster does not match its members."""
     members = {member.ID: set(map(peer_address, member.peerURLs)) for member in response.roster.members}
     matched = _match(config, members)
     named = tuple(sorted(Member.at(id, entry.name, members[id]) for id, entry in matched.items()))

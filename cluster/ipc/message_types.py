@@ -27,27 +27,30 @@ from storage.log.entry import Entry
 
 
 class Tick(NamedTuple):
-    """The heartbeat interval has passed. A link creates it; it is never sent."""
+    """Signals that the heartbeat interval has passed. A link creates it; it is never sent."""
 
 
 class PeerLost(NamedTuple):
-    """The connection to `member` has ended, or was refused. `refusals`: how many new attempts found its port
-    closed; 0 while its own connection to this member is open. A link creates it; it is never sent."""
+    """Signals that the connection to `member` has ended, or was refused. A link creates it; it is never sent.
+
+    `refusals` counts the new attempts that found the member's port closed. It is 0 while the member's own connection to
+    this one is open.
+    """
 
     member: int
     refusals: int
 
 
 class PeerReconnected(NamedTuple):
-    """Messages to or from `member` may have been lost with a connection, and another one has replaced it. A link
-    creates it; it is never sent."""
+    """Signals that a connection to or from `member` was replaced, so messages may have been lost. A link creates it; it
+    is never sent."""
 
     member: int
 
 
 class CopyWithheld(NamedTuple):
-    """A repeated proposal was not sent, because the connection to the leader has taken it before. A link creates it; it
-    is never sent."""
+    """Signals that a repeated proposal was not sent, because it already went out on the present connection to the
+    leader. A link creates it; it is never sent."""
 
 
 class FromRemoved(NamedTuple):
@@ -78,8 +81,8 @@ class Attach(NamedTuple):
 
 
 class Replay(NamedTuple):
-    """An earlier apply process has applied entry `upto` of this term, so it is committed. The log might not record
-    that, because its commit index is written only together with other data."""
+    """Tells raft that entry `upto` of `term` is committed, because an earlier apply process has applied it. The log
+    might not record that, because its commit index is written only together with other data."""
 
     session: int
     upto: int
@@ -87,7 +90,7 @@ class Replay(NamedTuple):
 
 
 class MembershipApplied(NamedTuple):
-    """The store has applied the membership of entry `base`."""
+    """Reports that the store has applied the membership of entry `base`."""
 
     session: int
     base: int
@@ -129,12 +132,13 @@ REPORT_TICKS = 3
 
 
 class Applied(NamedTuple):
-    """The store has applied all entries up to `upto`, and is on disk up to `durable`. Sent on progress, and at least
-    every REPORT_TICKS ticks as a heartbeat.
+    """Reports that the store has applied all entries up to `upto`, and is on disk up to `durable`. Sent on progress,
+    and at least every REPORT_TICKS ticks as a heartbeat.
 
     `has_old_members` is 1 while another member runs a release without client sessions. `is_upgraded` is 1 once the
     store has a format that such a release cannot read. `is_impaired` is 1 while the store is damaged or its disk is
-    full."""
+    full.
+    """
 
     session: int
     upto: int
@@ -145,7 +149,8 @@ class Applied(NamedTuple):
 
 
 class Damaged(NamedTuple):
-    """The store is damaged, and needs a replacement. `stalled` is 1 if it applies no more entries. Sent every tick."""
+    """Reports that the store is damaged, and needs a replacement. `stalled` is 1 if it applies no more entries. Sent
+    every tick."""
 
     session: int
     stalled: int
@@ -166,7 +171,7 @@ class Priorities(NamedTuple):
 
 
 class Stopping(NamedTuple):
-    """This node is shutting down, so it hands over whenever it leads."""
+    """Tells raft that this node is shutting down, so that it hands over the leadership whenever it has it."""
 
     session: int
 
@@ -180,7 +185,7 @@ class ForwardRequest(NamedTuple):
 
 
 class RelayRequest(NamedTuple):
-    """Like ForwardRequest, but to other followers, which pass it on to their leader."""
+    """A request to the leader's apply process that goes through other followers, which pass it on to their leader."""
 
     session: int
     number: int
@@ -206,7 +211,7 @@ class SnapshotOffer(NamedTuple):
 
 
 class SnapshotReady(NamedTuple):
-    """A snapshot is on disk beside the store, and `index` is its last entry. `membership` is the snapshot's membership,
+    """Reports that a snapshot is on disk beside the store. `index` is its last entry, and `membership` its membership,
     encoded as in Attach. Repeated until Install or Discard."""
 
     session: int
@@ -225,8 +230,8 @@ class Attached(NamedTuple):
 
 
 class Fenced(NamedTuple):
-    """The sender of the last message has no session. `epoch` is the newest apply process that has attached. An older
-    one must exit."""
+    """The response to a message whose sender has no session. `epoch` is that of the newest apply process that has
+    attached. An older one must exit."""
 
     epoch: int
 
@@ -252,19 +257,20 @@ BEHIND: Final = 1
 DISK_FULL: Final = 2
 """Trouble that needs an operator: a disk has no space for the next entries."""
 WAL_STALLED: Final = 3
-"""Like BEHIND, but both processes work, and only a write to the WAL has been pending for too long."""
+"""Trouble that is expected to pass: both processes work, but a write to the WAL has been pending for too long."""
 WAITING: Final = 4
-"""The member is not admitted, or its store lacks the entry that added it. So it has nothing to serve, whatever the
-state of the others. It has just started, and clients may wait with it."""
+"""Trouble of a member that has just started and has nothing to serve, whatever the state of the others: it is not
+admitted, or its store lacks the entry that added it. Clients may wait with it."""
 WAITING_LONG: Final = 5
-"""Like WAITING, but clients should not wait."""
+"""Trouble of a member that has nothing to serve, as with WAITING, but for which clients should not wait."""
 
 ADMITTED: Final = 0
-"""The member participates in Raft (cluster/replica/identity/participation.py)."""
+"""The admission state of a member that participates in Raft (cluster/replica/identity/participation.py)."""
 AWAITS_PEERS: Final = 1
-"""Its log is empty, and its peers may still admit it under its present ID."""
+"""The admission state of a member with an empty log whose peers may still admit it under its present ID."""
 AWAITS_NEW_ID: Final = 2
-"""Its log is empty, and it can join its cluster only under a new ID (cluster/replica/identity/auto_join/)."""
+"""The admission state of a member with an empty log that can join its cluster only under a new ID
+(cluster/replica/identity/auto_join/)."""
 
 
 class Status(NamedTuple):
@@ -308,15 +314,15 @@ class Upcoming(NamedTuple):
 
 
 class Resend(NamedTuple):
-    """Proposals, membership changes and forwarded requests, or their responses, may have been lost with a connection.
-    The apply process sends the pending ones again."""
+    """Tells apply to send its pending proposals, membership changes and forwarded requests again. They, or their
+    responses, may have been lost with a connection."""
 
     session: int
 
 
 class Withheld(NamedTuple):
-    """The leader has got a repeated batch before, or will get it. It may have refused that batch without apply's
-    knowledge, so apply proposes a later one (`Proposals.follow_up`)."""
+    """Tells apply that a repeated batch was not sent, because the leader has got it before, or will get it. The leader
+    may have refused that batch without apply's knowledge, so apply proposes a later one (`Proposals.follow_up`)."""
 
     session: int
 
@@ -330,8 +336,8 @@ class ReadReady(NamedTuple):
 
 
 class ReadDelayed(NamedTuple):
-    """The leadership is confirmed for this ReadIndex, and its index will be at most `bound`, but it waits for a
-    follower's disk (cluster/raft/offers.py). The response follows."""
+    """An interim response to ReadIndex: the leadership is confirmed, and the read index will be at most `bound`, but
+    the read waits for a follower's disk (cluster/raft/offers.py). The final response follows."""
 
     session: int
     context: int
@@ -346,7 +352,8 @@ class ReadFailed(NamedTuple):
 
 
 class Rejected(NamedTuple):
-    """This attempt to append proposal `number` has failed for certain. An earlier attempt might have succeeded."""
+    """Reports that this attempt to append proposal `number` has failed for certain.
+    An earlier attempt might have succeeded."""
 
     session: int
     number: int
@@ -354,8 +361,8 @@ class Rejected(NamedTuple):
 
 
 class ChangeRefused(NamedTuple):
-    """The leader has refused change `number`, for the reason `refusal` (Refusal). It might have accepted an earlier
-    attempt."""
+    """Reports that the leader has refused change `number`, for the reason `refusal` (Refusal). It might have accepted
+    an earlier attempt."""
 
     session: int
     number: int
@@ -380,7 +387,8 @@ class ForwardedResponse(NamedTuple):
 
 
 class SnapshotWanted(NamedTuple):
-    """`member` needs a snapshot that contains entry `index`. `source` is the best member to get it from."""
+    """Tells apply that `member` needs a snapshot that contains entry `index`.
+    `source` is the best member to get it from."""
 
     session: int
     member: int
@@ -389,7 +397,8 @@ class SnapshotWanted(NamedTuple):
 
 
 class Fetch(NamedTuple):
-    """The store is damaged, or needs entries that the log lacks. Fetch a snapshot that contains `index`."""
+    """Tells apply to fetch a snapshot that contains entry `index`, because the store is damaged, or needs entries that
+    the log lacks."""
 
     session: int
     index: int  # type: ignore[assignment]
@@ -397,14 +406,15 @@ class Fetch(NamedTuple):
 
 
 class Install(NamedTuple):
-    """The log durably continues the snapshot at `index`, which must replace the store. Index 0 is the empty store."""
+    """Tells apply to replace the store with the snapshot at `index`, which the log now durably continues. Index 0 is
+    the empty store."""
 
     session: int
     index: int  # type: ignore[assignment]
 
 
 class Discard(NamedTuple):
-    """The snapshot at `index` is no longer needed, because the log is ahead of it."""
+    """Tells apply to discard the snapshot at `index`, because the log is ahead of it."""
 
     session: int
     index: int  # type: ignore[assignment]
@@ -421,8 +431,8 @@ class WatchAttach(NamedTuple):
 
 
 class WatchAck(NamedTuple):
-    """The watch process has received all changes up to `sequence`. Sent at least every tick. `needed` is the oldest
-    revision that a current watcher might still be sent, or 0 if no compaction has raised that question yet."""
+    """Acknowledges all changes up to `sequence`. Sent at least every tick. `needed` is the oldest revision that a
+    current watcher might still be sent, or 0 if no compaction has raised that question yet."""
 
     session: int
     sequence: int
@@ -436,7 +446,7 @@ class WatchDetach(NamedTuple):
 
 
 ROW_BYTES = 512
-"""A row of the history takes as long to read as this many bytes."""
+"""The cost of reading one row of the history, expressed as the bytes that take as long to read."""
 
 
 class HistoryRequest(NamedTuple):
@@ -489,7 +499,8 @@ class WatchAttached(NamedTuple):
 
 
 class WatchLost(NamedTuple):
-    """The session has ended: it is unknown here, or the watch process is too far behind. It must attach again."""
+    """Tells the watch process to attach again, because its session has ended: apply does not know it, or the watch
+    process is too far behind."""
 
     session: int
 
@@ -527,8 +538,8 @@ class Identified(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """The session has sent all changes up to `revision`. Sent every tick. `upcoming_compaction`: the revision of a
-    compaction that other members may have applied already, or 0."""
+    """Reports that the session has sent all changes up to `revision`. Sent every tick. `upcoming_compaction` is the
+    revision of a compaction that other members may have applied already, or 0."""
 
     session: int
     sequence: int

@@ -19,7 +19,8 @@ from storage.log.entry import MalformedEntries
 
 
 class MalformedFrame(ValueError):
-    """The frames are not a valid message. Between processes of one node this means a bug or a mix of versions."""
+    """The error for frames that are not a valid message.
+    Between processes of one node this means a bug or a mix of versions."""
 
 
 _PLAIN: Final[dict[int, tuple[type, struct.Struct]]] = {

@@ -15,16 +15,19 @@ from typing import NamedTuple
 
 PURGE_TICKS = 100
 CLOSED_MAX = 4096
-"""The addresses of closed connections are kept for PURGE_TICKS at least, or until this many more have closed."""
+"""How many closed connections make their remembered addresses expire early. An address is kept for at least
+PURGE_TICKS, or until this many more connections have closed."""
 JSON_CALL = 3 << 30
-"""Both bits are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's calls for
-gRPC clients never have the lower one."""
+"""The two bits that are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's
+calls for gRPC clients never have the lower one."""
 WITHHELD = 1 << 63
-"""Set in a report of unread bytes if the client reads its connection, but gives their streams no window."""
+"""The bit that a gateway sets in a report of unread bytes if the client reads its connection, but gives the streams of
+those bytes no flow-control window."""
 
 
 class Origin(NamedTuple):
-    """`address`: "unix" for a Unix socket, "" if the client is gone. `via`: native, grpc, json or local."""
+    """Where a request comes from. `address` is "unix" for a Unix socket, and "" if the client is gone. `via` is the
+    protocol: native, grpc, json or local."""
 
     address: str
     via: str
@@ -92,7 +95,7 @@ class Origins:
         return (clients and clients.get(connection)) or self._closed.get(key) or self._closed_earlier.get(key, "")
 
     def accepts_parts(self, identity: bytes, id: int) -> bool:
-        """Whether this is the call of a gateway's client."""
+        """Whether the response to this call may be sent in parts, which holds for the calls of a gateway's clients."""
         return bool(id >> 32 and identity in self._clients)
 
     def tick(self) -> None:

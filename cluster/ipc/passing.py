@@ -32,10 +32,10 @@ from native.poller import STATE_BYTES, Poller
 
 HELLO_BYTES_MAX = 4096
 WAITING_MAX = 256
-"""Connections that the watch process has not taken yet. So many fit into the link's buffer, if their Hellos
-have the usual size."""
+"""The limit on connections that the watch process has not taken yet. So many fit into the link's buffer, if their
+Hellos have the usual size."""
 WAIT_SECONDS = 1.0
-"""A connection that has not been taken by then is ended."""
+"""How long a connection may wait for the watch process to take it. It is ended after that."""
 TURN_CONNECTIONS = 64
 _HELLO_SIZE = struct.Struct("<H")
 
@@ -59,7 +59,7 @@ def acceptance(hello: bytes, header: pb.ResponseHeader) -> bytes:
 
 
 def refusal(hello: bytes) -> bytes:
-    """Apply's response to such a batch while the Passer is not ready."""
+    """Apply's response to a batch that `asks_for_watches`, while the Passer is not ready."""
     text = b"kvorum: the watch process is not accepting connections"
     return wire.encode(Method.HELLO, Kind.REPLY, errors.Code.UNAVAILABLE, wire.decode(hello)[0].id, text)
 
@@ -94,8 +94,8 @@ class Passer:
         return not self._overdue and len(self._waiting) < self._waiting_max
 
     def pass_on(self, client: bytes, hello: bytes) -> bool:
-        """Give up a connection; call it only if `is_ready`. Returns False if the connection stays, because it cannot be
-        detached. One that cannot be sent after all is ended."""
+        """Send a client's connection to the watch process; call this only if `is_ready`. Returns False if the
+        connection stays here, because it cannot be detached. One that is detached but cannot be sent is ended."""
         assert self._link is not None
         detached = self._poller.detach(self._port, client)
         if detached is None:
@@ -161,13 +161,14 @@ class Adopter:
         self._wake_on = wake_on
         self._listener = sockets.passing_listener(path)
         self._link: socket.socket | None = None
-        self._owed = 0  # receipts
+        self._owed = 0  # receipts that are not sent yet
         self.fd = self._listener.fileno()
-        """Call `take` when this descriptor is readable. It changes."""
+        """The descriptor of the link, or of the listener while there is no link. Call `take` when it is readable."""
         wake_on(self.fd, True)
 
     def take(self) -> list[tuple[bytes, bytes]]:
-        """Attach some connections. Returns the identity and the Hello of each."""
+        """Attach up to TURN_CONNECTIONS of the connections that have arrived.
+        Returns the identity and the Hello of each."""
         link = self._link or self._accept()
         attached: list[tuple[bytes, bytes]] = []
         if link is None:
@@ -215,6 +216,7 @@ class Adopter:
         return link
 
     def _use(self, link: socket.socket | None) -> None:
+        """Replace the link, and wake on the new one. With None, wake on the listener."""
         self._wake_on(self.fd, False)
         if self._link is not None:
             self._link.close()

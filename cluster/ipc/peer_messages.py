@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 
 class DurableIndex(NamedTuple):
-    """The store of `sender` has all entries up to `upto` on disk, so it will not need them
-    again. `can_lead`: see cluster/replica/health/handover.py."""
+    """Reports that the store of `sender` has all entries up to `upto` on disk, so it will not need them again.
+    `can_lead` is False while a problem keeps it from leading (cluster/replica/health/handover.py)."""
 
     sender: int
     upto: int
@@ -20,7 +20,7 @@ class DurableIndex(NamedTuple):
 
 
 class QuorumSilence(NamedTuple):
-    """No majority has responded to the leader `sender` for this many ticks
+    """Reports for how many ticks no majority has responded to the leader `sender`
     (cluster/replica/health/leader_contact.py)."""
 
     sender: int
@@ -28,7 +28,7 @@ class QuorumSilence(NamedTuple):
 
 
 class Introduction(NamedTuple):
-    """`sender` has the log with this id (cluster/replica/identity/participation.py)."""
+    """Tells a peer the id of the log that `sender` has (cluster/replica/identity/participation.py)."""
 
     sender: int
     log_id: int
@@ -53,9 +53,8 @@ class Introduced(NamedTuple):
 
 
 class Members(NamedTuple):
-    """Periodically: the newest membership that `sender` has (see MembershipApplied). A member
-    that is new or was down for long might know only members that have left, but the current members know its
-    address."""
+    """The newest membership that `sender` has (see MembershipApplied), sent periodically. A member that is new or was
+    down for long might know only members that have left, but the current members know its address."""
 
     sender: int
     base: int
@@ -63,28 +62,29 @@ class Members(NamedTuple):
 
 
 class Removed(NamedTuple):
-    """The receiver was removed from the cluster. `base` is the index of the newest membership
-    that `sender` has."""
+    """Tells the receiver that it was removed from the cluster. `base` is the index of the newest membership that
+    `sender` has."""
 
     sender: int
     base: int
 
 
 class ForcedOut(NamedTuple):
-    """--force-new-cluster removed the receiver from the sender's cluster `age_ms` ago."""
+    """Tells the receiver that --force-new-cluster removed it from the sender's cluster `age_ms` ago."""
 
     sender: int
     age_ms: int
 
 
 class JoinRequest(NamedTuple):
-    """A node that wants to join asks for the membership. It waits for the response on the connection `identity`."""
+    """A joining node's request for the membership. The node waits for the response on the connection `identity`."""
 
     identity: bytes
 
 
 class ApplicationRequest(NamedTuple):
-    """An empty member asks to be added (cluster/replica/identity/auto_join/). It waits on the connection `identity`."""
+    """An empty member's request to be added (cluster/replica/identity/auto_join/).
+    It waits on the connection `identity`."""
 
     identity: bytes
     data: bytes
@@ -123,8 +123,10 @@ class PeerResponse(NamedTuple):
 
 
 class SnapshotNeeded(NamedTuple):
-    """The receiver needs a snapshot that contains entry `index`, and `sources` have one. From a
-    member of release 0.2.0 or earlier to the leader, without sources: `sender` needs one."""
+    """Tells the receiver that it needs a snapshot that contains entry `index`, and that `sources` have one.
+
+    A member of release 0.2.0 or earlier sends it to the leader, without sources, to say that it needs one itself.
+    """
 
     sender: int
     index: int  # type: ignore[assignment]  # hides tuple.index

@@ -33,29 +33,31 @@ SNAPSHOT_NEEDED: Final = 10
 MEMBERS: Final = 11
 PING: Final = 12
 PONG: Final = 13
-"""Returns the number of a PING. If that has the bit WANTS_CLOCKS, the body has the sender's clocks."""
+"""The response to a PING, with the same number. If that has the bit WANTS_CLOCKS, the body has the sender's clocks."""
 FETCH: Final = 14
 """A request for a snapshot, or a chunk of one (cluster/replica/links/snapshot_relay.py)."""
 VERIFY_TICKET: Final = 15
 TICKET_VERIFIED: Final = 16
 QUORUM_SILENCE: Final = 17
 RAFT_WITH_SESSIONS: Final = 18
-"""Replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice, drops this
-type, so it gets neither entries nor votes."""
+"""The type that replaces RAFT once the log has client sessions. Release 89e0005, which would apply resent writes twice,
+drops this type, so it gets neither entries nor votes."""
 FORCED_OUT: Final = 19
-"""Precedes REMOVED if the cause was --force-new-cluster (cluster/replica/identity/second_cluster.py)."""
+"""A notice that precedes REMOVED if the cause was --force-new-cluster (cluster/replica/identity/second_cluster.py)."""
 APPLICATION: Final = 20
 """An empty member's request to be added, and the response (cluster/replica/identity/auto_join/)."""
 APPLICATION_HEAD: Final = HEAD.pack(VERSION, APPLICATION, 0, 0, 0)
 
 WANTS_CLOCKS: Final = 1 << 63
-"""Releases before 0.3.0 never set this bit, and return it without a body."""
+"""A bit in a PING's number that asks for the receiver's clocks. Releases before 0.3.0 never set this bit, and return it
+without a body."""
 PROBE: Final = 1 << 62
-"""The number of this PING is random instead of a time (cluster/replica/links/peer_probe.py)."""
+"""A bit in a PING's number that marks the number as random instead of a time (cluster/replica/links/peer_probe.py)."""
 OFFERS_RETURN: Final = 1 << 61
-"""The sender of this PING reads the connection that carries it (cluster/replica/links/return_path.py)."""
+"""A bit in a PING's number which says that its sender reads the connection that carries it
+(cluster/replica/links/return_path.py)."""
 ASKS_INTRODUCTION: Final = 1 << 60
-"""This PING responds to such an offer, and asks for an INTRODUCTION instead of a PONG."""
+"""A bit in the number of a PING that responds to OFFERS_RETURN. It asks for an INTRODUCTION instead of a PONG."""
 RECONNECTED: Final = PROBE | 1 << 59
 """The whole number of a PING which says that earlier messages of its sender may be lost
 (cluster/replica/links/member_link.py). Releases up to 0.6.0 take it for a probe."""
@@ -63,4 +65,4 @@ RECONNECTED: Final = PROBE | 1 << 59
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"
 )
-"""The end of a log line about a member that uses version 1."""
+"""The end of the log line about a member that uses version 1 of this protocol."""

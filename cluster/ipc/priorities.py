@@ -9,7 +9,7 @@ _PAIR = struct.Struct("<QI")
 
 
 def pack_priorities(priorities: Mapping[int, int]) -> bytes:
-    """Omits the priority 0."""
+    """Encode the priorities, by member id. Priorities of 0 are omitted."""
     return b"".join(_PAIR.pack(member, priority) for member, priority in sorted(priorities.items()) if priority)
 
 

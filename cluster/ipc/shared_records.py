@@ -10,11 +10,14 @@ import struct
 from typing import Final
 
 ACCEPTS_SHARED = b"\1"
-"""Payload of the STREAM_OPEN of a client that accepts shared records. Any other payload is a WatchStreamOptions, which
-this is not."""
+"""The payload of the STREAM_OPEN of a client that accepts shared records. Any other payload is a WatchStreamOptions;
+this byte is not a valid one."""
 SHARED_HEAD = struct.Struct("<I")
-"""Number of watchers; then for each of them u64 stream, i64 watch_id; then a WatchResponse without watch_id."""
+"""The head of a shared record: the number of watchers. A u64 stream and an i64 watch_id follow for each of them, and
+then a WatchResponse without watch_id."""
 BOOKMARK: Final = 64
-"""The kind of a record that is not passed on to the stream's client. It is none of wire.Kind, or of the edge's."""
+"""The kind of a bookmark record, which the gateway does not pass on to the stream's client. The value differs from all
+kinds in wire.Kind and those of the edge."""
 BOOKMARK_HEAD = struct.Struct("<q")
-"""The watch_id; then the WatchResponse that is the watcher's bookmark, or nothing to withdraw it."""
+"""The head of a bookmark record: the watch_id. The WatchResponse that is the watcher's bookmark follows, or nothing to
+withdraw it."""

@@ -13,7 +13,7 @@ from cluster.ipc.shared_cell import shared_cell
 
 
 class SharedStatus:
-    """Raises OSError if its files can't be created."""
+    """One process's view of the shared status. Raises OSError if its files can't be created."""
 
     def __init__(self, run_dir: str) -> None:
         self._raft = shared_cell(run_dir, "raft-status", len(Status._fields)).cast("B")
@@ -23,25 +23,25 @@ class SharedStatus:
         self._status = Status(0, 0, 0, 0)
 
     def set_status(self, status: Status) -> None:
-        """Only raft calls it."""
+        """Publish raft's status. Only the raft process calls this."""
         self._raft[:] = array("Q", status).tobytes()
 
     def status(self) -> Status:
-        """Returns the same object until raft reports again."""
+        """Raft's last status. It is the same object until raft reports a different one."""
         packed = self._raft.tobytes()
         if packed != self._packed:
             self._packed, self._status = packed, Status._make(array("Q", packed))
         return self._status
 
     def set_apply_trouble(self, trouble: int) -> None:
-        """Only apply calls it."""
+        """Publish apply's trouble, such as DISK_FULL. Only the apply process calls this."""
         self._apply[0] = trouble
 
     def apply_trouble(self) -> int:
         return self._apply[0]
 
     def count_watch_tick(self) -> None:
-        """Only watch calls it."""
+        """Count a tick, which shows that the watch process is running. Only that process calls this."""
         self._watch[0] += 1
 
     def watch_ticks(self) -> int:

@@ -26,7 +26,8 @@ from kvorum import etcd_pb2 as pb
 
 
 class Relation(IntEnum):
-    """If the sightings of one cluster disagree, the highest counts. The numbers are stored."""
+    """Whether a running cluster is this node's own. If the sightings of one cluster disagree, the highest value counts.
+    The numbers are stored."""
 
     UNKNOWN = 0
     FOREIGN = 1
@@ -66,12 +67,13 @@ def from_roster(sender: int, history_id: int, receiver: int, roster: pb.Membersh
 
 
 def token_fingerprint(token: str) -> bytes:
-    """Anyone at the peer port can read it, so it differs from the digest that an application must have."""
+    """A short hash that identifies a cluster token. Anyone at the peer port can read it, so it differs from the digest
+    that an application to join must have."""
     return sha256(b"fingerprint " + token.encode()).digest()[:8]
 
 
 def own_token(config: NodeConfig) -> str:
-    """The node's token, in the form that a sighting has."""
+    """The fingerprint of the node's cluster token, in hex, as a sighting has it."""
     return token_fingerprint(config.initial_cluster_token).hex()
 
 
@@ -80,7 +82,8 @@ def has_token(config: NodeConfig) -> bool:
 
 
 def is_own_cluster(config: NodeConfig, sighting: Sighting) -> bool:
-    """Whether the node may join the cluster. A later sighting with more details may still show that."""
+    """Whether the node may join the sighted cluster.
+    If not, a later sighting with more details may still show that it may."""
     expects_cluster = config.joined or config.initial_cluster_state == "existing"
     return expects_cluster or relation(config, sighting) is Relation.OWN
 
@@ -118,16 +121,22 @@ def _has_listed_id(config: NodeConfig, sighting: Sighting) -> bool:
 
 
 def _by_address(config: NodeConfig, sighting: Sighting) -> Relation:
-    """A caller without a listed address has another name for this node, or has dialled an outdated DNS record. The
-    latter is proven when the member that it has called responds from elsewhere."""
+    """The relation of a cluster to a node without a token, judged by the addresses in --initial-cluster.
+
+    A caller without a listed address has another name for this node, or has dialled an outdated DNS record. The latter
+    is proven when the member that it has called responds from elsewhere.
+    """
     if not sighting.receiver or has_listed_address(config, sighting):
         return Relation.OWN
     return Relation.FOREIGN if sighting.sender == sighting.receiver else Relation.UNKNOWN
 
 
 def _inferred(config: NodeConfig, sighting: Sighting) -> Relation:
-    """A founder's ID derives from its URL and the token. That no ID does so proves nothing after a move or a
-    restore."""
+    """The relation of a cluster that has sent no tokens, inferred from its members' IDs.
+
+    A founder's ID derives from its URL and the token. If no ID derives from this node's token, that proves nothing
+    after a move or a restore.
+    """
     members = {**sighting.removed, **sighting.urls}
     if any(id == member_id(urls.split(","), config.initial_cluster_token) for id, urls in members.items()):
         return Relation.OWN

@@ -18,7 +18,7 @@ def encode_sources(sources: Sequence[Source]) -> bytes:
 
 
 def decode_sources(text: bytes) -> list[Source]:
-    """The well-formed lines. Others are skipped, because a peer sent the text."""
+    """Decode a list of sources. Malformed lines are skipped, because a peer sent the text."""
     found = []
     for line in text.decode("ascii", "replace").splitlines():
         member, _, url = line.partition(" ")

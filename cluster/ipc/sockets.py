@@ -56,21 +56,23 @@ from kvorum import wire
 from native.poller import Dealer, Router, TlsConfig
 
 PEER_BYTES_MAX = 64 << 20
-"""The size of a WAL segment. Another member might allow larger requests than this one."""
+"""The size limit for a peer's message, which is the size of a WAL segment. Another member might allow larger requests
+than this one."""
 RESPONSES_MAX = 2
-"""Messages with responses queued for each client, in addition to the buffer of its connection."""
+"""The limit on messages with responses that are queued for each client, in addition to the buffer of its connection."""
 BROADCAST_MAX = 256
-"""Publications queued for each subscriber. Further ones are dropped."""
+"""The limit on publications that are queued for each subscriber. Further ones are dropped."""
 SUBSCRIPTION_BYTES_MAX, CURVE_BYTES_MAX = 256, 1024
 """Size limits for a subscriber's messages. The second fits the CURVE handshake: 257 bytes and ZeroMQ's metadata."""
 WATCH_MAX = 2
-"""Messages with changes queued for each client. What is queued for a gateway is no longer shared fairly."""
+"""The limit on messages with changes that are queued for each client. It is low, because what is queued for a gateway
+is no longer shared fairly."""
 SUBSCRIBERS_MAX, PEERS_MAX = 10_000, 1_000
 """Connection limits per port. A subscriber's connection uses 25 KB before it has subscribed to anything."""
 FILES_RESERVED = 2048
-"""Descriptors for the store, for local sockets and for connections in their handshake."""
+"""The descriptors that are set aside for the store, for local sockets and for connections in their handshake."""
 BACKLOG = 1024
-"""Connections that wait to be accepted."""
+"""The limit on connections that wait to be accepted."""
 _DEFAULT_NETWORK = PeerNetwork()
 
 
@@ -110,7 +112,7 @@ def _listening(url: str, *, reuse_port: bool = False) -> int:
 
 
 def _tls(url: str, tls: PeerTls, certificate: str, key: str) -> TlsConfig | None:
-    """None for an address without TLS."""
+    """The TLS settings for a peer address; None for an address without TLS."""
     if not url.startswith("tls://"):
         return None
     checks = tls.ca, tls.crl, tls.hosts, tls.name, tls.ciphers, tls.version_min, tls.version_max, tls.unchecked
@@ -120,7 +122,8 @@ def _tls(url: str, tls: PeerTls, certificate: str, key: str) -> TlsConfig | None
 def peer_listener(
     urls: str | Sequence[str], tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, reuse_port: bool = False
 ) -> Router:
-    """One socket for one or several addresses, with or without TLS. Raises OSError if an address is in use."""
+    """The socket of the peer port, which listens at one or several addresses, with or without TLS. Raises OSError if an
+    address is in use."""
     urls = sorted([urls] if isinstance(urls, str) else urls, key=listeners.encrypted)
     own = _tls(urls[-1], tls, tls.certificate, tls.key)
     return Router(
@@ -134,8 +137,11 @@ def peer_listener(
 
 
 def peer_dealer(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK, *, notify: bool = False) -> Dealer:
-    """`notify`: report new and lost connections, and refused attempts, which come 5, 15, 35, 75 ms and so on after a
-    loss (cluster/replica/health/crash_detector.py)."""
+    """A socket for this member's regular messages to one peer.
+
+    With `notify`, it reports new and lost connections, and refused attempts, which come 5, 15, 35, 75 ms and so on
+    after a loss (cluster/replica/health/crash_detector.py).
+    """
     return peer_request_socket(url, tls, network)._replace(
         queue_max=256,
         discard_input=True,
@@ -166,8 +172,8 @@ def peer_request_socket(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_
 
 
 class Refusals:
-    """Logs why a connection was refused: each reason once, and again if it recurs after an hour. `counter` counts all
-    refusals."""
+    """Logs why a connection was refused: each reason once, and again if it recurs after an hour.
+    `counter` counts all refusals."""
 
     def __init__(self, counter: Counter | None = None) -> None:
         self._counter = counter
@@ -175,7 +181,7 @@ class Refusals:
         self._log = log.Hourly()
 
     def count(self, total: int) -> None:
-        """`total`: refusals since the start of the process."""
+        """Bring the counter up to `total`, the number of refusals since the start of the process."""
         if self._counter is not None and total != self._counted:
             self._counter.add(total - self._counted)
             self._counted = total
@@ -215,7 +221,8 @@ def _passing_socket() -> system.socket:
 
 
 def passing_listener(path: str) -> system.socket:
-    """Raises OSError if it cannot listen."""
+    """The socket at which the watch process accepts apply's link for passed connections (cluster/ipc/passing.py).
+    Raises OSError if it cannot listen."""
     made = _passing_socket()
     try:
         with contextlib.suppress(FileNotFoundError):
@@ -229,7 +236,7 @@ def passing_listener(path: str) -> system.socket:
 
 
 def passing_link(path: str) -> system.socket:
-    """Raises OSError if it cannot connect at once."""
+    """Apply's link for passing connections to the watch process. Raises OSError if it cannot connect at once."""
     made = _passing_socket()
     try:
         made.setsockopt(system.SOL_SOCKET, system.SO_SNDBUF, 1 << 20)  # Linux usually caps it at 416 KiB

@@ -36,7 +36,8 @@ class SubscriberLimit:
     def __init__(self, socket: zmq.Socket[bytes], limit: int, refused: Counter) -> None:
         self._monitor = socket.get_monitor_socket(zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED | _FAILED)
         self.fd = int(self._monitor.FD)
-        """Readable when `tick` might have work. Call it soon: libzmq blocks while the monitor's queue is full."""
+        """A descriptor that is readable when `tick` might have work. Call `tick` soon: libzmq blocks while the
+        monitor's queue is full."""
         self._port = int(socket.getsockopt_string(zmq.LAST_ENDPOINT).rpartition(":")[2])
         self._limit = limit
         self._refused = refused
@@ -68,7 +69,8 @@ class SubscriberLimit:
         return failures
 
     def forget_all(self) -> None:
-        """Call this when the socket has been unbound: libzmq does not report the connections that this ends."""
+        """Forget all connections. Call this when the socket has been unbound: libzmq does not report the connections
+        that this ends."""
         self._unauthenticated.clear()
         self._authenticated.clear()
 

@@ -34,14 +34,15 @@ from cluster.runtime.cells import Counter
 
 
 class Subscription(NamedTuple):
-    """A client has subscribed to a topic. With `wanted` False: the topic has no subscriber any more."""
+    """Reports that a client has subscribed to a topic or, with `wanted` False,
+    that the topic has no subscriber any more."""
 
     topic: bytes
     wanted: bool
 
 
 class Exposed(NamedTuple):
-    """A subscriber that does not know the topic might be receiving it."""
+    """Reports that a subscriber that does not know the topic might be receiving it."""
 
     topic: bytes
 

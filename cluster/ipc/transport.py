@@ -57,13 +57,13 @@ class Ticker:
         self._last = _now()
         self._next = self._last + seconds
         self.late = False
-        """The last tick came more than an interval late."""
+        """Whether the last tick came more than an interval late."""
         self.deferred = 0
         """The number of upcoming ticks that do not wake the process. A caller that sets this must collect them with
         `overdue` before it calls `due`."""
 
     def overdue(self) -> int:
-        """The number of deferred ticks that have passed, without the last one, which is left for `due`."""
+        """Consume the deferred ticks that have passed, and return their number. The last one is left for `due`."""
         count = min(self.deferred, max(0, int((_now() - self._next) / self._seconds)))
         self._next += count * self._seconds
         return count
@@ -162,11 +162,11 @@ class Sockets:
         self._readable = (wait or self._wait)(self._polled, min(self._ticker.wait_ms(), ms_max) if idle else 0)
 
     def wait_beyond_ticks(self, ms: int) -> None:
-        """Like `wait`, but a tick does not end the wait during the first `ms` milliseconds."""
+        """Wait until a socket is readable or the next tick is due, but ignore ticks for the first `ms` milliseconds."""
         self._readable = self._wait(self._polled, max(ms, self._ticker.wait_ms()))
 
     def wait_for(self, sockets: Sequence[int], ms: int) -> None:
-        """Wait for these sockets only."""
+        """Wait up to `ms` milliseconds until one of these sockets is readable. Other sockets and ticks are ignored."""
         self._wait(sum([1 << socket for socket in sockets]), ms)
 
     def serve(self, socket: int, ms: int) -> list[list[bytes]]:
@@ -197,7 +197,8 @@ class Sockets:
         return found
 
     def send(self, socket: int, head: bytes, body: bytes = b"") -> bool:
-        """Returns False if the message was not sent: the queue is full, or there is no connection."""
+        """Send a message on a socket.
+        Returns False if it was not sent: the queue is full, or there is no connection."""
         return not self._send(socket, head, body)
 
     def send_local(self, socket: int, message: Message, to: bytes = b"") -> None:
@@ -206,7 +207,8 @@ class Sockets:
         self._send(socket, head, body, to, True)
 
     def reply(self, socket: int, identity: bytes, frame: bytes, body: bytes = b"") -> bool | None:
-        """Returns True if the frame was sent, False if the client's queue is full, None if the client is gone."""
+        """Send a frame to one client of a Router. Returns True if it was sent, False if the client's queue is full,
+        None if the client is gone."""
         error = self._send(socket, frame, body, identity)
         if not error:
             return True
@@ -223,8 +225,8 @@ def begins_with_hello(batch: bytes) -> bool:
 
 
 def asks_for_chunks(batch: bytes) -> bool:
-    """Whether the batch begins with a Hello that sets `chunks`. Reception responds to the Hello, also to a malformed
-    one."""
+    """Whether the batch begins with a Hello that sets `chunks`.
+    Reception responds to the Hello, also to a malformed one."""
     if not begins_with_hello(batch):
         return False
     end = wire.HEADER.size + wire.HEADER.unpack_from(batch)[0]

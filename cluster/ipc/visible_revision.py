@@ -14,7 +14,8 @@ from cluster.ipc.shared_cell import shared_cell
 
 
 class VisibleRevision:
-    """Only apply writes it. Raises OSError if the file can't be created."""
+    """The shared revision, which only apply writes, and which never decreases.
+    Raises OSError if the file can't be created."""
 
     def __init__(self, run_dir: str) -> None:
         self._cell = shared_cell(run_dir, "shown-revision")
