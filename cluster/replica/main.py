@@ -42,8 +42,8 @@ from storage.sizes.memory import SIZES
 
 
 def _first_attach(process: Process, link: RaftLink) -> Attach | None:
-    """Wait for the apply process, because only the store has the membership. Returns None if the process is
-    stopping."""
+    """Wait for the apply process, because only the store has the membership.
+    Returns None if the process is stopping."""
     while not process.stopping:
         link.wait(idle=True, disk=False)
         for item in link.receive():
@@ -93,8 +93,8 @@ def _changes(wal: WriteAheadLog, first: int, last: int) -> list[Entry]:
 def _build(
     process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink, metrics: RaftMetrics, epoch: int
 ) -> Raftd | None:
-    """Wait for the store, and build the loop from its parts. Returns None if the process is stopping. Raises LogLost or
-    UnusableDataDir."""
+    """Wait for the store, and build the loop from its parts. Returns None if the process is stopping.
+    Raises LogLost or UnusableDataDir."""
     listening_since = time.monotonic()
     candidacy = opened.candidacy()
     attach = _first_attach(process, link)
@@ -162,7 +162,7 @@ def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    """Run the raft process with the arguments (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("raft")
     node = NodeConfig.load(argv[0])
     epoch = int(argv[1])

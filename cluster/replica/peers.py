@@ -54,7 +54,8 @@ def read_membership(base: int, data: bytes) -> KnownMembership:
 
 
 class Peers:
-    """`own`: this member. `reach_ticks`: a member is reachable if it has sent a message within that time."""
+    """The members that this one (`own`) knows, and its last contact with each. A member is reachable if it has sent a
+    message within `reach_ticks`."""
 
     def __init__(self, own: int, base: int, data: bytes, *, reach_ticks: int) -> None:
         self._own = own
@@ -83,7 +84,7 @@ class Peers:
         departed = [id for id in both if id not in self.newest.urls]
         unlinked = {self._own, *departed[LINKS_MAX - len(self.newest.urls) :]}
         self.urls = {id: url for id, url in both.items() if id not in unlinked}
-        """The peer URLs of the other members of both memberships."""
+        """The peer URLs of the other members, by ID, from both the store's membership and the newest one."""
         self.removed = {id: url for id, url in self.store.removed.items() if id not in self.newest.urls}
         self._last_contact = {peer: tick for peer, tick in self._last_contact.items() if peer in self.urls}
 
@@ -112,9 +113,13 @@ class Peers:
         return tick > self.reach_ticks and not self.reachable(peer, tick)
 
     def check_strict_reconfig(self, request: ChangeRequest, tick: int) -> Refusal | None:
-        """etcd's rules for changes of voters (--strict-reconfig-check). To add one, the reachable voters must be a
-        majority even if the new one never starts; only a single voter is exempt, or it could never grow. To remove one
-        that is reachable, the other reachable voters must be a majority of those that remain."""
+        """The refusal if the change breaks etcd's rules for changes of voters (--strict-reconfig-check); otherwise
+        None.
+
+        To add a voter, the reachable voters must be a majority even if the new one never starts; only a single voter is
+        exempt, or it could never grow. To remove one that is reachable, the other reachable voters must be a majority
+        of those that remain.
+        """
         voters = self.newest.voters
         reachable = {voter for voter in voters if self.reachable(voter, tick)}
         if request.kind is ChangeKind.VOTER and request.member not in self.newest.urls:

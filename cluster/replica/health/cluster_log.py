@@ -11,12 +11,12 @@ from collections.abc import Mapping
 from cluster.runtime import log
 
 LINES, SECONDS = 20, 60.0
-"""Flapping members cause at most LINES log lines in SECONDS."""
+"""The rate limit for flapping members: at most LINES log lines in SECONDS."""
 
 
 class ClusterLog:
-    """`own` is this member's id. A peer counts as lost after `reach_ticks` ticks of `tick_seconds` without a
-    message."""
+    """Logs changes of the leader and of the peers' reachability. `own` is this member's id. A peer counts as lost after
+    `reach_ticks` ticks of `tick_seconds` without a message."""
 
     def __init__(self, own: int, reach_ticks: int, tick_seconds: float) -> None:
         self._own = own

@@ -7,11 +7,12 @@ from collections import deque
 from typing import Final
 
 SAMPLES_MAX: Final = 3600
-"""There is at most one sample a second. So a lag of more than an hour can be reported as less, but never below that."""
+"""How many commit times are kept, at most one a second. So a lag of more than an hour can be reported as less, but
+never as less than an hour."""
 
 
 class CommitTimes:
-    """Times are seconds."""
+    """Samples of the commit index over time. Times are seconds."""
 
     def __init__(self) -> None:
         self._commits: deque[int] = deque(maxlen=SAMPLES_MAX)
@@ -23,6 +24,7 @@ class CommitTimes:
             self._times.append(now)
 
     def seconds_behind(self, index: int, now: float) -> float:
-        """For how long the entry after `index` has been committed, up to a second too little; 0 if it is not."""
+        """The seconds since the entry after `index` was committed; 0 if it is not committed. The result can be up to a
+        second too low."""
         position = bisect_right(self._commits, index)
         return now - self._times[position] if position < len(self._times) else 0.0

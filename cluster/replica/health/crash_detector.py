@@ -28,7 +28,8 @@ from cluster.raft.message import Message, MessageType
 from cluster.raft.quorum import VoteResult
 
 REFUSALS: Final = 3
-"""They take 35 ms (cluster/ipc/sockets.py), in which a failure of all links shows on the others too."""
+"""How many attempts to connect must find the leader's port closed before it counts as crashed. They take 35 ms
+(cluster/ipc/sockets.py), in which a failure of all links would show on the other links too."""
 
 
 class CrashDetector:
@@ -38,7 +39,8 @@ class CrashDetector:
         self._led_term = core.term if core.vote == core.id and core.log.last_term == core.term else 0
 
     def on_message(self, m: Message) -> None:
-        """Call this before the core gets the message."""
+        """Observe a message before the core gets it. A pre-vote request of the leader shows that it leads no longer,
+        and any other message of the leader clears the evidence of a crash."""
         core = self._core
         if m.sender == core.leader and m.type is MessageType.PRE_VOTE and m.term > core.term:
             core.replace_leader()
@@ -56,7 +58,8 @@ class CrashDetector:
         return self._refusals[leader] >= REFUSALS and voters.vote_result(connected) is VoteResult.WON
 
     def campaign_after_restart(self) -> None:
-        """Call this when the member may have become eligible."""
+        """Campaign once if this member may have led its last term before a restart, which tells its followers that it
+        leads no longer. Call this when the member may have become eligible."""
         core = self._core
         if self._led_term and core.eligible:
             if core.term == self._led_term and not core.leader and len(core.voters) > 1:

@@ -21,7 +21,7 @@ class _Heartbeat(NamedTuple):
 
 
 class Distances:
-    """`clock` counts seconds."""
+    """Times the responses to a leader's periodic heartbeats. `clock` returns seconds."""
 
     def __init__(self, core: Raft, clock: Callable[[], float]) -> None:
         self._core = core

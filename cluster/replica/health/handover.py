@@ -25,14 +25,15 @@ from storage.sizes.disk import HANDOVER_BYTES
 
 
 class Handover:
-    """`hang_ticks`: if a WAL write takes longer, the disk is considered hung."""
+    """Tracks which members can lead, and transfers the leadership when this one should not. If a WAL write takes longer
+    than `hang_ticks`, the disk is considered hung."""
 
     def __init__(self, core: Raft, peers: Peers, hang_ticks: int) -> None:
         self._core = core
         self._peers = peers
         self._hang_ticks = hang_ticks
         self._succession = core.succession
-        self._former_leaders: set[int] = set()  # since this member began to stop
+        self._former_leaders: set[int] = set()  # the leaders seen since this member began to stop
         self.is_stopping = False
         self.problem = ""
         """Why this member should not lead; "" if it can."""
@@ -83,8 +84,8 @@ class Handover:
         self._succession.on_handed_over(leader)
 
     def note_leader(self) -> None:
-        """While this member is stopping, call it before each peer message. A member that gives up the leadership
-        meanwhile may be stopping, too, so it does not get it back."""
+        """Remember the current leader, so that it is not chosen as the successor: a member that gives up the leadership
+        may be stopping, too. While this member is stopping, call this before each peer message."""
         self._former_leaders.add(self._core.leader)
 
     def cancel_stop(self) -> None:

@@ -21,7 +21,7 @@ from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 
 SILENCE_TICKS: Final = 3
-"""A leader reports a majority's silence from this length on, at every tick. A report is valid for as long."""
+"""How long a majority must be silent before the leader reports that, at every tick. A report is valid for as long."""
 
 
 class LeaderContact:
@@ -30,7 +30,7 @@ class LeaderContact:
         self._now = 0
         self._contact_at = -NEVER_IN_TOUCH
         self._led_term = 0
-        self._responded_at: dict[int, int] = {}  # as the leader, by member
+        self._responded_at: dict[int, int] = {}  # while leading: the tick of each member's last message
         self._distrusted_until = 0  # until then, the leader's messages are no evidence
         self._leader_commit = 0
         self._applied = 0
@@ -39,12 +39,13 @@ class LeaderContact:
 
     @property
     def out_of_touch(self) -> int:
-        """In ticks, at most NEVER_IN_TOUCH."""
+        """The ticks since this member could last both learn of new commits and apply them; at most NEVER_IN_TOUCH."""
         return min(self._now - min(self._contact_at, self._applied_at), NEVER_IN_TOUCH)
 
     @property
     def leaderless(self) -> int:
-        """Like `out_of_touch`, but whatever the state of the store."""
+        """The ticks since the last contact with a leader that has a majority, whatever the state of the store;
+        at most NEVER_IN_TOUCH."""
         return min(self._now - self._contact_at, NEVER_IN_TOUCH)
 
     def is_overtaken(self, ticks: int, *, is_leader_healthy: bool) -> bool:
@@ -69,7 +70,7 @@ class LeaderContact:
                 self._contact_at = self._now
 
     def check_election(self) -> None:
-        """If this member has just been elected, the votes count as a response of a majority."""
+        """Count the votes as a response of a majority, if this member has just been elected."""
         core = self._core
         if core.leader == core.id and core.term != self._led_term:
             self._led_term = core.term
@@ -81,7 +82,8 @@ class LeaderContact:
             self._distrusted_until = self._now + SILENCE_TICKS
 
     def on_snapshot_needed(self, index: int) -> None:
-        """The leader no longer has the entries up to `index`, which this member lacks."""
+        """Record that the entries up to `index`, which this member lacks and the leader no longer has,
+        are committed."""
         self._leader_commit = index
 
     def on_applied(self, index: int) -> None:
@@ -90,7 +92,8 @@ class LeaderContact:
             self._applied_at = self._now
 
     def tick(self) -> int:
-        """Returns the silence that a leader must report to the other members, or 0."""
+        """Advance the time. Returns the ticks of a majority's silence that a leader must report to the other members,
+        or 0."""
         core = self._core
         self.check_election()
         self._now += 1

@@ -21,7 +21,7 @@ from cluster.runtime.metrics import RaftMetrics
 from storage.sizes.disk import HANDOVER_BYTES
 
 LARGE_BYTES = 8 << 20
-"""apply can be unresponsive for one more election timeout per LARGE_BYTES of the entry that it is applying."""
+"""The entry size that allows apply to be unresponsive for one more election timeout while it applies the entry."""
 
 
 class Vitals(NamedTuple):
@@ -29,10 +29,10 @@ class Vitals(NamedTuple):
 
     is_attached: bool
     silent_ticks: int
-    """How long ago apply has last reported."""
+    """The ticks since apply's last report."""
     store_applies: bool
     is_store_impaired: bool
-    """The store is damaged, or its disk is full."""
+    """Whether the store is damaged, or its disk is full."""
     write_ticks: int
     """How long the oldest WAL write has been in flight."""
     largest_bytes: int
@@ -40,7 +40,7 @@ class Vitals(NamedTuple):
 
 
 class Health:
-    """It sends nothing itself. `clock` counts seconds."""
+    """Judges the health of this member and of its leader. It sends nothing itself. `clock` returns seconds."""
 
     def __init__(
         self,
@@ -187,8 +187,11 @@ class Health:
         return REPORT_TICKS - 1 + self._election_ticks * (1 + vitals.largest_bytes // LARGE_BYTES)
 
     def _trouble(self, vitals: Vitals) -> int:
-        """Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent
-        apply process gets one more election timeout, in which the others report whether theirs are silent too."""
+        """The value of `Status.trouble`.
+
+        Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent apply
+        process gets one more election timeout, in which the others report whether theirs are silent too.
+        """
         if self._reporter.full or self._wal.free_bytes() < HANDOVER_BYTES:
             return DISK_FULL
         if vitals.silent_ticks > self._apply_patience(vitals) + self._election_ticks or not vitals.store_applies:

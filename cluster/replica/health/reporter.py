@@ -108,8 +108,12 @@ class RaftReporter:
             self._cluster_log.peers(peers.urls, reachable, now)
 
     def _lag(self, peer: int, stored: int) -> int:
-        """A new leader has no match index for a peer until the peer's log continues its own. The peer's store can be
-        far behind its log, so it counts only if the peer needs a snapshot."""
+        """How many committed entries a peer lacks; 0 if that is unknown, or this member does not lead. `stored` is the
+        durable index of the peer's store.
+
+        A new leader has no match index for a peer until the peer's log continues its own. The peer's store can be far
+        behind its log, so it counts only if the peer needs a snapshot.
+        """
         core = self._core
         if core.role is not Role.LEADER or (not core.match(peer) and stored >= core.log.first_index - 1):
             return 0

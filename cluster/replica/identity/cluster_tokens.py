@@ -22,18 +22,24 @@ from kvorum import etcd_pb2 as pb
 from storage.log.configuration import decode
 
 TOKENS_MAX: Final = 64
-"""A member that knows of more tokens claims no identity."""
+"""The limit on a cluster's tokens. A member that knows of more sends none, and so claims no identity."""
 
 
 class ClusterTokens:
-    """`own`: the token of this member's settings. `known`: empty, or it has a founder's. `record` stores a new set."""
+    """The token fingerprints of this member's cluster, as far as it knows them.
+
+    Args:
+      own: the token of this member's settings.
+      known: the tokens known so far. Unless it is empty, it must include a founder's.
+      record: stores a new set.
+    """
 
     def __init__(self, own: str, known: Iterable[str], record: Callable[[list[str]], None]) -> None:
         self._own = own
         self._record = record
         self._tokens: set[str] = set()
         self.field = b""
-        """What to append to an encoded membership."""
+        """The tokens as an encoded protobuf field, to be appended to an encoded membership."""
         self._add(set(known))
 
     def learn(self, data: bytes) -> bytes:
@@ -46,7 +52,7 @@ class ClusterTokens:
         return data.removesuffix(_encode(text))
 
     def _add(self, tokens: set[str]) -> bool:
-        """Returns whether the set has changed."""
+        """Add these tokens and this member's own, unless all of them are known. Returns whether the set has changed."""
         if tokens <= self._tokens or len(self._tokens) > TOKENS_MAX:
             return False
         self._tokens |= {self._own, *tokens}
@@ -55,7 +61,8 @@ class ClusterTokens:
 
 
 def load(node: NodeConfig) -> ClusterTokens:
-    """Raises UnusableDataDir."""
+    """The tokens that tokens.json records for this member, and its own if that is a founder's.
+    Raises UnusableDataDir."""
     owner = f"{node.history_id:x}/{node.member_id:x}"  # 0.6.0 leaves the file behind when it discards a member
 
     def decode_own(content: dict[str, Any]) -> list[str]:
@@ -75,7 +82,8 @@ def load(node: NodeConfig) -> ClusterTokens:
 
 
 def _has_founders_token(node: NodeConfig) -> bool:
-    """A member that has got its ID from the cluster may have any token, even if it is a founder that started late."""
+    """Whether the node's token is known to be a founder's: the member was restored, or its ID derives from the token. A
+    member that has got its ID from the cluster may have any token, even if it is a founder that started late."""
     identity = member_file.read(node.data_dir, files.MEMBER)
     is_restored = identity is not None and identity.adopted is not None
     return is_restored or ownership.derives_id(ownership.own_entry(node), node.initial_cluster_token)

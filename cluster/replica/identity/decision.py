@@ -42,7 +42,8 @@ from cluster.ipc.sighting import Relation, Sighting
 from cluster.replica.identity.evidence import Evidence, Settings
 
 LISTEN_SECONDS: Final = 0.7
-"""A peer's longest reconnect interval (cluster/ipc/sockets.py), plus the time to connect."""
+"""How long an empty founder listens for a running cluster at least: a peer's longest reconnect interval
+(cluster/ipc/sockets.py), plus the time to connect."""
 
 
 class Action(Enum):
@@ -57,11 +58,12 @@ class Action(Enum):
     APPLY = auto()
     """Ask the cluster for a new ID (auto_join/)."""
     REFUSE = auto()
-    """Exit."""
+    """Exit with an error instead of participating."""
 
 
 class Reason(Enum):
-    """Why. The texts for the operator are in refusals.py, lookout.py and auto_join/applicant.py."""
+    """The reason for a decision.
+    The texts for the operator are in refusals.py, lookout.py and auto_join/applicant.py."""
 
     PARTICIPATED = "it has participated with this log"
     RECORDED = "enough peers have recorded this log as its first"
@@ -114,13 +116,14 @@ def needs_new_id(evidence: Evidence, settings: Settings) -> bool:
 
 
 def campaigns_first(decision: Decision, evidence: Evidence, own: int) -> bool:
-    """Whether member `own` campaigns at once. A new cluster has no leader to wait for, so its lowest ID does."""
+    """Whether member `own` campaigns at once. A new cluster has no leader to wait for, so the founder with the lowest
+    ID does."""
     return decision.action is Action.FOUND and all(peer > own for peer in evidence.responses)
 
 
 def _refusal(evidence: Evidence) -> Decision | None:
-    """The refusal, if the member has provably lost data. A member with data outlasts the objection of a peer that its
-    own history knows, because stopping it would not bring the lost log back."""
+    """The refusal if the member has provably lost data; otherwise None. A member with data keeps running when a peer
+    from its own history knows another log of it, because stopping would not bring the lost log back."""
     for peer, response in evidence.responses.items():
         if response.verdict is Verdict.REPLACED:
             if evidence.is_empty or response.is_from_unknown_peer:
@@ -187,8 +190,8 @@ def _has_enough_founders(evidence: Evidence, settings: Settings) -> bool:
 
 
 def cluster_in_the_way(evidence: Evidence, settings: Settings) -> Reason | None:
-    """Why a running cluster keeps this member from founding one; None if none does. Only a foreign cluster stops doing
-    so by falling silent."""
+    """Why a running cluster keeps this member from founding one; None if there is no such cluster. Only a foreign
+    cluster ceases to be an obstacle when it falls silent."""
     if evidence.was_contacted:
         return Reason.CONTACTED
     if any(cluster.relation is Relation.OWN for cluster in evidence.clusters):
@@ -202,8 +205,8 @@ def cluster_in_the_way(evidence: Evidence, settings: Settings) -> Reason | None:
 
 
 def doubts(evidence: Evidence) -> list[Sighting]:
-    """The clusters that may be this member's own. One is gone when fellow founders run at the addresses of all its
-    members, so a new cluster can replace one of any release host after host."""
+    """The sighted clusters that may be this member's own. A cluster counts as gone when fellow founders run at the
+    addresses of all its members, so a new cluster can replace one of any release host after host."""
     unknown = [cluster.sighting for cluster in evidence.clusters if cluster.relation is Relation.UNKNOWN]
     return [sighting for sighting in unknown if not _is_replaced(sighting, evidence.founder_addresses)]
 

@@ -20,7 +20,7 @@ PATIENCE_ELECTIONS: Final = 3
 
 
 class Settings(NamedTuple):
-    """What the operator has asked for.
+    """The inputs of the decision that come from the operator's settings.
 
     Attributes:
       patience_ticks: how long a majority of empty founders waits for the others.
@@ -67,11 +67,12 @@ class Evidence:
     # ---- its own past
 
     is_empty: bool = True
-    """The member has never voted or acknowledged anything with this log. A log that was just restored is empty, too."""
+    """Whether the member has never voted or acknowledged anything with this log.
+    A log that was just restored is empty, too."""
     is_admitted: bool = False
-    """It has begun to participate since this process started."""
+    """Whether the member has begun to participate since this process started."""
     is_barred: bool = False
-    """It must never participate under its present ID. Stored in refused.json."""
+    """Whether the member must never participate under its present ID. Stored in refused.json."""
 
     # ---- the newest membership that it knows
 
@@ -79,25 +80,26 @@ class Evidence:
     voters: list[int] = field(default_factory=list)
     """The peers that vote; all peers while that is unknown."""
     knows_voters: bool = True
-    """False for an added member until a peer has sent it the membership."""
+    """Whether the voters are known. False for an added member until a peer has sent it the membership."""
     cluster_exists: bool = False
-    """This member was added to a cluster, or the membership is not the first one."""
+    """Whether this member was added to a cluster, or knows a membership other than the first one."""
 
     # ---- its peers
 
     responses: dict[int, Response] = field(default_factory=dict)
-    """The last one of each peer."""
+    """Each peer's last response to this member's introduction."""
     was_contacted: bool = False
-    """A member with data has sent this provisional founder a message under its present ID. Stored in peers.json."""
+    """Whether a member with data has sent this provisional founder a message under its present ID.
+    Stored in peers.json."""
     has_heard_of_change: bool = False
-    """A message has shown that the cluster has changed its members, so it has been founded."""
+    """Whether a message has shown that the cluster has changed its members, and so has been founded."""
     outsider: int | None = None
-    """A member that has this one in its cluster under the present ID, but is none of its peers."""
+    """The ID of a member that has this one in its cluster under the present ID, but is none of its peers."""
 
     # ---- clusters that do not know its ID
 
     clusters: list[Contact] = field(default_factory=list)
-    """The running clusters that it has sighted, also at earlier starts. Stored in contacts.json."""
+    """The running clusters that the member has sighted, also at earlier starts. Stored in contacts.json."""
     displaced_by: Sighting | None = None
     """A sighting of the member's own cluster, which has no member with the present ID."""
     other_sighted_at: int | None = None
@@ -110,7 +112,7 @@ class Evidence:
     ticks: int = 0
     """How long the member has waited for its admission."""
     empty_majority_ticks: int = 0
-    """How long it has belonged to an empty majority without a break."""
+    """How long the member has belonged to a majority of empty members without a break."""
     connections: int = 0
     """The number of connections at the peer port."""
 

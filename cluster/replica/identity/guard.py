@@ -52,8 +52,8 @@ class GuardOptions(NamedTuple):
 
 
 class IdentityGuard:
-    """Stands between the peers and the core. Its methods raise LogLost, MemberRemoved or MembersFound if the process
-    must end."""
+    """Decides whether this member participates, and screens the peers' messages before the core gets them. Its methods
+    raise LogLost, MemberRemoved or MembersFound if the process must end."""
 
     def __init__(
         self, core: Raft, link: Link, metrics: RaftMetrics, peers: Peers, candidacy: Candidacy, options: GuardOptions
@@ -104,7 +104,7 @@ class IdentityGuard:
 
     @property
     def admission(self) -> int:
-        """The value of `Status.admission`."""
+        """This member's admission state for `Status.admission`: ADMITTED, AWAITS_PEERS or AWAITS_NEW_ID."""
         if self._participation.participates:
             return ADMITTED
         return AWAITS_NEW_ID if self._participation.needs_new_id else AWAITS_PEERS

@@ -15,11 +15,12 @@ from cluster.datadir.contacts import Contact
 from cluster.ipc.sighting import Relation, Sighting, confirms_token, has_listed_address, has_token, own_token, relation
 
 CONTACTS_MAX: Final = 32
-"""Beyond this number, the oldest contact is forgotten, first among those with foreign clusters."""
+"""The limit on stored contacts. Beyond it, the oldest contact is forgotten, first among those with foreign clusters."""
 
 
 class KnownClusters:
-    """`earlier`: the recorded contacts. `record` replaces them durably."""
+    """The most informative sighting of each cluster.
+    `earlier` has the stored contacts, and `record` replaces them durably."""
 
     def __init__(
         self, config: NodeConfig, earlier: Iterable[Contact], record: Callable[[Sequence[Contact]], None]
@@ -34,7 +35,8 @@ class KnownClusters:
                 self._improve(judged)
 
     def add(self, sighting: Sighting) -> Relation:
-        """Returns what the cluster is to this node, by all of its sightings."""
+        """Store a sighting, if it adds information.
+        Returns the cluster's relation to this node, judged by all of its sightings."""
         history_id = sighting.history_id
         if not sighting.receiver and history_id in self._present:  # the node also asks callers that it does not list
             sighting = sighting._replace(receiver=self._present[history_id].sighting.receiver)
@@ -53,7 +55,7 @@ class KnownClusters:
         return list(self._present.values())
 
     def _judge_again(self, contact: Contact) -> Contact | None:
-        """None if the contact does not concern the present settings."""
+        """A stored contact, with its relation judged for the present settings; None if it does not concern them."""
         config = self._config
         sighting = contact.sighting
         if not sighting.receiver and not has_listed_address(config, sighting):  # a mistaken list has led to it
@@ -84,7 +86,8 @@ class KnownClusters:
 
 
 def _detail(contact: Contact) -> tuple[int, ...]:
-    """A later membership names more members, because it keeps the removed ones."""
+    """A sort key for how much a contact tells.
+    A later membership names more members, because it keeps the removed ones."""
     sighting = contact.sighting
     members = len(sighting.urls) + len(sighting.removed)
     return contact.relation, members, len(sighting.removed), len(sighting.cluster_tokens), bool(sighting.receiver)

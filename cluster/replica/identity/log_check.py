@@ -13,13 +13,15 @@ from cluster.replica.peers import Peers
 
 
 class MembersFound(Exception):
-    """The store now has the current membership, so the raft process must restart to load it."""
+    """Raised to restart the raft process, so that it loads the current membership, which the store now has."""
 
 
 def check_log(first: int, last: int, applied: int, snapshot: int, *, alone: bool) -> None:
-    """Raises LogLost if the log, which holds entries `first` to `last`, does not continue the store. A gap between the
-    store and the log is accepted if a snapshot can close it (cluster/replica/loop/snapshots.py): either the local one
-    that ends at entry `snapshot` or, unless this member is `alone`, another member's."""
+    """Check that the log, which holds entries `first` to `last`, continues the store. Raises LogLost.
+
+    A gap between the store and the log is accepted if a snapshot can close it (cluster/replica/loop/snapshots.py):
+    either the local one that ends at entry `snapshot` or, unless this member is `alone`, another member's.
+    """
     if applied > last or (alone and max(applied, snapshot) < first - 1):
         raise LogLost(
             f"the store has applied up to entry {applied}, the log holds {first} to {last}: "

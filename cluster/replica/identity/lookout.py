@@ -30,8 +30,8 @@ from cluster.replica.links.interface import Logger
 ROUND_TICKS: Final = 2
 """The time between two inquiries."""
 QUIET_TICKS: Final = 15
-"""A reason for waiting is logged once it has lasted this long, and then every REPEAT_TICKS. A cluster that seems to be
-another one has sent its membership and its token by then."""
+"""How long a reason for waiting must last before it is logged. It is then repeated every REPEAT_TICKS. A cluster that
+seems to be another one has sent its membership and its token by then."""
 REPEAT_TICKS: Final = 600
 _CONTACTED: Final = "a member of its cluster has contacted it, so it begins no new cluster. Start the other members"
 
@@ -159,7 +159,7 @@ class Lookout:
     # ---- what the operator reads
 
     def refusal(self, sighting: Sighting) -> str:
-        """The text of the refusal, if this sighting has displaced the member."""
+        """The error message for a member whose own cluster, as this sighting shows, has no member with its ID."""
         return without_place(self._config, sighting)
 
     def report(self, obstacle: Reason | None) -> None:

@@ -25,7 +25,8 @@ from cluster.replica.identity.overwritten_entries import OverwrittenEntries
 from cluster.replica.identity.refusals import REMEDY, LogLost
 
 STOP_ELECTIONS: Final = 4
-"""A leader without a majority steps down within two election timeouts."""
+"""For how many election timeouts a loss must be suspected before the member stops. A leader without a majority steps
+down within two."""
 
 
 class LostEntries:
@@ -42,7 +43,8 @@ class LostEntries:
         self._overwritten.applied = applied
 
     def screen(self, m: Message) -> Message:
-        """What the core may get of a message. It must be valid, except that a commit index can be beyond the log."""
+        """The message that the core may get in place of `m`: `m` itself, or a harmless version if entries may be lost.
+        `m` must be valid, except that its commit index can be beyond the log."""
         core = self._core
         if m.term >= core.term and self._overwritten.withholds(m):
             return sign_of_life(m)
@@ -71,7 +73,8 @@ class LostEntries:
         return m
 
     def tick(self) -> None:
-        """Raises LogLost."""
+        """Count a tick with new evidence of lost or overwritten entries. Raises LogLost once the suspicion has lasted
+        for STOP_ELECTIONS election timeouts."""
         core = self._core
         self._overwritten.tick()
         if not self._has_new_evidence or core.term != self._term:

@@ -27,11 +27,12 @@ LEADERLESS_ELECTIONS = 3
 
 
 class MemberRemoved(Exception):
-    """This member does not belong to the cluster any more."""
+    """Raised when this member does not belong to the cluster any more."""
 
 
 class MemberChanges:
-    """`strict`: check that enough members are reachable (--strict-reconfig-check)."""
+    """Proposes membership changes, and tracks whether this member was removed. With `strict`, it checks that enough
+    members are reachable (--strict-reconfig-check)."""
 
     def __init__(
         self, core: Raft, link: Link, peers: Peers, logger: Logger, *, strict: bool, election_ticks: int
@@ -54,8 +55,8 @@ class MemberChanges:
         self._applied = applied
 
     def submit(self, request_id: int, request: ChangeRequest) -> Refusal | None:
-        """Propose a local client's change, or forward it to the leader. Returns the reason if this member refuses
-        it."""
+        """Propose a local client's change, or forward it to the leader.
+        Returns the reason if this member refuses the change."""
         core = self._core
         refusal = self._peers.check_strict_reconfig(request, self._ticks) if self._strict else None
         if refusal is None and core.leader not in (0, core.id):
@@ -79,7 +80,8 @@ class MemberChanges:
             self._removed_at = 0
 
     def on_forced_out(self, sender: int) -> None:
-        """Disregard this peer's reports, including one that has just arrived."""
+        """Disregard this peer's reports of a removal, including one that has just arrived:
+        it has used --force-new-cluster."""
         if sender not in self._survivors and not self._peers.was_removed:
             self._removed_at = 0
             self._removal_known = False
@@ -96,7 +98,8 @@ class MemberChanges:
         self._removal_known = self._removed_at > 0
 
     def tick(self, tick: int) -> None:
-        """Raises MemberRemoved."""
+        """Advance the time. Raises MemberRemoved once this member has known of its removal for an election timeout, and
+        a remaining member knows of it too."""
         self._ticks = tick
         if self._core.leader:
             self._led_at = tick

@@ -24,7 +24,8 @@ from kvorum import etcd_pb2 as pb
 
 
 class MemberExchange:
-    """With `members_unknown`, the store's membership may be outdated, so a peer's is not checked against it."""
+    """Adopts the memberships of the store and the peers, and prepares the one to send. With `members_unknown`, the
+    store's membership may be outdated, so a peer's is not checked against it."""
 
     def __init__(
         self,
@@ -52,7 +53,7 @@ class MemberExchange:
         self._members_unknown = members_unknown
 
     def on_applied(self, base: int, data: bytes) -> None:
-        """Handle the membership of this member's store."""
+        """Record the membership that this member's store has applied, and connect to its members."""
         self._peers.applied(base, data)
         self._use_members()
 
@@ -63,7 +64,8 @@ class MemberExchange:
         return data if self._tokens is None else data + self._tokens.field
 
     def on_members(self, sender: int, base: int, data: bytes) -> None:
-        """Handle the newest membership that a peer has sent. Raises LogLost."""
+        """Adopt the membership that a peer has sent, if it is newer and of this member's history. Raises LogLost if it
+        proves that this member has lost a log."""
         core = self._core
         peers = self._peers
         if self._tokens is not None:

@@ -50,7 +50,8 @@ class OpenedLog:
             self._peer_logs.record(node.member_id, wal.log_id)
 
     def candidacy(self) -> Candidacy:
-        """The settings, and the evidence of earlier starts. Raises UnusableDataDir."""
+        """The inputs of the member's admission: its settings, and the evidence of earlier starts.
+        Raises UnusableDataDir."""
         evidence = Evidence(is_barred=self.records.is_refused)
         settings = self._settings()
         applicant = self._applicant(evidence) if self.may_apply else None
@@ -100,7 +101,7 @@ class OpenedLog:
         node = self._node
         found = self.found
         check_log(found.prev[0] + 1, found.last_index, attach.applied, attach.snapshot, alone=False)
-        # The only evidence: release 89e0005 has no log.json.
+        # Release 89e0005 has no log.json, so the recorded peers of a single founder are the only sign of a lost log.
         has_grown = not node.peers and len(self._peer_logs) > 0 and node.member_id not in self._peer_logs
         if self.records.replaces_another or (_is_new(found) and has_grown):
             raise LogLost(

@@ -25,7 +25,7 @@ class OverwrittenEntries:
         self._core = core
         self._stop_ticks = stop_ticks
         self.applied = 0
-        """The store's applied index at its start. The core's commit index can be lower after a restart."""
+        """The store's applied index when it attached. The core's commit index can be lower after a restart."""
         self._term = 0  # the following attributes are about this term
         self._index = 0  # of the entry that was contradicted; 0 without a suspicion
         self._has_new_heartbeat = False
@@ -61,7 +61,8 @@ class OverwrittenEntries:
         return 0 if agrees else index
 
     def _other_data(self, m: Message) -> int:
-        """The index of the last entry that both have, if it has the same term and other data; otherwise 0."""
+        """The index of the last entry that both the append and the log have, if the two copies have the same term and
+        different data; otherwise 0."""
         log = self._core.log
         count = min(len(m.entries), log.last_index - m.index)
         if count <= 0:
@@ -72,7 +73,8 @@ class OverwrittenEntries:
         return 0 if log.slice(entry.index, entry.index, 0)[0].data == entry.data else entry.index
 
     def tick(self) -> None:
-        """Raises LogLost."""
+        """Count a tick in which the leader has sent a heartbeat while a contradiction stands. Raises LogLost after
+        `stop_ticks` such ticks."""
         if not self._index or not self._has_new_heartbeat:
             return
         self._has_new_heartbeat = False

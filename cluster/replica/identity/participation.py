@@ -65,7 +65,8 @@ class Candidacy(NamedTuple):
 
 
 class Participation:
-    """The methods that handle a message raise LogLost if the decision is to refuse."""
+    """Gathers the evidence for this member's admission, and carries out the decision. The methods that handle a message
+    raise LogLost if the decision is to refuse."""
 
     def __init__(self, core: Raft, link: Link, peers: Peers, logger: Logger, candidacy: Candidacy) -> None:
         self._core = core
@@ -107,7 +108,7 @@ class Participation:
 
     @property
     def applicant(self) -> Applicant | None:
-        """The applicant, as long as this member has no place in the cluster."""
+        """The applicant for a new ID (--auto-join); None if there is none, or once this member participates."""
         return None if self.participates else self._applicant
 
     @property
@@ -162,7 +163,7 @@ class Participation:
             )
 
     def campaign_if_first(self) -> None:
-        """Campaign once, if the admission has made that this member's task."""
+        """Campaign once, if this member has just founded a cluster and has the lowest ID (`campaigns_first`)."""
         if self._campaigns:
             self._campaigns = False
             self._core.campaign()
@@ -283,8 +284,8 @@ class Participation:
             self._record_contact()
 
     def on_sighting(self, sighting: Sighting) -> None:
-        """Handle a sign of a running cluster that may not know this member's ID. It matters as long as a message of an
-        outsider does."""
+        """Handle a sign of a running cluster that may not know this member's ID. It matters only while the log is
+        empty: until the admission, and for a single founder until its first campaign."""
         if self._lookout is None or not self._is_empty or (self.participates and self._evidence.peers):
             return
         if self._lookout.has_place(sighting) or not self._lookout.recognizes(sighting):

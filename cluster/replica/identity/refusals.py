@@ -19,7 +19,8 @@ BEGIN_AGAIN: Final = (
 
 
 class LogLost(Exception):
-    """This is not the log that this member had before: it doesn't fit the store, or a peer knows another one.
+    """The error for a log that is not the one that this member had before: it doesn't fit the store, or a peer knows
+    another one.
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
     (cluster/datadir/own_log.py). `blames_settings`: the member lists others, but their cluster lacks its ID.
@@ -70,7 +71,7 @@ def how_to_join(config: NodeConfig, sighting: Sighting) -> str:
 
 
 def _former_id(config: NodeConfig, sighting: Sighting) -> int:
-    """The cluster's member at this node's address; 0 if it has none."""
+    """The ID of the sighted cluster's member at this node's address; 0 if it has none."""
     if sighting.receiver:
         return sighting.receiver
     for id, urls in sighting.urls.items():

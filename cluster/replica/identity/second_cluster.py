@@ -19,11 +19,12 @@ from cluster.runtime.last_quorum import UNKNOWN, LastQuorum
 from kvorum import etcd_pb2 as pb
 
 SILENCE_TICKS = 50
-"""A member of a second cluster is reported for this long after its last message."""
+"""How long a member of a second cluster is still reported after its last message."""
 
 
 class SecondCluster:
-    """With the default arguments it has no clock, and never stops the member.
+    """Detects a second cluster that --force-new-cluster has split from this one. With the default arguments it has no
+    clock, and never stops the member.
 
     Args:
       led_ms: when this member last had a leader before this process started; 0 if that is unknown.
@@ -55,7 +56,8 @@ class SecondCluster:
         self._record(self._quorum, [text for _, text in self._heard.values()])
 
     def times(self) -> bytes:
-        """The fields to append to the Membership of a JOIN response."""
+        """The current time and the last time with a leader,
+        as fields to append to the Membership of a JOIN response."""
         return pb.Membership(now_ms=self._now_ms(), led_ms=self._led_ms).SerializeToString()
 
     def on_lost_member(self, peers: Peers, sender: int) -> int:

@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 AGREEMENT: Final = 20_000_000
-"""A member uses its own clock while that is this close to the median."""
+"""The largest distance from the median, in nanoseconds, at which a member still uses its own clock."""
 
 
 class _Reading(NamedTuple):
@@ -41,7 +41,8 @@ class ClusterClock:
         self._readings = {id: reading for id, reading in self._readings.items() if id in self._peers}
 
     def observe(self, peer: int, sent: int, received: int, wall: int, cluster: int) -> None:
-        """Between these monotonic times the peer's clock showed `wall`, and its cluster's clock `cluster` (0: none)."""
+        """Record a reading of a peer's clocks. Between the monotonic times `sent` and `received`, its own clock showed
+        `wall`, and its cluster's clock `cluster` (0: none)."""
         low, high = wall - received, wall - sent
         known = self._readings.get(peer)
         if known is not None and known.low <= high and low <= known.high:  # a slow pong must not widen the bounds
@@ -49,7 +50,7 @@ class ClusterClock:
         self._readings[peer] = _Reading(low, high, (low + high) // 2 + cluster - wall if cluster else None)
 
     def offset(self, own: int) -> int:
-        """The offset of the cluster's clock, given that of this member's."""
+        """Choose and return the offset of the cluster's clock. `own` is the offset of this member's wall clock."""
         if self._peers and not self._readings:
             return own
         clocks = sorted([own, *(min(max(own, low), high) for low, high, _ in self._readings.values())])

@@ -17,14 +17,15 @@ from typing import Final
 
 _ID_MASK: Final = (1 << 64) - 1
 _NUMBERS: Final = 1 << 39
-"""IDs wrap around. Those of two apply processes are further apart than this."""
+"""How far an ID may be behind the newest one and still count as an earlier proposal of the same apply process. IDs wrap
+around, and those of two apply processes are further apart than this."""
 
 
 class ForwardedProposals:
-    """The proposals that the present connection to one member has taken."""
+    """The proposals that were sent on the present connection to one member."""
 
     def __init__(self) -> None:
-        self._term = 0  # 0: none
+        self._term = 0  # the term of the newest proposal; 0 if there is none
         self._newest = 0
 
     def is_copy(self, term: int, request_id: int) -> bool:

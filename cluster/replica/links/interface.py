@@ -99,14 +99,15 @@ class Link(Protocol):
         ...
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
-        """Send a request of this node's apply process to that of member `to`. It may get lost, and so may the
-        response."""
+        """Send a request of this node's apply process to that of member `to`.
+        It may get lost, and so may the response."""
         ...
 
     def send_response(self, to: int, number: int, body: bytes) -> None: ...
 
     def send_snapshot_needed(self, to: int, index: int, sources: bytes) -> None:
-        """See cluster/replica/loop/snapshots.py."""
+        """Tell member `to` to fetch a snapshot that contains entry `index` from `sources`
+        (cluster/replica/loop/snapshots.py)."""
         ...
 
     def send_introduction(self, to: int, log_id: int) -> None: ...

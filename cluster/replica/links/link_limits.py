@@ -13,14 +13,14 @@ from storage.log.configuration import MEMBERS_MAX
 LINKS_MAX: Final = MEMBERS_MAX + 8
 """The limit on members that the raft process connects to. They include all members of the newest membership."""
 EXPRESS_PEERS_MAX: Final = LINKS_MAX // 2
-"""Up to this many peers, each may also have an express connection. With more, there is no room for those."""
+"""The most peers at which each may also have an express connection. With more, the Poller has no slots for those."""
 REMOVED_LINKS_MAX: Final = 8
 """The limit on connections to removed members."""
 FETCHERS_MAX: Final = 4
-"""The members whose snapshot requests are relayed at one time: more than MEMBER_SNAPSHOTS_MAX
+"""The limit on members whose snapshot requests are relayed at one time. It exceeds MEMBER_SNAPSHOTS_MAX
 (cluster/apply/snapshots/sender.py). A further fetcher evicts the one that has been idle longest."""
 OWN_SOURCES: Final = 3
-"""The peer listener, the listener for apply, and the WAL."""
+"""The sources that the raft process always polls: the peer listener, the listener for apply, and the WAL."""
 
 SOURCES_NEEDED: Final = LINKS_MAX + REMOVED_LINKS_MAX + FETCHERS_MAX + OWN_SOURCES
 

@@ -49,8 +49,13 @@ _IDS: Final = slice(2, HEAD.size)
 
 
 class MemberLink:
-    """`urls`: the peer URLs of member `id`, separated by commas. `listener`: the peer port. `raft_type`: the type of
-    the core's messages. Times are seconds of a monotonic clock."""
+    """The connections to member `id`, and the choice among them. Times are seconds of a monotonic clock.
+
+    Args:
+      listener: the socket of this member's peer port.
+      urls: the peer URLs of member `id`, separated by commas.
+      raft_type: the message type for the core's messages.
+    """
 
     def __init__(self, node: NodeConfig, own: Sockets, listener: int, id: int, urls: str, raft_type: int) -> None:
         self._node = node
@@ -66,22 +71,23 @@ class MemberLink:
         self.identity = b""
         """The connection at the peer port that last brought a message of this member."""
         self.sent = self.received = 0
-        """Bytes since the last tick."""
+        """The bytes sent to the member, and received from it, since the last tick."""
         self.has_ponged = False
         self._has_used_return = False  # the member has sent on the connection that this one has dialled
         self._dialled_sent = self._dialled_failed = False  # since the last tick
         self._heard_at = 0.0
         self.is_stuck = False
-        """A connection with entries, to or from the member, has gone silent, and no other has replaced it yet."""
-        self._was_suspect = False  # the dialled connection, at the last tick
-        self._stuck_at: float | None = None  # when it was last lost in that state
+        """Whether a connection with entries, to or from the member, has gone silent,
+        and no other has replaced it yet."""
+        self._was_suspect = False  # whether the dialled connection was suspect at the last tick
+        self._stuck_at: float | None = None  # when the dialled connection was last lost while suspect
         self._avoid_until = 0.0
         self._avoids_dialled = False
         self._uses_return = False  # the return path is the carrier
-        self._returned_data_ns = 0  # when it last took a message with data
+        self._returned_data_ns = 0  # when the return path last took a message with data
         self._offered_at: float | None = None  # when the member last offered a new connection
         self.proposals = ForwardedProposals()
-        """Those that the carrier has taken."""
+        """The proposals that were sent on the carrier, the connection now in use."""
         self._probed_on: dict[int, bytes] = {}  # the connections of the member's last probes, by their OFFERS_RETURN
         self._peer_has_reconnected = False
         self.connections = self._dial()
@@ -106,7 +112,8 @@ class MemberLink:
         return self._uses_return and not self._wants_return()
 
     def send(self, head: bytes, body: bytes, express: bool) -> bool:
-        """Returns False if the message was not sent: the queue is full, or there is no connection."""
+        """Send a message on the express connection if `express` and possible, or else on the carrier. Returns False if
+        it was not sent: the queue is full, or there is no connection."""
         if express and self.connections.send_express(head, body):
             return True
         if self._uses_return:
@@ -130,7 +137,8 @@ class MemberLink:
         self.proposals.forget()
 
     def resume(self, now: float) -> bool:
-        """Call this when a connection may have changed. Returns whether pending messages must be sent again now."""
+        """Probe the dialled connection, choose the carrier, and announce lost messages to the member. Returns whether
+        pending messages must be sent again now. Call this when a connection may have changed."""
         connections = self.connections
         if not connections.probe.confirmed and connections.probe.tick(connections.main, now):
             self._dialled_sent = True
@@ -143,7 +151,7 @@ class MemberLink:
         return must_resend
 
     def _choose_carrier(self, now: float) -> None:
-        """Leave a carrier that has failed."""
+        """Switch between the dialled connection and the return path, if the one in use has failed."""
         if self._uses_return and not self._return.is_open():
             self._on_return_ended()
         if self._uses_return or not self._wants_return() or not self._return.is_open():
@@ -156,7 +164,8 @@ class MemberLink:
             self._on_carrier_lost()
 
     def on_timed_pong(self, sent_ns: int) -> None:
-        """Handle the response to a PING that the carrier has taken at that time, after all earlier messages."""
+        """Handle the response to a PING that was sent at `sent_ns`, behind all earlier messages. If that shows the
+        return path to be empty, go back to the confirmed dialled connection."""
         self.has_ponged = True
         if self.awaits_empty_return and sent_ns > self._returned_data_ns:
             self._uses_return = False
@@ -208,6 +217,8 @@ class MemberLink:
         return PeerLost(self._id, 0) if has_lost_carrier else None  # a closed port only shows that it has moved
 
     def _on_stuck(self, now: float) -> None:
+        """Record that the dialled connection was lost after falling silent.
+        If that recurs soon, avoid it for a while."""
         if self._stuck_at is not None and now - self._stuck_at < 2 * self._network.avoid_seconds:
             self._avoid_until = now + self._network.avoid_seconds
         self._stuck_at = now
@@ -255,13 +266,15 @@ class MemberLink:
         return self.head(protocol.PING) + encode_control(protocol.PING, number)[1]
 
     def introduce(self, log_id: int) -> None:
-        """Respond to the member's request on the dialled connection, because only there does the response count."""
+        """Send the introduction that the member has asked for. It goes on the dialled connection, because it counts
+        only there."""
         kind, number, _ = encode_control(protocol.INTRODUCTION, log_id)
         self.connections.send(self.head(kind) + number, b"")
 
     def announce(self, members: Encoded) -> None:
-        """Send the membership if another node may be at the member's URL. An empty one needs it before this cluster
-        stops, or it stays in doubt about it (lookout.py)."""
+        """Send the membership on the dialled connection while that is unconfirmed, because another node may be at the
+        member's URL. An empty node needs it before this cluster stops,
+        or it can never tell whose cluster it has seen (lookout.py)."""
         if not self.connections.probe.confirmed:
             kind, number, body = members
             self.connections.send(self.head(kind) + number, body)
@@ -271,14 +284,15 @@ class MemberLink:
             self._return.on_introduction(identity, log_id)
 
     def on_verdict(self, log_id: int, head: bytes, body: bytes, *, is_recorded: bool) -> None:
-        """Call this before the INTRODUCED message `head` and `body` is sent."""
+        """Accept or reject the return path that has claimed the log `log_id`. `is_recorded` says whether that log is
+        the member's. Call this before the INTRODUCED message `head` and `body` is sent."""
         is_claimed = self._return.on_verdict(log_id, is_recorded=is_recorded)
         if is_claimed and not is_recorded and not self.connections.probe.confirmed:
             self._return.send_verdict(head, body)
         self._choose_carrier(time.monotonic())
 
     def tick(self, now: float) -> None:
-        """Call this before `received` is cleared."""
+        """Probe the connections, and dial again if the address has failed. Call this before `received` is cleared."""
         if self.received:
             self._heard_at = now
         self._avoids_dialled = now < self._avoid_until

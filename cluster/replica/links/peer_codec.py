@@ -56,8 +56,8 @@ class Ping(NamedTuple):
 
 
 class Pong(NamedTuple):
-    """`sent`: when the ping was sent, by its sender's monotonic clock. `wall` and `cluster`: the responder's own clock
-    and the cluster's as it knows it, or 0. All are nanoseconds."""
+    """The response to a Ping. `sent` is when the ping was sent, by its sender's monotonic clock. `wall` and `cluster`
+    are the responder's own clock and the cluster's as it knows it, or 0. All are nanoseconds."""
 
     sender: int
     sent: int
@@ -66,7 +66,8 @@ class Pong(NamedTuple):
 
 
 class VerifyTicket(NamedTuple):
-    """A snapshot fetcher presented `ticket` to the sender. If this node issued it, it sends `number` back."""
+    """Asks whether this node issued `ticket`, which a snapshot fetcher has presented to the sender. If so, this node
+    sends `number` back."""
 
     sender: int
     number: int
@@ -121,7 +122,8 @@ def decode(kind: int, sender: int, to: int, head: bytes, body: bytes) -> FromPee
 
 
 def decode_sighting(kind: int, history_id: int, sender: int, to: int, head: bytes, body: bytes) -> Sighting | None:
-    """Decode a message for another history or member. Returns None unless only an admitted member sends it."""
+    """The sighting of a cluster that a message for another history or member gives. None unless the message has a type
+    that only an admitted member sends."""
     if kind not in _AFTER_ADMISSION:
         return None
     item = decode(kind, sender, to, head, body)

@@ -46,8 +46,12 @@ def is_suspect(network: PeerNetwork, sockets: Sockets, socket: int, identity: by
 
 
 class PeerConnections:
-    """`dealer` describes the main connection, which is offered as a return path unless it discards its input.
-    `ping_head` is the header of a PING to the member. Times are seconds of a monotonic clock."""
+    """The main and the express connection that this member dials to one peer. Times are seconds of a monotonic clock.
+
+    Args:
+      dealer: describes the main connection, which is offered as a return path unless it discards its input.
+      ping_head: the header of a PING to the member.
+    """
 
     def __init__(self, sockets: Sockets, dealer: Dealer, ping_head: bytes, network: PeerNetwork) -> None:
         self._network = network
@@ -57,11 +61,11 @@ class PeerConnections:
         """The probe of the main connection. The owner sends it."""
         self._express_probe = Probe(sockets, ping_head)
         self.main = sockets.add(dealer)
-        """The socket that reports failures."""
+        """The socket of the main connection, which also reports failures."""
         self.wants_express = False
-        """Set this at each message of the peer's core."""
+        """Whether an express connection should be opened. The owner sets it at each message of the peer's core."""
         self.has_lost_messages = False
-        """A connection has ended with messages that may not have arrived. The owner clears it."""
+        """Whether a connection has ended with messages that may not have arrived. The owner clears it."""
         self._express = _NONE
         self._has_used_express = False
         self._has_failed = False  # until the main connection is confirmed again
@@ -72,7 +76,8 @@ class PeerConnections:
         return self._sockets.send(self.main, head, body)
 
     def send_express(self, head: bytes, body: bytes) -> bool:
-        """Returns False if the message must take another connection."""
+        """Send on the express connection, if it is confirmed.
+        Returns False if the message must take another connection."""
         is_sent = self._express_probe.confirmed and self._sockets.send(self._express, head, body)
         if is_sent:
             self._has_used_express = True
@@ -83,11 +88,11 @@ class PeerConnections:
         return self._sockets.poller.silence_ms(self.main) is not None
 
     def has_missed_heartbeats(self) -> bool:
-        """Whether the main connection is open, and halfway to being suspect."""
+        """Whether the main connection is open, and has been silent for at least half the time that makes it suspect."""
         return 2 * (self._sockets.poller.silence_ms(self.main) or 0) >= self._network.suspect_ms
 
     def check_express(self) -> bool:
-        """Call this after each wait. Returns whether the express connection has just ended."""
+        """Handle the end of the express connection. Returns whether it has just ended. Call this after each wait."""
         if self._express == _NONE or not self._sockets.disconnected(self._express):
             return False
         self._on_express_ended()
@@ -109,7 +114,8 @@ class PeerConnections:
         self._express_probe.reset()
 
     def tick(self, now: float, *, is_stuck: bool) -> None:
-        """`is_stuck`: whether the connection that carries the entries is suspect."""
+        """Open, probe or give up the express connection. `is_stuck` says whether the connection that carries the
+        entries is suspect, which restarts the probation."""
         if self._has_failed or is_stuck:
             self._probation_until = now + self._network.probation_seconds
         if self.probe.confirmed:
@@ -126,7 +132,7 @@ class PeerConnections:
             self._express_probe.tick(self._express, now)
 
     def lost(self) -> None:
-        """The main connection has ended, or was refused."""
+        """Handle the end or refusal of the main connection: require a new confirmation, and close the express one."""
         self.probe.reset()
         self.suspend_express()
 

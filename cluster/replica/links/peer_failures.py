@@ -14,7 +14,7 @@ from cluster.runtime import log
 
 REPEAT_SECONDS = 300.0
 LINES, SECONDS = 5, 60.0
-"""A flapping connection causes at most LINES log lines in SECONDS."""
+"""The rate limit for a flapping connection: at most LINES log lines in SECONDS."""
 
 
 class PeerFailures:
@@ -27,7 +27,8 @@ class PeerFailures:
         self._lines: list[float] = []  # when the last LINES lines were logged
 
     def failed(self, url: str, reason: str) -> None:
-        """A line that the rate limit suppresses is not recorded, so a later failure logs it."""
+        """Log a failure to connect, unless that line was logged recently. A line that the rate limit suppresses is not
+        recorded, so a later failure logs it."""
         now = self._clock()
         line = f"no connection to the member at {url} (ID {self._member:x}): {reason}"
         self._logged = {text: at for text, at in self._logged.items() if now - at < REPEAT_SECONDS}
@@ -39,5 +40,5 @@ class PeerFailures:
         log.warn(line)
 
     def connected(self) -> None:
-        """The outage has ended."""
+        """Record the end of an outage, so that the reasons of the next one are logged again."""
         self._logged.clear()

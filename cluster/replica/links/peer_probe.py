@@ -15,14 +15,16 @@ from cluster.ipc.transport import Sockets
 from cluster.replica.links.peer_codec import encode_control
 
 RETRY_SECONDS: Final = 0.3
-"""A member drops the probes of a peer that it does not know yet, and may have no way to respond."""
+"""The interval between probes until one is confirmed. A member drops the probes of a peer that it does not know yet,
+and may have no way to respond."""
 REPEAT_SECONDS: Final = 5.0
-"""The interval on a confirmed connection. It renews the offer of a return path, which the peer may have forgotten."""
+"""The interval between probes on a confirmed connection.
+They renew the offer of a return path, which the peer may have forgotten."""
 
 
 class Probe:
-    """`head`: the header of a PING to the member. `flags`: further bits of its number. Times are seconds of a monotonic
-    clock."""
+    """Confirms that one connection leads to the intended member. `head` is the header of a PING to the member, and
+    `flags` are further bits of its number. Times are seconds of a monotonic clock."""
 
     def __init__(self, sockets: Sockets, head: bytes, flags: int = 0) -> None:
         self._sockets = sockets

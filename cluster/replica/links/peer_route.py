@@ -9,8 +9,13 @@ DOUBLINGS_MAX = 2
 
 
 class PeerRoute:
-    """`urls`: the member's peer URLs, separated by commas. `switch_seconds`: the connect timeout for one address. It
-    doubles after a pass over all addresses, to allow for slow networks. Raises ConfigError."""
+    """The choice of the address to dial among a member's peer URLs. Raises ConfigError.
+
+    Args:
+      urls: the member's peer URLs, separated by commas.
+      switch_seconds: the connect timeout for one address. It doubles after a pass over all addresses, to allow for slow
+        networks.
+    """
 
     def __init__(self, urls: str, switch_seconds: float = REDIAL_SECONDS) -> None:
         self._switch_seconds = switch_seconds
@@ -26,8 +31,8 @@ class PeerRoute:
         return self._addresses[self._index]
 
     def switch(self, now: float, *, sent: bool, failed: bool) -> bool:
-        """Account for the sends since the last call: whether one succeeded, and whether one failed. Returns whether
-        `address` has changed."""
+        """Move to the next address if sends have failed for too long. `sent` and `failed` say whether a send has
+        succeeded, and whether one has failed, since the last call. Returns whether `address` has changed."""
         if sent or len(self._addresses) == 1:
             self._failing_since = None
             self._switches = 0

@@ -14,7 +14,8 @@ from cluster.ipc.peer_protocol import UPGRADE_ALL, VERSION
 from cluster.runtime import log
 
 SILENT_SECONDS = 10.0
-"""Every running member sends something at least once in raft_link.PING_SECONDS."""
+"""How long a peer may stay silent, or send an outdated message type, before that is logged. Every running member sends
+something at least once in raft_link.PING_SECONDS."""
 REPEAT_SECONDS = 60.0
 CORRECT_IT = (
     "If the member with the mistake has never had data, correct its settings and restart it. Otherwise also move its "
@@ -23,7 +24,8 @@ CORRECT_IT = (
 
 
 class PeerVersions:
-    """Writes at most one line for each peer in REPEAT_SECONDS, and one for all other senders together."""
+    """Logs incompatible peers: at most one line for each peer in REPEAT_SECONDS,
+    and one for all other senders together."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -46,7 +48,8 @@ class PeerVersions:
             )
 
     def traffic(self, peer: int, address: str, received_bytes: int) -> None:
-        """Call this at each tick in which bytes were sent to the peer, or received from it."""
+        """Warn about a peer that accepts messages but has never sent one. Call this at each tick in which bytes were
+        sent to the peer, or received from it."""
         if received_bytes:
             self._responsive.add(peer)
         if peer in self._responsive:
@@ -60,13 +63,13 @@ class PeerVersions:
             )
 
     def with_sessions(self, peer: int) -> None:
-        """The peer has sent a RAFT_WITH_SESSIONS message."""
+        """Record that the peer has sent a RAFT_WITH_SESSIONS message, so its release supports client sessions."""
         if self._without_sessions_since:
             self._without_sessions_since.pop(peer, None)
 
     def without_sessions(self, peer: int, address: str) -> None:
-        """The peer has sent a RAFT message, although the store has format 5. A peer of this release stops that as
-        soon as it gets a response."""
+        """Warn about a peer that keeps sending RAFT messages, although the store has format 5. A peer of this release
+        stops that as soon as it gets a response."""
         now = self._clock()
         if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(

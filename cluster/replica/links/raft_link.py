@@ -112,14 +112,15 @@ class RaftLink:
         self._attached = b""
         self._sender = b""
         self.is_applying = False
-        """This member may be replacing itself, so silent peers and messages for another member are no surprise."""
+        """Whether this member may be applying for a new ID (--auto-join). Silent peers and messages for another member
+        are then expected, and not logged."""
         self._malformed = log.RateLimited()
         self._foreign = log.RateLimited()
         self._bad_tickets = log.RateLimited()
         self._versions = PeerVersions()
         self._refusals = sockets.Refusals()
         self._snapshots = SnapshotRelay(own, node.ipc("calls"), node.node_token.encode())
-        self._has_withheld = False  # a proposal, since the last tick
+        self._has_withheld = False  # whether a repeated proposal was withheld since the last tick
         self._ping_at = 0.0
         self._clock = ClusterClock(node.member_id)
         self._shared_clock = SharedClock(node.run_dir)
@@ -252,7 +253,8 @@ class RaftLink:
         return [id for id, other in self._peers.items() if other.is_stuck]
 
     def _report_dropped(self, frames: list[bytes]) -> None:
-        """With --auto-join, an empty member first greets its peers under an ID that they may not know."""
+        """Count and log a dropped message. With --auto-join, introductions and pings are exempt: an empty member first
+        greets its peers under an ID that they may not know."""
         if self._node.auto_join and len(frames) > 1 and frames[1].startswith(_GREETINGS):
             return
         self._metrics.malformed_frames.add()
@@ -380,6 +382,8 @@ class RaftLink:
                 self._publish_clock()
 
     def _peer_item(self, frames: list[bytes]) -> FromPeer | peer.Message | LinkMessage | SnapshotCall | None:
+        """Decode a message from a peer.
+        None if it is malformed, is for another history or member, or has an unknown sender."""
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, kind, history, sender, to = _unpack_head(frames[1])
@@ -425,7 +429,7 @@ class RaftLink:
                 self._send(message.to, RAFT, head, body, message.type in EXPRESS_TYPES)
 
     def _forward(self, proposal: peer.Message) -> None:
-        """Send a proposal to the leader, unless the connection has taken it before."""
+        """Send a proposal to the leader, unless it was already sent on the present connection."""
         leader = self._peers.get(proposal.to)
         if leader is None:
             return
@@ -478,7 +482,8 @@ class RaftLink:
         self._notify_removed(to, protocol.REMOVED, base)
 
     def _notify_removed(self, to: int, kind: int, number: int) -> None:
-        """Send the notice both ways: the member's URL may no longer lead to it, and earlier releases read only that."""
+        """Send a notice to a removed member, both on its own connection and to its URL. The URL may no longer lead to
+        it, but earlier releases read only what arrives there."""
         notice = self._head(kind, to) + encode_control(kind, number)[1]
         reply_briefly(self._sockets, self._listener, self._removed_callers.get(to, b""), notice)
         socket = self._removed_sockets.pop(to, None)

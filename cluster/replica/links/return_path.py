@@ -22,11 +22,13 @@ from cluster.ipc.transport import Sockets
 from cluster.replica.links.peer_connections import is_suspect
 
 QUEUE_BYTES_MAX: Final = 16 << 20
-"""Further messages are refused. The peer port has no queue limit of its own."""
+"""The limit on bytes queued on a return path, above which messages are refused.
+The peer port has no queue limit of its own."""
 
 
 def reply_briefly(sockets: Sockets, listener: int, identity: bytes, head: bytes, body: bytes = b"") -> bool:
-    """Send a message without data to an unproven caller. One that does not read gets no queue."""
+    """Send a short message to a caller whose identity is unproven, unless earlier ones are still queued for it. Returns
+    whether it was sent."""
     return not sockets.poller.queued_bytes(listener, identity) and bool(sockets.reply(listener, identity, head, body))
 
 
@@ -42,7 +44,7 @@ class ReturnPath:
         self.is_proven = False
 
     def on_offer(self, identity: bytes) -> bool:
-        """Returns whether the connection is a new one."""
+        """Adopt the offered connection, which is unproven at first. Returns whether it is a new one."""
         if identity == self._identity:
             return False
         self._use(identity)
@@ -65,7 +67,7 @@ class ReturnPath:
         return is_suspect(network, self._sockets, self._listener, self._identity)
 
     def ask(self, head: bytes) -> None:
-        """Send this request for an introduction, if the offer still lacks one."""
+        """Send `head`, a request for an introduction, on the offered connection, unless that has a verdict already."""
         if self._identity and not self._has_verdict:
             reply_briefly(self._sockets, self._listener, self._identity, head)
 
@@ -76,7 +78,8 @@ class ReturnPath:
             self._use(b"")
 
     def on_verdict(self, log_id: int, *, is_recorded: bool) -> bool:
-        """`is_recorded`: whether that log is the member's. Returns whether this connection has claimed it."""
+        """Record the verdict on the log `log_id`, if this connection has claimed that log. Returns whether it has.
+        `is_recorded` says whether the log is the member's, which proves the connection."""
         if log_id != self._claimed_log:
             return False
         self._has_verdict = True
@@ -84,11 +87,13 @@ class ReturnPath:
         return True
 
     def send_verdict(self, head: bytes, body: bytes) -> None:
-        """A member that has lost its log cannot prove anything, but must learn of the loss."""
+        """Send the verdict although the connection is unproven. A member that has lost its log cannot prove anything,
+        but must learn of the loss."""
         reply_briefly(self._sockets, self._listener, self._identity, head, body)
 
     def send(self, head: bytes, body: bytes) -> bool:
-        """Returns False if the queue is full, or if the connection has ended, which clears `is_proven`."""
+        """Send a message on the proven connection. Returns False if the queue is full, or if the connection has ended,
+        which clears `is_proven`."""
         assert self.is_proven
         if self._sockets.poller.queued_bytes(self._listener, self._identity) >= QUEUE_BYTES_MAX:
             return False

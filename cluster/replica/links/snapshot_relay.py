@@ -76,11 +76,12 @@ class SnapshotRelay:
         self._waiting: dict[bytes, _Waiting] = {}
         self._dropped = log.RateLimited()
         self.fetchers: dict[bytes, int] = {}
-        """The socket to apply, for each connection at the peer port. The last one was active most recently."""
+        """Each fetcher's socket to apply, by its connection at the peer port.
+        The most recently active one comes last."""
 
     def on_request(self, identity: bytes, member: int, ticket: bytes, frame: bytes) -> Challenge | None:
-        """Forward a request. The first one of a connection is held instead, and the challenge to send to the member is
-        returned."""
+        """Forward a request. The first one of a connection is held instead,
+        and the challenge to send to the member is returned."""
         if identity in self.fetchers:
             self._forward(identity, frame)
             return None

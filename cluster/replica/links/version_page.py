@@ -13,8 +13,8 @@ REFRESH_SECONDS = 1.0
 
 
 class VersionPage:
-    """`listener` is the peer port's socket in `poller`. Only apply knows the cluster version, and publishes it in its
-    metrics."""
+    """Updates the /version page of `listener`, the peer port's socket in `poller`. It reads the cluster version from
+    apply's metrics, because only apply knows it."""
 
     def __init__(self, poller: Poller, listener: int, run_dir: str) -> None:
         self._poller = poller

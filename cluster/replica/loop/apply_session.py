@@ -24,8 +24,12 @@ from cluster.runtime.metrics import RaftMetrics
 
 
 class ApplySession:
-    """Session numbers must differ from all earlier ones, also from those of earlier processes. So they follow `first`,
-    which comes from the epoch. `nonce`: see request_ids.py."""
+    """The raft process's session with the attached apply process.
+
+    Args:
+      first: session numbers follow this one. It comes from the epoch, so they differ from those of earlier processes.
+      nonce: makes the request IDs unique even if an epoch repeats (request_ids.py).
+    """
 
     def __init__(self, core: Raft, link: Link, metrics: RaftMetrics, *, first: int, nonce: int = 0) -> None:
         self._core = core
@@ -38,7 +42,7 @@ class ApplySession:
         self.number = first
         self.is_attached = False
         self.silent_ticks = 0
-        """How long ago apply has last reported. The next two are from that report."""
+        """The ticks since apply's last report. `has_old_members` and `is_store_impaired` are from that report."""
         self.has_old_members = False
         self.is_store_impaired = False
 
@@ -82,8 +86,8 @@ class ApplySession:
 
     def is_repeat(self, number: int) -> bool:
         """Whether this leader's log has apply's batch `number`, or a later one, uncommitted. Apply repeats a batch that
-        takes long. Such a copy could never be applied (cluster/apply/proposer/proposals.py), and would slow the
-        link."""
+        takes long. Such a copy could never be applied (cluster/apply/proposer/proposals.py),
+        and would slow the link."""
         term, session, last_number, index = self._appended
         is_appended = number <= last_number and term == self._core.term and session == self.number
         return is_appended and index > self._core.commit

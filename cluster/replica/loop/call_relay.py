@@ -19,7 +19,7 @@ from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.peers import Peers
 
 RELAYS: Final = 2
-"""The members that get a RelayRequest. One of them may be the leader that this member has just lost."""
+"""How many members get a RelayRequest. One of them may be the leader that this member has just lost."""
 
 
 class CallRelay:
@@ -35,7 +35,7 @@ class CallRelay:
             self._link.send_request(leader, request.number, request.body)
 
     def to_followers(self, request: RelayRequest, active: Sequence[int]) -> None:
-        """Send the request to the first of the `active` members that do not lead."""
+        """Send the request to the first RELAYS of the `active` members that do not lead."""
         followers = [member for member in active if member != self._core.leader]
         for follower in followers[:RELAYS]:
             self._link.send_request(follower, request.number, request.body)

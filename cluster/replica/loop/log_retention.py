@@ -13,7 +13,8 @@ from collections.abc import Collection
 
 
 class LogRetention:
-    """`catch_up`: how many entries before this member's durable index are kept for members that are down."""
+    """Tracks the durable indexes of all stores, to find the entries that the log can release. `catch_up` entries before
+    this member's durable index are kept for members that are down."""
 
     def __init__(self, own: int, catch_up: int) -> None:
         self._own = own
@@ -32,7 +33,8 @@ class LogRetention:
         return True
 
     def rewind(self, applied: int) -> None:
-        """This member's store has applied only `applied`. A replacement can be older than the store before it."""
+        """Lower this member's durable index to at most `applied`.
+        A replacement can be older than the store before it."""
         self._durable[self._own] = min(self.durable(self._own), applied)
 
     def up_to(self, *, active: Collection[int], excess: int, keep: bool = False) -> int:

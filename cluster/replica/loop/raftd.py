@@ -90,9 +90,9 @@ DURABLE_INDEX_TICKS = 10
 LOG_BYTES_MAX = 128 << 20
 """The size limit for the WAL's segments, not counting one spare segment."""
 SLOW_TICKS = 2
-"""The disk is slow if a write is in flight at this many ticks."""
+"""For how many ticks a WAL write must be in flight before the disk counts as slow."""
 REACH_TICKS = 3 * DURABLE_INDEX_TICKS
-"""A member is unreachable after this time without a message. Followers send each other only `DurableIndex`."""
+"""The time without a message after which a member is unreachable. Followers send each other only `DurableIndex`."""
 
 
 _OF_A_SESSION: Final = (
@@ -113,11 +113,11 @@ class Wal(Protocol):
     def free_bytes(self) -> int: ...
 
     newest: int
-    """The segment of the last entry."""
+    """The WAL segment that holds the last entry."""
 
 
 class Parts(NamedTuple):
-    """The finished objects that the loop drives beside the core."""
+    """The collaborators that the loop drives beside the core. main.py builds them."""
 
     peers: Peers
     identity: IdentityGuard
@@ -198,8 +198,8 @@ class Raftd:
         hit("raftAfterSave")
 
     def _collect_syncs(self) -> None:
-        """Tell the core which writes are durable, so that it sends the votes and acknowledgements that wait for
-        them."""
+        """Tell the core which writes are durable, so that it sends the votes and acknowledgements that were waiting for
+        those writes."""
         if not self._syncing and not self.link.wal_readable:
             return
         durable = self.wal.durable()
@@ -212,7 +212,7 @@ class Raftd:
     # ---- inputs
 
     def handle(self, item: Input) -> None:
-        """Pass one input on, by its source."""
+        """Dispatch one input to the handler for its source."""
         if isinstance(item, peer.Message):
             self._step(item)
         elif isinstance(item, _OF_A_SESSION):
@@ -270,8 +270,8 @@ class Raftd:
                 self.identity.handle(item)
 
     def _resend(self, member: int) -> None:
-        """Repeat the requests to this member that have no response yet. Their timers would do the same, but only after
-        an election timeout."""
+        """Repeat the requests to `member` that have no response yet. Their timers would do the same, but only after an
+        election timeout."""
         if not self.identity.participates:
             return
         self.core.resend(member)
@@ -446,7 +446,7 @@ class Raftd:
 
 
 def _first_to(member: int, messages: Sequence[peer.Message]) -> list[peer.Message]:
-    """The messages to this member, then the others. Each member gets its own in the same order as before."""
+    """The messages, reordered so that those to `member` come first. Each receiver's messages keep their order."""
     first = [message for message in messages if message.to == member]
     others = [message for message in messages if message.to != member]
     return first + others

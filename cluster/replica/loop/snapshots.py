@@ -37,7 +37,7 @@ class Link(Protocol):
 
 
 class Host(Protocol):
-    """The raft process."""
+    """What `Snapshots` needs from the raft process (`Raftd`)."""
 
     core: Raft
 
@@ -82,7 +82,8 @@ class Snapshots:
     # ---- this member's store
 
     def attached(self) -> None:
-        """A session with apply has begun, perhaps with another store."""
+        """Forget the state of the previous store, because a new session with apply has begun,
+        perhaps with another store."""
         self.damaged = False
         self._stalled = False
         self.installing = NEVER
@@ -101,6 +102,8 @@ class Snapshots:
         return self.damaged or self._host.store_has_gap
 
     def _find_store(self) -> None:
+        """Have apply replace its store: by the empty one if the log is complete,
+        or else by a snapshot of an active peer."""
         core = self._host.core
         peers = self._peers
         index = core.log.first_index - 1
@@ -124,8 +127,8 @@ class Snapshots:
     # ---- the leader
 
     def on_wanted(self, member: int, index: int) -> None:
-        """Arrange a snapshot that contains entry `index` for `member`, preferably from the nearest healthy
-        follower."""
+        """Arrange a snapshot that contains entry `index` for `member`.
+        The preferred source is the nearest healthy follower."""
         core = self._host.core
         session = self._host.session
         index = max(index, core.log.configurations.since)  # it must have the current membership, with `member`
@@ -135,7 +138,7 @@ class Snapshots:
             self._link.to_apply(SnapshotWanted(session, member, index, core.id if source in (0, member) else source))
 
     def resend(self, member: int) -> None:
-        """The offer to `member` may be lost, so let the core request another one."""
+        """Let the core request another snapshot for `member`, because the offer of the last one may be lost."""
         if self._requested.pop(member, None) is not None:
             self._host.core.snapshot_ended(member)
 
@@ -151,7 +154,8 @@ class Snapshots:
             self._link.to_apply(Fetch(session, message.index, message.sources))
 
     def on_ready(self, message: SnapshotReady, snapshot: SnapshotMetadata) -> None:
-        """Apply reports a complete snapshot, and repeats that until it gets a response."""
+        """Decide about a complete snapshot: restart the log after it, install it, or discard it. Apply repeats its
+        report until it gets a response."""
         core = self._host.core
         if self._restoring:
             return
@@ -164,7 +168,7 @@ class Snapshots:
             self._install(snapshot.index)
 
     def durable(self, append: Append) -> None:
-        """Handle a completed WAL write."""
+        """Install the snapshot, if this completed WAL write has restarted the log after one."""
         if append.snapshot is None:
             return
         self._restoring = False

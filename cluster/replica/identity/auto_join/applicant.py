@@ -19,9 +19,9 @@ from storage.failpoint import hit
 ROUND_TICKS: Final = 2
 """The time between two applications."""
 RESPONSE_TICKS: Final = 15
-"""A response counts for this long."""
+"""How long a member's response remains valid."""
 QUIET_TICKS: Final = 20
-"""A reason for waiting is logged once it has lasted this long, and then every REPEAT_TICKS."""
+"""How long a reason for waiting must last before it is logged. It is then repeated every REPEAT_TICKS."""
 REPEAT_TICKS: Final = 600
 
 _OBJECTIONS: Final = {
@@ -52,15 +52,19 @@ class Calls(Protocol):
 
 
 class Records(Protocol):
-    """The data directory. Each call is durable when it returns."""
+    """The writes to the data directory that an applicant needs. Each is durable when the call returns."""
 
     def record_refusal(self, reason: str) -> None: ...
     def record_successor(self, successor: NodeConfig) -> None: ...
 
 
 class Applicant:
-    """Acts for a provisional member (cluster/datadir/provisional.py), until it is admitted or has a new identity. It
-    adds one thing to `evidence`: that the member is barred. `new_id` is random, and the same after a restart."""
+    """Applies for a new ID on behalf of a provisional member (cluster/datadir/provisional.py), until that is admitted
+    or has a new identity.
+
+    It adds one thing to `evidence`: that the member is barred from its present ID. `new_id` is random, and the same
+    after a restart.
+    """
 
     def __init__(
         self, config: NodeConfig, evidence: Evidence, calls: Calls, records: Records, logger: Logger, *, new_id: int
@@ -94,8 +98,8 @@ class Applicant:
         self._bar()
 
     def tick(self, *, must_apply: bool) -> None:
-        """Ask the members, and act on their responses. `must_apply`: the decision is to apply. Otherwise the
-        application is approved only if the responses show that the present ID is outdated."""
+        """Send the application to the members, and act on their responses. `must_apply` says that the decision is to
+        apply. Otherwise the application is approved only if the responses show that the present ID is outdated."""
         self._ticks += 1
         if self._is_accepted:
             return
@@ -137,7 +141,8 @@ class Applicant:
         return [response for _, response in recent.values()]
 
     def _is_own(self, response: Response) -> bool:
-        """A member without a token would consent, although this node is meant to replace its cluster."""
+        """Whether the response comes from this node's own cluster. Consent does not show that: a member without a token
+        would consent, even if this node is meant to replace its cluster."""
         history_id = response.cluster_id ^ response.snapshot_id
         membership = response.membership
         sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
@@ -166,6 +171,8 @@ class Applicant:
             hit("autoJoinAfterBar")
 
     def _approve(self, newest: Response) -> tuple[int, int]:
+        """The value of `Application.approved` for this membership. It first moves on to another new ID if the cluster
+        has already used this one."""
         while self._new_id in newest.membership.ids:  # an operator has removed the learner
             self._new_id = (self._new_id + 1) % (1 << 64) or 1
         return newest.cluster_id, newest.membership.base
@@ -189,13 +196,14 @@ class Applicant:
         hit("autoJoinAfterRecord")
 
     def _addresses(self, newest: Response | None) -> list[str]:
-        """Those of the listed members, and of the members that the cluster has got since."""
+        """The peer addresses to send the application to: those in --initial-cluster, and those of later members."""
         listed = [address for member in self._config.peers for address in member.addresses]
         present = newest.membership.urls if newest else self._announced
         known = [peer_address(url) for urls in present.values() for url in urls.split(",")]
         return [address for address in dict.fromkeys([*known, *listed]) if address not in self._own.addresses]
 
     def _without_cluster(self, *, must_apply: bool) -> str:
+        """The reason for waiting while no member of a running cluster responds."""
         reason = "no member of a running cluster responds"
         names = [member.name for member in self._config.peers if member.id in self._evidence.silent]
         if self._evidence.is_barred or self._config.joined:
@@ -216,7 +224,7 @@ class Applicant:
 
 
 def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
-    """Why the application is not approved for the membership of `newest`; "" if it is."""
+    """Why the application is not approved for the membership of `newest`; "" if it is approved."""
     voters = newest.membership.voters
     base = newest.membership.base
     current = [response for response in responses if response.sender in voters and response.membership.base == base]

@@ -29,15 +29,17 @@ class Consent(IntEnum):
     OTHER_TOKEN = 2
     BAD_URLS = 3
     NOT_SILENT = 4
-    """A member at the applicant's URL may still be running."""
+    """Refused, because a member at the applicant's URL may still be running."""
     TOO_MANY_LEARNERS = 5
     TOO_MANY_MEMBERS = 6
     VOTER_IS_MISSING = 7
-    """The applicant's URL is new, and may be another spelling of a lost voter's, which would then stay for ever."""
+    """Refused, because a voter is unreachable and the applicant's URL is new. That URL may be another spelling of the
+    lost voter's, which would then stay for ever."""
 
 
 class Application(NamedTuple):
-    """`approved`: the cluster's ID and the index of the membership for which a majority has consented, if it has."""
+    """An empty member's request to be added under the ID `applicant`. Once a majority has consented, `approved` has the
+    cluster's ID and the index of the membership that the consent is for."""
 
     applicant: int
     token: int
@@ -69,7 +71,7 @@ def token_digest(token: str) -> int:
 
 
 def unpack_application(data: bytes) -> Application | None:
-    """None if it is malformed."""
+    """Decode an Application; None if it is malformed."""
     try:
         applicant, token, is_approved, cluster_id, base = _APPLICATION.unpack_from(data)
         urls = tuple(data[_APPLICATION.size :].decode().split(","))
@@ -82,7 +84,7 @@ def unpack_application(data: bytes) -> Application | None:
 
 
 def unpack_response(data: bytes) -> Response | None:
-    """None if it is malformed."""
+    """Decode a Response; None if it is malformed."""
     try:
         applicant, sender, cluster_id, snapshot_id, base, consent, is_leader = _RESPONSE.unpack_from(data)
         membership = read_membership(base, data[_RESPONSE.size :])

@@ -25,7 +25,8 @@ NO_REQUEST = 0
 
 
 class Policy(NamedTuple):
-    """This member's settings and its cluster. `token`: see `token_digest`."""
+    """The settings and cluster IDs by which this member judges applications.
+    `token` is the result of `token_digest`."""
 
     is_enabled: bool = False
     learners_max: int = 1
@@ -121,7 +122,8 @@ class Sponsor:
 
 
 def _members_at(members: Mapping[int, str], urls: Iterable[str]) -> list[int]:
-    """Those of the members, given with their peer URLs, that have one of these."""
+    """The IDs of the members that share a host and port with one of `urls`. `members` has the peer URLs of each member,
+    separated by commas."""
     wanted = set(map(_host_and_port, urls))
     return [id for id, own in members.items() if not wanted.isdisjoint(map(_host_and_port, own.split(",")))]
 
