@@ -38,12 +38,14 @@ def explain(error: Exception) -> str:
 
 
 def away(directory: str | Path) -> str:
-    """How to get a directory out of a node's way, as the words after "move"."""
+    """The words after "move" in a remedy that clears `directory`.
+    A mount point cannot be moved, so it must be emptied."""
     return f"everything out of {directory}" if _is_mount_point(Path(directory)) else f"{directory} away"
 
 
 def where_to_act(*paths: str | Path) -> str:
-    """What to append to a remedy that moves, copies or changes these files. It is "" outside the image."""
+    """The text to append to a remedy that moves, copies or changes these files, which says where to do that. It is ""
+    outside kvorum's container image."""
     if not container.in_image():
         return ""
     volumes = dict.fromkeys(filter(None, (_volume_of(Path(path)) for path in paths)))

@@ -24,12 +24,14 @@ class Attempt(NamedTuple):
 
 
 def find(directory: str, identity: Identity) -> Attempt | None:
-    """Raises UnusableDataDir, as do `keep` and `forget`."""
+    """The recorded attempt of the member with this identity, or None.
+    Raises UnusableDataDir, as do `keep` and `forget`."""
     return _read(directory).get(_key(identity))
 
 
 def keep(directory: str, identity: Identity, attempt: Attempt) -> None:
-    """An attempt that is still recorded has not been resumed completely, so its records stay."""
+    """Record the attempt of a member that is being discarded. An earlier attempt that is still recorded has not been
+    resumed completely, so its peers' log IDs are kept."""
     attempts = _read(directory)
     if earlier := attempts.get(_key(identity)):
         attempt = attempt._replace(peer_logs=attempt.peer_logs | earlier.peer_logs)

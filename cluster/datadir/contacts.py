@@ -22,16 +22,17 @@ class Contact(NamedTuple):
     own_token: str
     relation: Relation
     confirms_token: bool
-    """The cluster has `own_token`, so a change of that setting is no correction."""
+    """Whether the cluster is known to have `own_token`. A later change of that setting then asks for a new cluster, and
+    does not correct a typo."""
 
 
 def read(directory: str) -> list[Contact]:
-    """Raises UnusableDataDir."""
+    """The stored contacts; none if the file is missing. Raises UnusableDataDir."""
     return records.read(directory, CONTACTS, lambda items: [_decode(item) for item in items]) or []
 
 
 def write(directory: str, contacts: Sequence[Contact], *, is_required: bool = False) -> None:
-    """See `records.write`."""
+    """Replace the stored contacts. `records.write` explains `is_required` and the errors."""
     items = [{**contact._asdict(), "sighting": contact.sighting._asdict()} for contact in contacts]
     records.write(directory, CONTACTS, items, is_required=is_required)
 

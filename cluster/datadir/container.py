@@ -9,7 +9,7 @@ from pathlib import Path
 from kvorum._shared.filesystem import exists
 
 IMAGE_MARK = Path("/opt/kvorum/bin/standalone")
-"""Only the image has this program (ops/release/image.py)."""
+"""A program that exists only in kvorum's image (ops/release/image.py), and so identifies it."""
 ETCD_HOME = Path("/")
 KVORUM_HOME = Path("/var/lib/kvorum")
 
@@ -23,7 +23,8 @@ def is_on_volume(path: Path) -> bool:
 
 
 def mount_points() -> list[Path]:
-    """Unlike a comparison of devices, this also shows a bind mount from the same file system."""
+    """The mount points that this process sees. Unlike a comparison of devices, they also show a bind mount from the
+    same file system."""
     escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
     points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), one) for one in escaped)
     return [Path(os.fsdecode(point)) for point in points]

@@ -62,7 +62,8 @@ class DataDir:
 
     @classmethod
     def locked(cls, config: NodeConfig) -> DataDir:
-        """Like `open`, but without a look at the content."""
+        """Create the directory if it doesn't exist, and lock it without checking its content.
+        Raises UnusableDataDir."""
         try:
             _create(config.data_dir)
             return cls(config, lock(os.path.join(config.data_dir, "LOCK")))
@@ -77,11 +78,12 @@ class DataDir:
         os.close(self._lock_fd)
 
     def next_epoch(self) -> int:
-        """See `epochs.next_epoch`."""
+        """Allocate the epoch for a process that is about to start (`epochs.next_epoch`)."""
         return epochs.next_epoch(self.path)
 
     def release_reserve(self) -> None:
-        """Free the space of cluster/apply/space/reserve_file.py, while apply is not running. It reserves it again."""
+        """Delete the reserve file (cluster/apply/space/reserve_file.py) to free its space. Call this while apply is not
+        running; apply creates the file again."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(os.path.join(self.path, files.RESERVE))
             log.warn(f"the disk is full: using the space of {self.path}/reserve to start")
@@ -98,8 +100,11 @@ class DataDir:
         return [entry.partition(".")[2] for entry in os.listdir(self.path) if entry.startswith("LOCK.")]
 
     def await_predecessors(self) -> None:
-        """If a supervisor is killed, its processes are killed too. They hold their locks and addresses until their last
-        thread has ended, which may be in an fsync."""
+        """Wait up to PREDECESSOR_SECONDS_MAX for the processes of an earlier supervisor to end.
+
+        If a supervisor is killed, its processes are killed too. They hold their locks and addresses until their last
+        thread has ended, which may be in an fsync.
+        """
         deadline = time.monotonic() + PREDECESSOR_SECONDS_MAX
         for name in self.children():
             while time.monotonic() < deadline:
@@ -112,7 +117,8 @@ class DataDir:
                     break  # the start of that process will get the same error, and report it
 
     def discard_provisional(self) -> None:
-        """See `provisional.discard`. Raises UnusableDataDir."""
+        """Delete the provisional member in favor of its recorded successor (`provisional.discard`).
+        Raises UnusableDataDir."""
         config = self.config
         try:
             provisional.discard(self.path, config.wal_dir, config.store_dir)
@@ -132,7 +138,8 @@ class DataDir:
             replace_file(self.path, "pids.json", json.dumps(pids) + "\n", durable=False)
 
     def _claim(self) -> None:
-        """Make the directory that of the member with which the node starts."""
+        """Decide with which member the node starts, join the cluster if necessary,
+        and record that member in the directory."""
         seen = observe_node(self.config)
         decision = decide_without_discarding(seen, self.config)
         self.config = _checked(decision, seen, self.config)
@@ -214,8 +221,8 @@ def _adopted(seen: Observation, config: NodeConfig) -> NodeConfig:
 
 
 def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
-    """Raises UnusableDataDir if etcd's data in `others`, or else in the member's directories, is not what it has
-    imported."""
+    """Check that etcd's data in `others`, or else in the member's directories, is what the member has imported.
+    Raises UnusableDataDir."""
     _, identity = recorded_identity(config.data_dir)
     with _reading_etcd():
         etcd_data.check_known(config, others, may_lack_receipt=identity is not None and identity.may_lack_receipt)
@@ -223,6 +230,7 @@ def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
 
 @contextlib.contextmanager
 def _reading_etcd() -> Iterator[None]:
+    """Turn the errors of reading etcd's files into UnusableDataDir."""
     try:
         yield
     except OSError as error:
@@ -232,8 +240,8 @@ def _reading_etcd() -> Iterator[None]:
 
 
 def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False) -> None:
-    """Mark an empty data directory as being restored. Renaming the marker completes it. `adopts`: the import is
-    automatic. Raises OSError."""
+    """Mark an empty data directory as being restored, by writing member.json.restoring. Renaming that marker completes
+    the restore. `adopts` says that it is an automatic import of etcd's data. Raises OSError."""
     wal = Path(config.wal_dir)
     if wal.is_relative_to(config.data_dir):  # it moves with the data directory
         wal = wal.relative_to(config.data_dir)
@@ -287,7 +295,8 @@ def _restrict(path: str) -> None:
 
 
 def lock_process(data_dir: str, name: str) -> int:
-    """Like `DataDir.lock_for`."""
+    """A file descriptor that holds the lock of the process `name` in this data directory. Raises BlockingIOError while
+    an earlier process of that name has not completely ended."""
     return lock(os.path.join(data_dir, f"LOCK.{name}"))
 
 

@@ -43,7 +43,7 @@ class Discard(Enum):
     NOTHING = auto()
     EVERYTHING = auto()
     IF_ADDED_AGAIN = auto()
-    """It takes the identity that the cluster has for its peer URL, if that is another one."""
+    """Replace the member if the cluster has another identity for its peer URL, and take that identity."""
 
 
 class Decision(NamedTuple):
@@ -52,12 +52,13 @@ class Decision(NamedTuple):
     code: Exit = Exit.USAGE
     """The exit code of a refusal."""
     owner: Owner | None = None
-    """The member that continues; None without settings."""
+    """The recorded member that continues; None if the caller has no settings of a node."""
     discard: Discard = Discard.NOTHING
 
 
 def decide(seen: Observation, config: NodeConfig | None) -> Decision:
-    """`config` is None for a command that has no settings of a node. It accepts any member."""
+    """How the node starts, and whether its provisional member is discarded first. `config` is None for a command that
+    has no settings of a node; any member is then accepted."""
     may_be_replaced = seen.stage is Stage.COMPLETE and seen.is_provisional
     if may_be_replaced and config is not None and (replacement := _replacement(seen, config)):
         return replacement
@@ -65,7 +66,7 @@ def decide(seen: Observation, config: NodeConfig | None) -> Decision:
 
 
 def decide_without_discarding(seen: Observation, config: NodeConfig | None) -> Decision:
-    """Like `decide`, for a provisional member that stays, or once it has been replaced."""
+    """How the node starts if no member is discarded: its provisional member stays, or has already been replaced."""
     if seen.failure is not None:
         return _refuse(seen.failure.code, str(seen.failure))
     if seen.stage is Stage.RESTORING:
@@ -87,8 +88,11 @@ def _wants_backup(config: NodeConfig | None) -> bool:
 
 
 def _after_interrupted_restore(seen: Observation, config: NodeConfig | None) -> Decision:
-    """A start repeats its own restore, but not an operator's, which can be of another backup. An import compares its
-    data with that of the interrupted restore."""
+    """The decision for a directory with an interrupted restore.
+
+    A start repeats its own restore, but not an operator's, which can be of another backup. An import compares its data
+    with that of the interrupted restore.
+    """
     if seen.etcd is Etcd.DATABASE:
         return Decision(Action.IMPORT, "the directory has etcd's database and an interrupted restore")
     if seen.has_mark and _wants_backup(config):
@@ -130,7 +134,7 @@ def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
 
 
 def _lost_member_file(seen: Observation) -> Decision | None:
-    """The refusal if there is data of a member."""
+    """The refusal if the directories hold a member's data without its member.json; otherwise None."""
     if seen.has_segments and seen.is_wal_separate and not seen.content:
         problem = f"{seen.wal_dir} holds a member's WAL, but its member.json is missing: {seen.data_dir}"
         if seen.etcd in (Etcd.FILES, Etcd.DATABASE):
@@ -178,10 +182,11 @@ def owner_of(identity: Identity, members: tuple[Member, ...], config: NodeConfig
 
 
 def _first_members(identity: Identity, config: NodeConfig) -> tuple[Member, ...] | None:
-    """Release 03e358d records no members, so they are taken from the settings, once. None if those do not fit.
+    """The initial members of a directory of release 03e358d, which records none; None if the settings do not fit it.
 
-    With a wrong member list, this member could form a separate quorum. The cluster's id is a hash of the members' ids,
-    so it can verify that the settings list the original members, or that this member was the only one.
+    They are taken from the settings, once. With a wrong member list, this member could form a separate quorum. The
+    cluster's id is a hash of the members' ids, so it can verify that the settings list the original members, or that
+    this member was the only one.
     """
     if identity.cluster_id == config.cluster_id and identity.member_id in {member.id for member in config.members}:
         return config.members
@@ -256,7 +261,7 @@ def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
 
 
 def _is_outdated(seen: Observation, identity: Identity, config: NodeConfig) -> bool:
-    """Whether the node starts as on an empty directory."""
+    """Whether the settings no longer fit the provisional member, so that the node starts as on an empty directory."""
     token = config.initial_cluster_token
     joins = config.initial_cluster_state == "existing"
     wants_new_cluster = ownership.is_explicit(token) and token != identity.token and not joins

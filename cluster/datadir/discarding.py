@@ -22,8 +22,8 @@ from storage.migrations import detection
 
 
 def settle(config: NodeConfig) -> None:
-    """Complete an interrupted replacement, and make a new one if that is due. The data directory must not be locked.
-    Raises UnusableDataDir."""
+    """Complete an interrupted replacement of a provisional member, and replace the present one if that is due. The data
+    directory must not be locked. Raises UnusableDataDir."""
     if not provisional.has_successor(config.data_dir) and not observe_node(config).is_provisional:
         return
     with contextlib.closing(DataDir.locked(config)) as data:
@@ -50,7 +50,8 @@ def _is_same_member(config: NodeConfig, identity: Identity) -> bool:
 
 
 def _keep_contact(seen: Observation, identity: Identity) -> None:
-    """If a cluster has added, contacted or refused the member, only files that are deleted with it may show that."""
+    """Record the member's cluster in contacts.json, if that cluster has added, contacted or refused the member. The
+    only other evidence may be in files that are deleted with the member."""
     token = token_fingerprint(identity.token or "").hex()
     known = contacts.read(seen.data_dir)
     explains_refusal = any(contact.relation is Relation.OWN and contact.own_token == token for contact in known)

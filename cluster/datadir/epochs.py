@@ -23,9 +23,10 @@ from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
 
 NONCE_BITS = 61
-"""A nonce plus a request's number is still an unboxed integer in compiled code."""
+"""The size of a nonce. It is small enough that a nonce plus a request's number is still an unboxed integer
+in compiled code."""
 EPOCH_MAX = 1 << 31
-"""Every release uses an epoch as the upper half of 64-bit numbers."""
+"""The exclusive limit for epochs. Every release uses an epoch as the upper half of 64-bit numbers."""
 
 
 def new_nonce() -> int:

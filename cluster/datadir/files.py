@@ -39,16 +39,19 @@ class Meaning(Enum):
     """What a file says about a directory that has no member.json."""
 
     NOTHING = auto()
-    """The directory still counts as empty."""
+    """The file is ignored, so the directory still counts as empty."""
     NOT_EMPTY = auto()
-    """It is not empty, even if a setting names the file."""
+    """The file makes the directory non-empty, even if a setting names it."""
     MEMBER_DATA = auto()
-    """It has the data of a member whose member.json is lost."""
+    """The file is data of a member whose member.json is lost."""
 
 
 class File(NamedTuple):
-    """`is_record`: it is deleted with a provisional member. `is_restored`: it is deleted with an incomplete restore.
-    Both also empty the store and the WAL."""
+    """A row of the table of files.
+
+    With `is_record`, the file is deleted with a provisional member. With `is_restored`, it is deleted with an
+    incomplete restore. Both clean-ups also empty the store and the WAL.
+    """
 
     name: str
     meaning: Meaning
@@ -117,9 +120,10 @@ _WITH_VARIANTS = tuple(f"{file.name}." for file in FILES if file.meaning is not 
 
 
 def meaning(name: str, named_entries: Collection[str] = ()) -> Meaning:
-    """The meaning of any entry. `named_entries` are those that the settings refer to, such as a log file.
+    """What an entry with this name says about a directory without member.json. `named_entries` are the entries that the
+    settings refer to, such as a log file.
 
-    Hidden files are bystanders, because the data directory can be a user's home directory.
+    Hidden files are ignored, because the data directory can be a user's home directory.
     """
     if name in _BY_NAME:
         return _BY_NAME[name].meaning

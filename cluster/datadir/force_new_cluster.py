@@ -75,7 +75,7 @@ def open_memberships(wal: WriteAheadLog, found: Recovered, keyspace: Keyspace) -
 def forced_entry(
     own: pb.Member, memberships: Sequence[Membership], found: Recovered, time_ms: int
 ) -> tuple[HardState, Entry]:
-    """What to append to the log so that `own` is the only member, and all others are removed. Pure."""
+    """The hard state and the log entry that make `own` the only member, and remove all others. Pure."""
     known = {member.ID: member for each in memberships for member in [*each.roster.removed, *each.roster.members]}
     members = [pb.Member(ID=own.ID, peerURLs=known.pop(own.ID, own).peerURLs)]
     roster = pb.Membership(members=members, removed=[known[id] for id in sorted(known)])
@@ -160,7 +160,7 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
 
 
 def main(argv: list[str]) -> int:
-    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    """Run the recovery process with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "recovery")
     try:
         wal, found = WriteAheadLog.open(Path(config.wal_dir), cluster_id=config.cluster_id, member_id=config.member_id)

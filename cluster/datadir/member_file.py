@@ -37,7 +37,7 @@ class Identity(NamedTuple):
 
     @property
     def history_id(self) -> int:
-        """See NodeConfig.history_id."""
+        """The ID of the cluster together with the data that its log builds on, as in NodeConfig.history_id."""
         return self.cluster_id ^ self.snapshot_id
 
     @property
@@ -64,7 +64,8 @@ class Identity(NamedTuple):
 
 
 def read(data_dir: str, name: str) -> Identity | None:
-    """None if the file is missing. Raises UnusableDataDir if it is unreadable, damaged or of another format."""
+    """The identity in the file `name`; None if the file is missing. Raises UnusableDataDir if it is unreadable, damaged
+    or of another format."""
     path = os.path.join(data_dir, name)
     try:
         with open(path, encoding="utf-8") as file:

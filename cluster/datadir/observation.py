@@ -26,7 +26,7 @@ from storage.migrations import detection
 
 
 class Stage(Enum):
-    """Under which name the directory has member.json."""
+    """How far the directory is set up, as the present name of its member.json shows."""
 
     NONE = auto()
     RESTORING = auto()
@@ -35,25 +35,30 @@ class Stage(Enum):
 
 
 class Wal(Enum):
+    """The state of the member's WAL."""
+
     VACANT = auto()
-    """Its directory is missing or empty, as it is before its file system is mounted."""
+    """The WAL's directory is missing or empty, as it is before its file system is mounted."""
     NO_SEGMENTS = auto()
     UNUSED = auto()
-    """The member has neither voted nor received an entry with it."""
+    """The WAL exists, but the member has neither voted nor received an entry with it."""
     RESTORED = auto()
-    """Like UNUSED, but it begins after a backup."""
+    """The WAL begins after a backup, and has no vote or entry since."""
     USED = auto()
-    """Also any WAL that is not examined, because the files show that the member was admitted, or that there is none."""
+    """The WAL has a vote or an entry. A WAL also counts as used without being examined if the files show that the
+    member was admitted, or that there is no member."""
     FOREIGN = auto()
-    """The member has used it, but not with this data directory."""
+    """The member has used the WAL, but not with this data directory."""
 
 
 class Etcd(Enum):
+    """Which files of etcd the node's directories have."""
+
     NONE = auto()
     WAL = auto()
     """Only the WAL's directory has files of etcd."""
     FILES = auto()
-    """The data directory has some, but no database."""
+    """The data directory has files of etcd, but no database."""
     DATABASE = auto()
 
 
@@ -62,32 +67,34 @@ class Observation(NamedTuple):
     wal_dir: str
     stage: Stage = Stage.NONE
     identity: Identity | None = None
-    """None only in the stage NONE."""
+    """The content of member.json, under any of its names. None only in the stage NONE."""
     has_mark: bool = False
-    """The file `provisional` exists."""
+    """Whether the file `provisional` exists."""
     is_refused: bool = False
     is_admitted: bool = False
     has_store: bool = False
     wal: Wal = Wal.VACANT
     etcd: Etcd = Etcd.NONE
     was_contacted: bool = False
-    """A member with data has contacted this provisional one, and may still admit it
+    """Whether a member with data has contacted this provisional one, and may still admit it
     (cluster/replica/identity/lookout.py)."""
     has_other_backup: bool = False
-    """This provisional member has restored another --initial-backup, or another point, than the settings name."""
+    """Whether this provisional member has restored another --initial-backup, or another point,
+    than the settings name."""
     content: tuple[str, ...] = ()
-    """Without a member: the entries that keep the directory from being empty, apart from etcd's."""
+    """The entries that keep the data directory from being empty, apart from etcd's. Set only if there is no member."""
     wal_content: tuple[str, ...] = ()
-    """The same for the WAL's directory."""
+    """The entries that keep the WAL's directory from being empty, apart from etcd's. Set only if there is no member."""
     where_to_act: str = ""
-    """Without a member: the end of a remedy that moves files (access.py)."""
+    """The end of a remedy that moves files (access.py). Set only if there is no member."""
     wrong_path: str = ""
-    """With `content`: where the data is, if it is near the directory (wrong_path.py)."""
+    """A hint at a data directory near this one, which the operator may have meant (wrong_path.py).
+    Set only if there is `content`."""
     failure: UnusableDataDir | None = None
-    """Something could not be read. The other fields are then unknown."""
+    """The error if something could not be read. The other fields are then unknown."""
 
     def path_of(self, name: str) -> str:
-        """`name` is absolute, or relative to the data directory."""
+        """The path of `name`, which is absolute or relative to the data directory."""
         return os.path.join(self.data_dir, name)
 
     @property
@@ -100,13 +107,15 @@ class Observation(NamedTuple):
 
     @property
     def is_provisional(self) -> bool:
-        """Whether all three witnesses of provisional.py agree that the member has never participated."""
+        """Whether the member has never participated. The file `provisional`, the absence of log.json and the WAL must
+        all agree on that (provisional.py)."""
         is_marked = self.has_mark or self.is_refused
         return is_marked and not self.is_admitted and self.wal not in (Wal.USED, Wal.FOREIGN)
 
 
 def observe(data_dir: str, wal_dir: str, named_entries: Collection[str] = ()) -> Observation:
-    """`named_entries`: those of the data directory that the settings refer to."""
+    """Inspect the two directories. A read error is returned in `failure`. `named_entries` are the entries of the data
+    directory that the settings refer to."""
     try:
         return _observe(Observation(data_dir, wal_dir), named_entries)
     except UnusableDataDir as unusable:
@@ -150,7 +159,8 @@ def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
 
 
 def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:
-    """Raises UnusableDataDir."""
+    """The directory's stage, and the identity in its member.json under any of that file's names.
+    Raises UnusableDataDir."""
     names = {
         Stage.MIGRATING: files.MEMBER_MIGRATING,
         Stage.COMPLETE: files.MEMBER,
@@ -163,7 +173,8 @@ def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:
 
 
 def _lists_itself(data: Path, identity: Identity) -> bool:
-    """A damaged peers.json counts, so that it stays for the raft process to report."""
+    """Whether peers.json lists the member itself, which records that a member with data has contacted it. A damaged
+    file counts, so that it stays for the raft process to report."""
     try:
         return f"{identity.member_id:x}" in json.loads((data / files.PEERS).read_bytes())
     except FileNotFoundError:
@@ -222,7 +233,8 @@ def _wal(seen: Observation) -> Wal:
 
 
 def _admitted_wal(seen: Observation) -> Wal:
-    """A damaged log.json or WAL counts as USED, because the raft process reports either with its remedy."""
+    """The state of an admitted member's WAL, after a comparison of its ID with log.json. A damaged log.json or WAL
+    counts as USED, because the raft process reports either with its remedy."""
     wal = Path(seen.wal_dir)
     try:
         admitted_id = int(json.loads(Path(seen.data_dir, files.ADMITTED).read_bytes())["log_id"], 16)
@@ -239,7 +251,8 @@ def _admitted_wal(seen: Observation) -> Wal:
 
 
 def _use_of(wal: Path) -> Wal:
-    """UNUSED, RESTORED or USED. A vote or an entry would have raised the term. A damaged WAL may have had either."""
+    """Whether the WAL is UNUSED, RESTORED or USED, judged by its segments. A vote or an entry would have raised the
+    term. A damaged WAL may have had either, and so counts as USED."""
     from native.segments import Segment, walk
 
     starts = set()
@@ -255,7 +268,8 @@ def _use_of(wal: Path) -> Wal:
 
 
 def _is_longer_than_restored(wal: Path) -> bool:
-    """--force-new-cluster adds one entry before any process of the node runs."""
+    """Whether the WAL has more entries than a restore can leave. One entry is allowed, which --force-new-cluster adds
+    before any process of the node runs."""
     from native.segments import Segment, walk
 
     return any(isinstance(segment, Segment) and segment.last[0] > RESTORED[0] + 1 for segment in walk(wal))

@@ -27,12 +27,13 @@ def restored_request(config: NodeConfig) -> str:
 
 
 def matches(config: NodeConfig) -> bool:
-    """Whether no start had another --initial-backup or point."""
+    """Whether every recorded start of the member had the same --initial-backup and point as these settings."""
     return _read(config) in (None, _encode(_requested(config)))
 
 
 def record(config: NodeConfig) -> None:
-    """Call it at each start, with the directory locked. A full disk must not keep the member from starting."""
+    """Update origin.json of a restored member. Call this at each start, with the directory locked. A failed write is
+    only logged, because a full disk must not keep the member from starting."""
     if not config.snapshot_id:
         return
     text = _encode(restored_request(config))
@@ -54,7 +55,8 @@ def _encode(digest: str) -> str:
 
 
 def _read(config: NodeConfig) -> str | None:
-    """None if the file is missing. One that cannot be read matches no settings."""
+    """The text of origin.json; None if it is missing.
+    A file that cannot be read gives "", which matches no settings."""
     try:
         return Path(config.data_dir, files.ORIGIN).read_text(errors="replace")
     except FileNotFoundError:

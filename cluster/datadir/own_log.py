@@ -44,7 +44,7 @@ class OwnLog:
 
     @property
     def replaces_another(self) -> bool:
-        """The log is new, and the member has previously participated with another one."""
+        """Whether the log is new, and the member has previously participated with another one."""
         return self._is_new and self._admitted_id not in (None, self._log_id)
 
     def record_admission(self) -> None:

@@ -143,7 +143,7 @@ def own_entry(config: NodeConfig) -> Member:
 
 
 def _overlap(one: Member, other: Member) -> bool:
-    """Whether they share the name or an address."""
+    """Whether the two members share their name or an address."""
     if one.name == other.name:
         return True
     addresses = set(map(without_scheme, one.addresses))

@@ -24,7 +24,7 @@ NAME = PEERS
 
 
 class PeerLogs:
-    """The ids in `directory`. Raises UnusableDataDir if the file can't be read."""
+    """The peers' log ids that peers.json in `directory` records. Raises UnusableDataDir if the file can't be read."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory

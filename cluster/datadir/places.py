@@ -34,7 +34,8 @@ def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
 
 
 def existing(given: str, name: str, home: Path | None = None) -> Path | None:
-    """The candidate that has a member or else data of etcd, if any. Raises ConfigError if there are several."""
+    """The directory among the `candidates` that has a member or else data of etcd, if any. Raises ConfigError if there
+    are several."""
     directories = candidates(given, name, home)
     members = [directory for directory in directories if files.has_member(directory)]
     return only(members or [directory for directory in directories if has_etcd(directory)], "data-dir")
@@ -55,7 +56,7 @@ def only(used: list[Path], setting: str) -> Path | None:
 
 
 def alternatives(directory: Path, name: str) -> list[Path]:
-    """The other candidates of each setting that can mean `directory`."""
+    """The other directories that a --data-dir which means `directory` could also mean."""
     try:
         settings = ["", *(str(directory.relative_to(home)) for home in _homes() if directory.is_relative_to(home))]
     except FileNotFoundError:  # the working directory was removed
@@ -65,7 +66,7 @@ def alternatives(directory: Path, name: str) -> list[Path]:
 
 
 def for_new_data(given: str, name: str) -> Path:
-    """The candidate in which to create the directory."""
+    """The directory among the `candidates` in which new data is created."""
     found = candidates(given, name)
     return found[-1] if len(found) > 1 and len(_homes()) > 1 and container.is_on_volume(found[-1]) else found[0]
 
@@ -78,7 +79,7 @@ def for_restore(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def is_lost_with_container(directory: Path) -> bool:
-    """Whether only etcd's `member` in it is on a volume."""
+    """Whether the directory would be lost with the container, although etcd's `member` in it is on a volume."""
     if not container.in_image():
         return False
     return container.is_on_volume(directory / "member") and not container.is_on_volume(directory)

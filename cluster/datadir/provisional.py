@@ -28,7 +28,8 @@ NO_SUCCESSOR = "null\n"
 
 
 def is_provisional(data_dir: str, wal_dir: str) -> bool:
-    """Raises UnusableDataDir."""
+    """Whether the member in these directories has never participated, and so can be discarded.
+    Raises UnusableDataDir."""
     seen = observe(data_dir, wal_dir)
     if seen.failure is not None:
         raise seen.failure
@@ -36,17 +37,17 @@ def is_provisional(data_dir: str, wal_dir: str) -> bool:
 
 
 def mark(data_dir: str) -> None:
-    """The next sync of the directory makes the mark durable. Raises OSError."""
+    """Create the file `provisional`. The next sync of the directory makes it durable. Raises OSError."""
     Path(data_dir, PROVISIONAL).touch(0o600)
 
 
 def unmark(data_dir: str) -> None:
-    """Raises OSError."""
+    """Remove the file `provisional` durably, if it exists. Raises OSError."""
     _remove(data_dir, PROVISIONAL)
 
 
 def admit(data_dir: str) -> None:
-    """Remove the mark, and the records that matter only before the admission. Raises OSError."""
+    """Remove the file `provisional`, and the records that matter only before the admission. Raises OSError."""
     _remove(data_dir, PROVISIONAL, ATTEMPTS, CONTACTS)
 
 
@@ -99,7 +100,7 @@ def discard(data_dir: str, wal_dir: str, store: str) -> None:
 
 
 def _delete_wal(wal: Path) -> None:
-    """An unused WAL has one segment. Other files in its directory stay."""
+    """Delete the files of an unused WAL, which has one segment. Other files in its directory stay."""
     from native import segments
 
     if is_dir(wal):

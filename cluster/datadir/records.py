@@ -17,7 +17,8 @@ Record = TypeVar("Record")
 
 
 def read(directory: str, name: str, decode: Callable[[Any], Record]) -> Record | None:
-    """None if the file is missing. Raises UnusableDataDir if it cannot be read or decoded."""
+    """The JSON content of the file `name`, passed through `decode`; None if the file is missing. Raises UnusableDataDir
+    if it cannot be read or decoded."""
     path = os.path.join(directory, name)
     try:
         with open(path, encoding="ascii") as file:

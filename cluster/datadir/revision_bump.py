@@ -41,11 +41,12 @@ REVISION_MAX = (1 << 63) - 1
 
 
 class TooLarge(Exception):
-    """The bumped revision does not fit into etcd's API."""
+    """The error for a bumped revision that does not fit into etcd's API."""
 
 
 def prepare(store: Path, unapplied: Iterable[Entry], forced: Entry, bump: int) -> int:
-    """Step 1. The store must be closed. Returns the new revision. Raises TooLarge, StoreDamaged, or OSError."""
+    """Build the bumped copy of the store, which must be closed (step 1). Returns the new revision. Raises TooLarge,
+    StoreDamaged, or OSError."""
     copy = store_dir.forced(store)
     whole_log.copy_store(store, copy, os.link)
     with closing(RocksEngine(copy)) as engine:
@@ -71,7 +72,8 @@ def prepare(store: Path, unapplied: Iterable[Entry], forced: Entry, bump: int) -
 
 
 def commit(wal: WriteAheadLog, before: HardState, after: HardState) -> None:
-    """Step 2. `after` has the term and the index of the forced entry. Raises OSError."""
+    """Commit the bump by restarting the log after the forced entry (step 2). `after` has the term and the index of that
+    entry. Raises OSError."""
     wal.append(after._replace(commit=before.commit), [])
     wal.restore(after.commit, after.term)
     wal.append(after, [])
@@ -80,7 +82,8 @@ def commit(wal: WriteAheadLog, before: HardState, after: HardState) -> None:
 
 
 def finish(store: Path, prev: tuple[int, int]) -> None:
-    """Step 3, or the rollback. The durable log begins after the entry `prev` (index, term). Raises OSError."""
+    """Install the bumped copy if the bump was committed (step 3), or else delete it. The durable log begins after the
+    entry `prev` (index, term). Raises OSError."""
     copy = store_dir.forced(store)
     if not exists(copy):
         return

@@ -9,7 +9,7 @@ from cluster.runtime.exits import Exit, exit_for_setting
 
 
 class UnusableDataDir(Exception):
-    """This directory can't be used. `code` is the exit code for the node."""
+    """The error for a data directory that can't be used. `code` is the exit code for the node."""
 
     def __init__(self, code: Exit, reason: str) -> None:
         super().__init__(reason)

@@ -22,7 +22,8 @@ TXN_ENTRIES = 256
 
 
 def copy_store(store: Path, copy: Path, link: Callable[[Path, Path], None]) -> None:
-    """Create the directory `copy`, which stays empty if the store has no data. Raises StoreDamaged, or OSError."""
+    """Copy the store into the new directory `copy`, using `link` for the data files. The copy stays empty if the store
+    has no data. Raises StoreDamaged, or OSError."""
     copy.mkdir(0o700)
     if not exists(store / "CURRENT"):
         if copies.data_files(store):

@@ -12,11 +12,12 @@ from pathlib import Path
 from cluster.datadir import files
 
 DIRECTORIES_MAX = 1000
-"""Limits the search, because the path can be the root of a file system."""
+"""The limit on directories that are searched, because the path can be the root of a file system."""
 
 
 def explain(given: str | Path) -> str:
-    """Says where the data near `given` is. "" if none is found, or if `given` is a data directory itself."""
+    """A sentence that says where the data near `given` is.
+    "" if none is found, or if `given` is a data directory itself."""
     path = Path(os.path.realpath(given))
     if _is_data_dir(path) or os.path.isfile(path / files.EPOCH):  # the latter may have lost its member.json
         return ""

@@ -73,8 +73,8 @@ def adoptable(config: NodeConfig) -> Owner:
 
 @contextlib.contextmanager
 def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
-    """For an explicit import: if `database` is in a directory of etcd, it must be complete, and etcd is locked out.
-    Raises Refused and OSError."""
+    """Guard an explicit import: if `database` is in a directory of etcd, check that it is complete, and lock etcd out
+    for the block. Raises Refused and OSError."""
     database = database.resolve()
     if database.parts[-2:] != ("snap", "db"):
         yield
@@ -87,6 +87,8 @@ def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
 
 
 def _checked_state(files: Files) -> State:
+    """The state of etcd's files.
+    Raises Refused if they are in use or damaged, or if the WAL is ahead of the database."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._shared.bbolt import Damaged
     from kvorum.backup import snapshot_file
@@ -110,6 +112,7 @@ def _checked_state(files: Files) -> State:
 
 
 def _catch_up(state: State) -> str:
+    """The remedy that makes etcd apply its whole WAL to its database."""
     program = "etcd from its own image" if container.in_image() else "etcd"  # in this image, `etcd` is kvorum
     where = "on this data" if len(state.members) == 1 else "on this member and on the others"
     return (
@@ -119,6 +122,7 @@ def _catch_up(state: State) -> str:
 
 
 def _discard(files: Files) -> str:
+    """The remedy that imports the database alone, without the writes that only the WAL has."""
     return (
         f"If etcd can no longer run, copy {files.database} to another directory{access.where_to_act(files.database)}. "
         "`kvorum snapshot restore --skip-hash-check` accepts that copy, which can lack the latest writes"
@@ -126,7 +130,8 @@ def _discard(files: Files) -> str:
 
 
 def _owner(state: State, config: NodeConfig) -> Owner:
-    """Raises ConfigError if kvorum cannot use a peer URL."""
+    """The identity that the imported member gets from etcd's state.
+    Raises ConfigError if kvorum cannot use a peer URL."""
     named = {id: (name or config.name, urls) for id, (name, urls) in state.members.items()}
     return Owner(
         cluster_id=state.cluster_id,
@@ -146,7 +151,7 @@ def import_needed(directory: Path, reason: str, config: NodeConfig, state: State
 
 
 def _start_without(files: Files, config: NodeConfig) -> str:
-    """How to start an empty member in the place of etcd's."""
+    """The remedy that starts an empty member in the place of etcd's."""
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
     moved = f"`member` out of {data}"
@@ -166,8 +171,8 @@ def record_replaced(config: NodeConfig) -> None:
 
 
 def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_receipt: bool) -> None:
-    """Raises Refused unless the member may serve beside etcd's data in `others`, or else in its own directories.
-    `may_lack_receipt`: an earlier release has restored it. Raises OSError."""
+    """Check that the member may serve beside etcd's data in `others`, or else in its own directories.
+    `may_lack_receipt` says that an earlier release has restored the member. Raises Refused and OSError."""
     databases = _in(others) if others else _databases(config)
     for database in databases:
         receipt = etcd_receipt.load(config.data_dir)
@@ -179,7 +184,7 @@ def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_rec
 
 
 def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
-    """Record the present stamps and times of the accepted data. Raises OSError."""
+    """Update the receipt with the present stamps and times of the etcd data that it accepts. Raises OSError."""
     receipt = etcd_receipt.load(config.data_dir)
     present = []
     for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
@@ -194,7 +199,8 @@ def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
 
 
 def _accepted(database: Path, config: NodeConfig, receipt: Receipt | None, *, may_lack_receipt: bool) -> Data:
-    """Raises Refused and OSError."""
+    """The state of this etcd database, provided that it is empty, or is the data that the member has imported or
+    replaced. Raises Refused if it is not or if etcd runs, and OSError."""
     with contextlib.suppress(PermissionError), Files(database, ()).locked():  # refuses while etcd runs
         pass
     data = _identify(database, config, receipt)
@@ -219,7 +225,10 @@ def _identify(database: Path, config: NodeConfig, receipt: Receipt | None) -> Da
 
 
 def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
-    """`directory` is etcd's folder `member`. The member's WAL can be in it, if --wal-dir names etcd's default."""
+    """The refusal for a member that has other data than etcd's files beside it.
+
+    `directory` is etcd's folder `member`. The member's WAL can be in it, if --wal-dir names etcd's default.
+    """
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
     has_own_wal = wal.is_relative_to(directory)

@@ -29,23 +29,25 @@ _PREALLOCATED = {"0.tmp", "1.tmp"}
 
 
 class Refused(Exception):
-    """etcd's data forbids a start or an import. The text has the remedy."""
+    """The error for data of etcd that forbids a start or an import. The text has the remedy."""
 
 
 class Files(NamedTuple):
-    """The files of one member. `wal` is empty if its WAL was not found."""
+    """The database and WAL files of one etcd member. `wal` is empty if its WAL was not found."""
 
     database: Path
     wal: tuple[Path, ...]
 
     def stamp(self) -> str:
-        """Changes with every write to the files, and with a copy. Raises OSError."""
+        """A fingerprint of the files' sizes, times and inodes, which changes with every write and with a copy.
+        Raises OSError."""
         stats = (path.stat() for path in (self.database, *self.wal))
         return " ".join(f"{one.st_size}:{one.st_mtime_ns}:{one.st_ino}" for one in stats)
 
     @contextmanager
     def locked(self) -> Iterator[int]:
-        """A descriptor of the database, with bbolt's lock, so that etcd cannot start. Raises Refused and OSError."""
+        """Yield a descriptor of the database while holding bbolt's lock, so that etcd cannot start.
+        Raises Refused and OSError."""
         with open(self.database, "rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)

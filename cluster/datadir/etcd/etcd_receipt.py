@@ -27,12 +27,13 @@ from kvorum._shared.filesystem import exists, sync_dir
 
 NAME = RECEIPT
 EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
-"""Values of `content`."""
+"""The values of `Data.content` for files that have no data, are damaged, or cannot be read."""
 _SECOND_NS = 10**9
 
 
 class Data(NamedTuple):
-    """One state of etcd's files. `restored_at` is in nanoseconds, and 0 unless they are as etcdutl left them."""
+    """The identity of one state of etcd's files, as the receipt records it. `restored_at` is in nanoseconds, and 0
+    unless the files are as etcdutl left them."""
 
     content: str
     stamp: str = ""
@@ -57,7 +58,8 @@ def _is_same_time(original: int, found: int) -> bool:
 
 
 _identified: dict[tuple[Path, str], Data] = {}
-"""A start asks more than once, and reading a large database takes long."""
+"""A cache for `identify`, by database and stamp.
+A start asks more than once, and reading a large database takes long."""
 
 
 def identify(files: Files, receipt: Receipt | None) -> Data:
@@ -91,7 +93,7 @@ def _read(files: Files, stamp: str) -> Data:
 
 
 def load(data_dir: str) -> Receipt | None:
-    """None if this version has not written one, or if it is damaged. Raises OSError."""
+    """The receipt in this directory; None if this version has not written one, or if it is damaged. Raises OSError."""
     path = Path(data_dir, NAME)
     try:
         found = json.loads(path.read_bytes())
@@ -101,7 +103,7 @@ def load(data_dir: str) -> Receipt | None:
 
 
 def save(data_dir: str, known: Iterable[Data]) -> None:
-    """A crash leaves the old or the new receipt. Raises OSError."""
+    """Replace the receipt durably. A crash leaves the old or the new one. Raises OSError."""
     written, new = int(time.time()) - 60, Path(data_dir, f".{NAME}")  # a time that no copy gets by itself
     with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="ascii") as file:
         print(json.dumps({"written": written, "known": list(known)}), file=file, flush=True)
@@ -112,8 +114,8 @@ def save(data_dir: str, known: Iterable[Data]) -> None:
 
 
 def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
-    """For a member that an earlier release has restored: whether etcd has written since the member's last start, or
-    etcdutl since its import. Raises OSError."""
+    """Whether etcd has written since the member's last start, or etcdutl since its import. This check stands in for the
+    receipt of a member that an earlier release has restored. Raises OSError."""
     receipt, member, epoch = (Path(data_dir, name) for name in (NAME, "member.json", "epoch"))
     if not data.restored_at:
         from cluster.datadir.etcd import etcd_state  # loads protobuf

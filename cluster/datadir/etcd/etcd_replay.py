@@ -40,7 +40,8 @@ _ROLE_DELETE = 1201
 _ROLE_GRANT = 1203
 _ROLE_REVOKE = 1204
 _HARMLESS = {3, 7, 11, 1012, 1013, 1102, 1106, 1107, 1202, 1300, 1301, 1302, 9900}
-"""Reads, compactions, checkpoints, logins, and the versions and attributes of members (InternalRaftRequest)."""
+"""The fields of InternalRaftRequest that do not count as changes: reads, compactions, checkpoints, logins, and the
+versions and attributes of members."""
 _TTL_MAX = 9_000_000_000
 _REVISION_BYTES = 17
 _COMPARED = {
@@ -53,7 +54,8 @@ _COMPARED = {
 
 
 def v2_request(entry: bytes) -> dict[int, Any] | None:
-    """The fields of a request to the v2 store, which is bare or wrapped. A bare one has its method as field 2."""
+    """The fields of the entry's request to the v2 store; None if it has none. Such a request is bare or wrapped in an
+    InternalRaftRequest. A bare one has its method as field 2."""
     found = fields(entry)
     if _V2 not in found:
         return None
@@ -104,7 +106,8 @@ class _State:
         self.alarms = _alarms(database)
 
     def apply(self, kind: int, body: bytes, user: bytes) -> str:
-        """Returns the change, unless a later request can undo it."""
+        """Evaluate one request of `user`. Returns what it would change, as a noun phrase, or "". New leases and changes
+        of alarms are only tracked, because a later request can undo them."""
         is_full = any(alarm == pb.NOSPACE for _, alarm in self.alarms)
         if kind in (_PUT, _DELETE, _TXN):
             txn = _as_txn(kind, body)
@@ -132,7 +135,8 @@ class _State:
         return ""
 
     def _key_change(self, txn: pb.TxnRequest, user: bytes) -> str:
-        """A transaction fails as a whole if one of its writes is invalid."""
+        """What the transaction would change: "a put", "a deletion" or "".
+        It fails as a whole if one of its writes is invalid."""
         change = ""
         for op in self._executed(txn):
             if op.HasField("request_put"):
@@ -202,7 +206,8 @@ class _State:
         )
 
     def _changes_auth(self, kind: int, body: bytes) -> bool | None:
-        """None if it is no such request. Each names its user or role in field 1."""
+        """Whether this auth request would change anything; None if `kind` is no auth request. A request about a user or
+        role names it in field 1."""
         found = fields(body)
         name = found.get(1, b"")
         argument = found.get(2, b"")

@@ -35,16 +35,16 @@ class State(NamedTuple):
     committed: int
     """The highest index that this member knows to be committed."""
     has_wal: bool
-    """The WAL reaches the database's index. Otherwise it is missing, cut off, or not that of this database."""
+    """Whether the WAL reaches the database's index. Otherwise it is missing, cut off, or not that of this database."""
     missing: str
     """A change that only the WAL has, as a noun phrase; "" if there is none."""
     has_v2_keys: bool
     is_restore: bool
-    """etcdutl has written the files, and etcd has decided nothing since."""
+    """Whether etcdutl has written the files, and etcd has decided nothing since."""
 
 
 def read(files: Files, database: Database) -> State:
-    """Raises Damaged and OSError."""
+    """The state of a stopped etcd member, from its database and its WAL. Raises Damaged and OSError."""
     try:
         return _read(files, database)
     except Damaged:

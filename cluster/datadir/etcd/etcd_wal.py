@@ -30,7 +30,7 @@ _SECTOR_BYTES = 512
 
 class Entry(NamedTuple):
     position: int
-    """Its Raft index."""
+    """The entry's Raft index."""
     type: int
     data: bytes
 
@@ -43,7 +43,7 @@ class Wal:
         first = max((at for at, path in enumerate(files) if int(path.name[17:33], 16) <= after + 1), default=0)
         self._files = files[first:]
         self.is_whole = bool(files) and int(files[first].name[:16], 16) == 0
-        """No entry since the cluster's first is skipped."""
+        """Whether the files that are read have every entry since the cluster's first."""
         self.cluster_id = 0
         self.member_id = 0
         self.term = 0
@@ -52,7 +52,8 @@ class Wal:
         self.last = 0
 
     def entries(self) -> Iterator[Entry]:
-        """In the order of writing, with those that were replaced later. Raises Damaged, DecodeError and OSError."""
+        """Yield the entries in the order of writing, including those that were replaced later, and set the attributes.
+        Raises Damaged, DecodeError and OSError."""
         for kind, data in self._records():
             found = fields(data)
             if kind == _ENTRY:
@@ -99,7 +100,7 @@ def _frames(path: Path) -> Iterator[tuple[int, bytes, int]]:
 
 
 def _record(message: bytes) -> dict[int, Any]:
-    """Empty if it is malformed."""
+    """The protobuf fields of a WAL record, by number; empty if it is malformed."""
     try:
         record = fields(message)
     except DecodeError:

@@ -31,11 +31,13 @@ if TYPE_CHECKING:
     from cluster.datadir.etcd.etcd_state import State
 
 COMMON_FILE = "import.db"
-"""It is in etcd's folder `member`, where neither etcd nor a restore minds it."""
+"""The name of the database copy that all members import. It goes into etcd's folder `member`, where it disturbs neither
+etcd nor a restore."""
 
 
 def remedy(config: NodeConfig, database: Path | None, state: State | None) -> str:
-    """The steps, and then the command, so that it is easy to copy. The arguments are None if they are unknown."""
+    """The instructions for a manual import: the steps, and then the command, so that it is easy to copy. `database` and
+    `state` are None if they are unknown."""
     source = database or Path("ETCD-DATA-DIR", DATABASE)
     if config.peers or (state is not None and len(_started(state)) > 1):
         source = source.parents[1] / COMMON_FILE
@@ -62,11 +64,13 @@ def remedy(config: NodeConfig, database: Path | None, state: State | None) -> st
 
 
 def _started(state: State) -> Members:
+    """The members that have ever started, which gives them a name, and this member."""
     return {id: (name, urls) for id, (name, urls) in state.members.items() if name or id == state.member_id}
 
 
 def _flags_from_etcd(state: State | None) -> list[str]:
-    """Empty unless the data has a cluster of several members that includes this one, and kvorum can form it."""
+    """The restore flags for the members in etcd's data. Empty unless the data has a cluster of several members that
+    includes this one, and kvorum can form it."""
     if state is None:
         return []
     members = _started(state)

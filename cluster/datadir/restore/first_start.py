@@ -40,13 +40,15 @@ from kvorum.backup.layout import Point
 from kvorum.backup.point import ExactPoint, Reading, Target
 
 QUIET_SECONDS = 12.0
-"""An agent records its progress every 5 seconds, also for an idle cluster."""
+"""How long an archive must stay unchanged to show that no agent writes to it. An agent records its progress every 5
+seconds, also for an idle cluster."""
 _ABSOLUTE_TIME = re.compile(r"@[0-9.]+|\d{4}-\d\d-\d\d[t ][\d:.,]+ ?(z|[+-][\d:]+|[a-z][-a-z/_]{2,})", re.IGNORECASE)
 _CHOOSE = "Name the point to restore with --initial-backup-point HISTORY:REVISION"
 
 
 def restore_or_join(config: NodeConfig) -> None:
-    """Raises one of from_snapshot.ERRORS."""
+    """Restore --initial-backup, unless a cluster is running that this node can join.
+    Raises one of from_snapshot.ERRORS."""
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source = config.initial_backup
@@ -94,8 +96,12 @@ def _restore_archive(config: NodeConfig, options: Options) -> str:
 
 
 def parse_point(text: str) -> tuple[Target, int | None]:
-    """The target and the base of the bump. Raises ValueError, also for a time that depends on when or where it is read:
-    each member reads the setting by itself."""
+    """Parse --initial-backup-point into the point to restore, and the revision to which the bump is added, if it names
+    one.
+
+    Raises ValueError, also for a time that depends on when or where it is read: each member reads the setting by
+    itself.
+    """
     text = text.strip()
     if not text:
         return Target(), None
@@ -113,7 +119,8 @@ def parse_point(text: str) -> tuple[Target, int | None]:
 
 
 def _is_being_written(archive: Archive) -> bool:
-    """Waits until the newest point is QUIET_SECONDS old, but no longer than that."""
+    """Whether a backup agent still adds to the archive. To find out, it waits until the newest point is QUIET_SECONDS
+    old, but no longer than that."""
     before = _ends(archive)
     wait = min(QUIET_SECONDS, max((end.time for end in before), default=0) + QUIET_SECONDS - time.time())
     if wait <= 0:
@@ -138,7 +145,7 @@ def _restore_reading(config: NodeConfig, options: Options, base: int | None, rea
 
 
 def main(argv: list[str]) -> int:
-    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    """Run the restore process with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "restore")
     try:
         restore_or_join(config)

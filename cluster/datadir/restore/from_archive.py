@@ -62,7 +62,8 @@ class PointFlags(NamedTuple):
 def main(
     settings: Mapping[str, str], location: str, identities: Sequence[str], flags: PointFlags, options: Options
 ) -> int:
-    """Returns the exit code. Raises ConfigError for invalid settings and flags."""
+    """Restore a point of the archive at `location`. Returns the exit code.
+    Raises ConfigError for invalid settings and flags."""
     try:
         exact = None if flags.to_point is None else ExactPoint.parse(flags.to_point)
         time = None if flags.to_time is None else times.parse(flags.to_time)
@@ -118,7 +119,8 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
 def restore_reading(
     config: NodeConfig, options: Options, base: int | None, reading: Reading
 ) -> tuple[from_snapshot.Found, ExactPoint]:
-    """Fill the data directory. `base` is the revision to which the bump is added, by default the archive's highest."""
+    """Fill the data directory with the point that `reading` leads to. Returns what was restored, and the exact point
+    for the other members. `base` is the revision to which the bump is added, by default the archive's highest."""
 
     space = Space(config, is_manual=not options.is_automatic)
     size = reading.chain.snapshot.size

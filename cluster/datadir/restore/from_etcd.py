@@ -65,14 +65,15 @@ def import_etcd(config: NodeConfig) -> None:
 
 
 def _check_interrupted(directory: str, snapshot_id: int) -> None:
-    """An import replaces an interrupted restore only if that was automatic too, or of the same data."""
+    """Raise UnusableDataDir if the import must not replace an interrupted restore. It may only if that restore was an
+    automatic import too, or of the same data."""
     interrupted = member_file.read(directory, files.MEMBER_RESTORING)
     if interrupted is not None and not interrupted.adopted and interrupted.snapshot_id != snapshot_id:
         raise UnusableDataDir(Exit.DAMAGED, interrupted_restore(directory))
 
 
 def main(argv: list[str]) -> int:
-    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    """Run the import process with the arguments (NODE_JSON). Returns the exit code."""
     config = enter(argv, "import")
     try:
         import_etcd(config)

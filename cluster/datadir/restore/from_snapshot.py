@@ -49,21 +49,22 @@ _PEER_URL = "http://localhost:2380"
 
 
 class Options(NamedTuple):
-    """The flags that are not settings of a node."""
+    """The flags of a restore that are not settings of a node."""
 
     skip_hash_check: bool = False
     bump_revision: int = 0
     mark_compacted: bool = False
     inherits_members: bool = False
-    """--initial-cluster is not given, so the members come from the node's settings (initial_members.py)."""
+    """Whether the members come from the node's settings,
+    because --initial-cluster is not given (initial_members.py)."""
     cluster_id: int = 0
     new_lease_ids: bool = False
     is_automatic: bool = False
-    """A node restores its --initial-backup (first_start.py)."""
+    """Whether a node is restoring its --initial-backup (first_start.py), rather than an operator."""
 
 
 class Refused(Exception):
-    """The snapshot can't be restored as asked. `code` is the exit code."""
+    """The error for a snapshot that can't be restored as asked. `code` is the exit code."""
 
     def __init__(self, reason: str, code: Exit = Exit.USAGE) -> None:
         super().__init__(reason)
@@ -71,16 +72,17 @@ class Refused(Exception):
 
 
 ERRORS = (Refused, UnusableDataDir, target_dirs.Occupied, etcd_files.Refused, Shortage, Damaged, OSError)
-"""What a restore raises."""
+"""The exceptions that a restore can raise. `explain` turns each into an exit code and a message."""
 
 
 def main(settings: Mapping[str, str], snapshot: str, options: Options) -> int:
-    """Returns the exit code. Raises ConfigError for invalid settings."""
+    """Restore the file `snapshot`. Returns the exit code. Raises ConfigError for invalid settings."""
     return run(settings, snapshot, options, partial(restore_file, snapshot, options))
 
 
 def run(settings: Mapping[str, str], snapshot: str, options: Options, create: Callable[[NodeConfig], str]) -> int:
-    """Like `main`, for any source. `create` fills the data directory and returns a summary."""
+    """Run a restore from any source, and print its summary or its error. `create` fills the data directory and returns
+    the summary. Returns the exit code. Raises ConfigError for invalid settings."""
     advertised = {} if settings.get("listen-peer-urls") else {"initial-advertise-peer-urls": _PEER_URL}
     config = node.resolve(advertised | places.for_restore(settings))
     config = config._replace(cluster_id=options.cluster_id or config.cluster_id)
@@ -124,7 +126,7 @@ def _check(config: NodeConfig, options: Options) -> None:
 
 
 def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
-    """Returns a summary. Raises one of ERRORS."""
+    """Fill the data directory from a snapshot file. Returns a summary. Raises one of ERRORS."""
     with open(snapshot, "rb") as file, etcd_data.checked_source(Path(snapshot), config.wal_dir):
         digest = _checksum(file.fileno(), options)
         database = snapshot_file.database(file.fileno())
@@ -153,7 +155,8 @@ def lease_salt(config: NodeConfig, options: Options) -> bytes:
 
 
 def replace_lease_ids(config: NodeConfig, checksum: bytes) -> None:
-    """Call it inside `target_dirs.restoring`, so that no node starts on what a crash leaves."""
+    """Give all leases in the restored store new IDs, derived from `checksum`. Call this inside `target_dirs.restoring`,
+    so that no node starts on what a crash leaves."""
     with closing(RocksEngine(Path(config.store_dir))) as engine:
         lease_ids.replace_all(engine, checksum)
         engine.flush()
@@ -165,7 +168,8 @@ def check_members(config: NodeConfig, database: Database, options: Options) -> N
 
 
 def create_log(config: NodeConfig) -> None:
-    """Call it inside `target_dirs.restoring`."""
+    """Create the restored member's empty WAL, with the log ID of its earlier attempt if there was one (attempts.py).
+    Call this inside `target_dirs.restoring`."""
     identity = member_file.read(config.data_dir, files.MEMBER_RESTORING)
     attempt = attempts.find(config.data_dir, identity) if identity else None
     log_id = attempt.log_id if attempt else None

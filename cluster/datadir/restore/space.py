@@ -35,20 +35,22 @@ from storage.sizes.measuring import disk_sizes
 
 _MIB = 1 << 20
 _GROWTH_MAX = 6
-"""A store is at most this many times as large as its snapshot: a long key is in up to five rows."""
+"""The largest ratio of a store's size to that of its snapshot. A long key is in up to five rows."""
 _GROWTH_USUAL = 3
-"""The same for keys of ordinary length. A small value is in two rows."""
+"""The ratio of a store's size to that of its snapshot that is assumed for keys of ordinary length. A small value is in
+two rows."""
 
 
 class Shortage(Exception):
-    """A disk is too small or too full. The text has the amount."""
+    """The error for a disk that is too small or too full. The text has the amount that is needed."""
 
 
 class Space:
-    """The disks of one restore. The methods raise Shortage and OSError.
+    """Checks the free space on the disks of one restore. The methods raise Shortage and OSError.
 
-    `is_manual`: an operator runs the restore, and can still free space or move the result before a node starts. So it
-    only warns if the store fits and writes would not. Beside etcd's files it is an import, which must be able to serve.
+    With `is_manual`, an operator runs the restore, and can still free space or move the result before a node starts. So
+    there is only a warning if the store fits and writes would not. A restore beside etcd's files is an import, which
+    must be able to serve.
     """
 
     def __init__(self, config: NodeConfig, *, is_manual: bool = False) -> None:
@@ -63,7 +65,8 @@ class Space:
         self._upper = StoreSize(0, 0)
 
     def expect_download(self, size: int) -> None:
-        """Before a snapshot of `size` bytes is copied into the data directory. How well it compresses is unknown."""
+        """Check the space before a snapshot of `size` bytes is copied into the data directory. How well it compresses
+        is unknown, so only a rough upper bound is recorded."""
         self._expect(Bounds(StoreSize(0, 0), StoreSize(_GROWTH_USUAL * size, 0)))
 
     def holds_copy(self, size: int) -> bool:
@@ -74,21 +77,23 @@ class Space:
             raise Shortage(f"{self._shortage()}, and try again")
 
     def needs_compressed_copy(self, size: int) -> bool:
-        """Compression is slow. The copy shrinks as the store grows, so twice its size leaves room for both."""
+        """Whether the temporary copy of a snapshot of `size` bytes must be compressed, which is slow. The copy shrinks
+        as the store grows, so twice its size is enough for both."""
         return not self.holds_copy(2 * size + self._for_writes(StoreSize(0, 0), self._sizes))
 
     def expect(self, snapshot: Database) -> None:
-        """Before the store is built. It reads the keys only if space could be short. Also raises Damaged."""
+        """Estimate the store's size before it is built, and check that the lower bound fits. It reads the keys only if
+        space could be short. Also raises Damaged."""
         rough = Bounds(StoreSize(0, 0), StoreSize(_GROWTH_MAX * snapshot.size, 0))
         is_ample = self._free >= self._advised(rough.upper, self._sizes)
         self._expect(rough if is_ample else estimate(snapshot, compresses=self._compresses))
 
     def is_tight(self) -> bool:
-        """Whether the upper bound of what is expected does not fit."""
+        """Whether the store might not fit, going by the upper bound of its size."""
         return bool(self._sizes.total_bytes) and self._free < self._advised(self._upper, self._sizes)
 
     def confirm(self) -> None:
-        """After the store is built and closed."""
+        """Check the store's real size, after it is built and closed."""
         built = self._upper._replace(
             table_bytes=_allocated(self._store.glob("*.sst")), blob_bytes=_allocated(self._store.glob("*.blob"))
         )
@@ -99,7 +104,7 @@ class Space:
 
     @contextmanager
     def explained(self) -> Iterator[None]:
-        """If the disk fills up in the block, the error becomes a Shortage."""
+        """Turn an error of a full disk inside the block into a Shortage."""
         try:
             yield
         except OSError as error:
@@ -131,12 +136,14 @@ class Space:
             log.warn(f"the member may not accept writes: {shortage}")
 
     def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
-        """Below this, the member raises NOSPACE (cluster/apply/space/quota.py) or lacks its second segment."""
+        """The space that a member with this store needs to accept writes. With less, it raises NOSPACE
+        (cluster/apply/space/quota.py) or lacks its second WAL segment."""
         wal = _wal_bytes() if self._shares_disk else 0
         rewrite = rewrite_bytes(store.file_bytes, store.blob_bytes, store.uncompressed_blob_bytes, store.mean_key_bytes)
         return wal + store.file_bytes + rewrite + sizes.reserve_bytes
 
     def _advised(self, store: StoreSize, sizes: DiskSizes) -> int:
+        """The space to ask the operator for: enough both to build the store and to accept writes, with a margin."""
         meanwhile = store.file_bytes + min(store.table_bytes, COMPACTION_BYTES)
         return max(meanwhile, self._for_writes(store, sizes)) + sizes.margin_bytes
 
@@ -158,7 +165,8 @@ class Space:
 
 
 def forecast(config: NodeConfig, snapshot: Path) -> str:
-    """Why a start would refuse this file before it writes anything; "" if it would not, or for another reason."""
+    """The error message if a start would refuse this snapshot for lack of space before it writes anything; otherwise
+    ""."""
     try:
         with open(snapshot, "rb") as file:
             Space(config).expect(snapshot_file.database(file.fileno()))
@@ -177,7 +185,8 @@ def _refusal(directory: Path, free: int, amount: str, parts: str) -> str:
 
 
 def _enlarged(sizes: DiskSizes, lacking: int) -> DiskSizes:
-    """The reserves grow with a small disk, so advice must allow for those of the enlarged volume."""
+    """The sizes of the volume after it has been enlarged by the `lacking` bytes. The reserves grow with a small disk,
+    so advice must allow for those of the enlarged volume."""
     return DiskSizes(sizes.total_bytes + lacking * 5 // 4)
 
 

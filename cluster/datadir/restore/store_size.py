@@ -20,9 +20,9 @@ _SAMPLE_BYTES = 32 << 10
 _SAMPLE_PERIOD_BYTES = 1 << 20
 _LARGE_SAMPLE_BYTES = 32 << 20
 _LZ4_TO_ZLIB_MAX = 4
-"""LZ4's output is up to this many times as large as zlib's, because it has no entropy coding."""
+"""The largest ratio of LZ4's output to zlib's. LZ4 compresses less because it has no entropy coding."""
 _LZ4_RUN_BYTES = 255
-"""LZ4 needs a byte of length for this many bytes of input, whether they repeat or not."""
+"""The bytes of input for which LZ4 needs one byte of length, whether they repeat or not."""
 
 
 class StoreSize(NamedTuple):
@@ -42,7 +42,7 @@ class Bounds(NamedTuple):
 
 
 def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
-    """The size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
+    """Bounds for the size of the store that the snapshot becomes (storage/snapshot/change_rows.py). Raises Damaged."""
     changes = 0
     large_changes = 0
     large_bytes = 0
@@ -84,7 +84,7 @@ def estimate(snapshot: Database, *, compresses: bool = True) -> Bounds:
 
 
 def most_for_change(change: pb.Change) -> int:
-    """The most that a change of an archive adds to the store, without compression."""
+    """The most bytes that a change of an archive adds to the store, without compression."""
     most = change.ByteSize() + _ROW_BYTES_MAX
     for event in map(pb.Event.FromString, change.events):
         most += 4 * (2 * len(event.kv.key) + _ROW_BYTES_MAX) + 3 * _ROW_BYTES_MAX
@@ -94,7 +94,7 @@ def most_for_change(change: pb.Change) -> int:
 
 
 def most_without_compression(upper: StoreSize) -> int:
-    """The bytes of an upper bound if no large value is compressed."""
+    """The upper bound for the store's size in bytes if no large value is compressed."""
     blob_headers = upper.uncompressed_blob_bytes // LARGE_BYTES * 2 * _ROW_BYTES_MAX
     return upper.table_bytes + upper.uncompressed_blob_bytes + blob_headers
 
@@ -115,19 +115,21 @@ class _BlobSample:
             self._savings.append(max(0, len(value) - _LZ4_TO_ZLIB_MAX * size))
 
     def bounds(self, total_bytes: int) -> tuple[int, int]:
-        """The least and the most that LZ4 makes of all values, which have `total_bytes`."""
+        """The lower and upper bound for the size of all large values after LZ4.
+        Uncompressed, they have `total_bytes`."""
         least = min(total_bytes, self._least_total(self._sizes))
         most = max(least, total_bytes - self._least_total(self._savings))
         return least, most + total_bytes // _LZ4_RUN_BYTES
 
     def _least_total(self, sampled: list[int]) -> int:
-        """The sum over all values, less three standard errors."""
+        """A lower bound for the sum over all values: the sample's sum, less three standard errors, scaled up."""
         error = math.sqrt((1 - self._share) * sum(size * size for size in sampled))
         return max(0, int((sum(sampled) - 3 * error) / self._share))
 
 
 class _Compression:
-    """Compresses the beginning of each period of a stream with zlib, which does better than RocksDB's LZ4."""
+    """Estimates how well a stream compresses, from a sample at the beginning of each period. It uses zlib, which does
+    better than RocksDB's LZ4."""
 
     def __init__(self) -> None:
         self._compressor = zlib.compressobj()
@@ -142,6 +144,6 @@ class _Compression:
         self._position += len(data)
 
     def ratio(self) -> float:
-        """Ends the stream."""
+        """The compressed size of the samples divided by their original size, at most 1. This ends the stream."""
         compressed = self._compressed_bytes + len(self._compressor.flush())
         return min(1.0, compressed / max(self._sampled_bytes, 1))

@@ -36,12 +36,12 @@ _UNFINISHED_SPARE = "spare.tmp"
 
 
 class Occupied(Exception):
-    """A directory has other content, or is in use."""
+    """The error for a target directory that has other content, or is in use."""
 
 
 def check(config: NodeConfig) -> None:
-    """Raises Occupied, UnusableDataDir or OSError unless the directories are missing, empty, or left by an interrupted
-    restore. They can contain lost+found and etcd's files."""
+    """Check that the directories are missing, empty, or left by an interrupted restore. They can contain lost+found and
+    etcd's files. Raises Occupied, UnusableDataDir or OSError."""
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
     if exists(data) and not is_dir(data):
@@ -61,10 +61,10 @@ def check(config: NodeConfig) -> None:
 def restoring(
     config: NodeConfig, snapshot_id: int, *, adopts: bool = False, is_automatic: bool = False
 ) -> Iterator[None]:
-    """The `with` block fills the store and the WAL. On success they are durably committed as a member's data; after an
-    exception they are removed.
+    """Lock and prepare the directories for a `with` block that fills the store and the WAL.
 
-    Raises Occupied or OSError.
+    On success they are durably committed as a member's data; after an exception they are removed. Raises Occupied or
+    OSError.
     """
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)

@@ -61,7 +61,7 @@ class _WrongHash(Exception):
 
 
 def main(location: str, identities: Sequence[str], directory: str | None) -> int:
-    """Returns the exit code."""
+    """Verify the archive, with temporary stores in `directory`, and print the report. Returns the exit code."""
     for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(number, _end)
     try:
@@ -78,14 +78,15 @@ def main(location: str, identities: Sequence[str], directory: str | None) -> int
 
 
 def _end(number: int, frame: object) -> None:
-    """Exit through the cleanup, which a second signal must not interrupt."""
+    """Handle a signal by exiting through the cleanup, which a second signal must not interrupt."""
     for each in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
         signal.signal(each, signal.SIG_IGN)
     sys.exit(128 + number)
 
 
 def verify(archive: Archive, directory: str | None) -> Report:
-    """Raises OSError, and the errors of the archive's store and of decryption."""
+    """Restore and check every chain of the archive, and start over if all of them expire meanwhile. Raises OSError, and
+    the errors of the archive's store and of decryption."""
     for _ in range(ATTEMPTS):
         report = _verify(archive, archive.catalogue(), directory)
         if report.snapshots or report.faults:
