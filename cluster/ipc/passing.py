@@ -220,7 +220,9 @@ class Adopter:
         self._wake_on(self.fd, False)
         if self._link is not None:
             self._link.close()
-        self._link, self.fd, self._owed = link, (link or self._listener).fileno(), 0
+        self._link = link
+        self.fd = (link or self._listener).fileno()
+        self._owed = 0
         self._wake_on(self.fd, True)
 
     def close(self) -> None:

@@ -30,7 +30,8 @@ class SharedStatus:
         """Raft's last status. It is the same object until raft reports a different one."""
         packed = self._raft.tobytes()
         if packed != self._packed:
-            self._packed, self._status = packed, Status._make(array("Q", packed))
+            self._packed = packed
+            self._status = Status._make(array("Q", packed))
         return self._status
 
     def set_apply_trouble(self, trouble: int) -> None:

@@ -62,13 +62,17 @@ RESPONSES_MAX = 2
 """The limit on messages with responses that are queued for each client, in addition to the buffer of its connection."""
 BROADCAST_MAX = 256
 """The limit on publications that are queued for each subscriber. Further ones are dropped."""
-SUBSCRIPTION_BYTES_MAX, CURVE_BYTES_MAX = 256, 1024
-"""Size limits for a subscriber's messages. The second fits the CURVE handshake: 257 bytes and ZeroMQ's metadata."""
+SUBSCRIPTION_BYTES_MAX = 256
+"""The size limit for a subscriber's messages without CURVE."""
+CURVE_BYTES_MAX = 1024
+"""The size limit for a subscriber's messages with CURVE. It fits the handshake: 257 bytes and ZeroMQ's metadata."""
 WATCH_MAX = 2
 """The limit on messages with changes that are queued for each client. It is low, because what is queued for a gateway
 is no longer shared fairly."""
-SUBSCRIBERS_MAX, PEERS_MAX = 10_000, 1_000
-"""Connection limits per port. A subscriber's connection uses 25 KB before it has subscribed to anything."""
+SUBSCRIBERS_MAX = 10_000
+"""The connection limit of the port for broadcasts. A connection uses 25 KB before it has subscribed to anything."""
+PEERS_MAX = 1_000
+"""The connection limit of the peer port."""
 FILES_RESERVED = 2048
 """The descriptors that are set aside for the store, for local sockets and for connections in their handshake."""
 BACKLOG = 1024

@@ -26,8 +26,12 @@ from cluster.datadir.files import RECEIPT
 from kvorum._shared.filesystem import exists, sync_dir
 
 NAME = RECEIPT
-EMPTY, DAMAGED, UNREADABLE = "empty", "damaged", "unreadable"
-"""The values of `Data.content` for files that have no data, are damaged, or cannot be read."""
+EMPTY = "empty"
+"""The `Data.content` of an etcd in which no client has stored anything."""
+DAMAGED = "damaged"
+"""The `Data.content` of damaged files."""
+UNREADABLE = "unreadable"
+"""The `Data.content` of files that this user may not read."""
 _SECOND_NS = 10**9
 
 
@@ -104,7 +108,8 @@ def load(data_dir: str) -> Receipt | None:
 
 def save(data_dir: str, known: Iterable[Data]) -> None:
     """Replace the receipt durably. A crash leaves the old or the new one. Raises OSError."""
-    written, new = int(time.time()) - 60, Path(data_dir, f".{NAME}")  # a time that no copy gets by itself
+    written = int(time.time()) - 60  # a time that no copy gets by itself
+    new = Path(data_dir, f".{NAME}")
     with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "w", encoding="ascii") as file:
         print(json.dumps({"written": written, "known": list(known)}), file=file, flush=True)
         os.utime(file.fileno(), (written, written))

@@ -61,13 +61,15 @@ class Wal:
                 self.last = found.get(3, 0)
                 yield Entry(self.last, found.get(1, NORMAL), found.get(4, b""))
             elif kind == _STATE:
-                self.term, self.commit = found.get(1, 0), found.get(3, 0)
+                self.term = found.get(1, 0)
+                self.commit = found.get(3, 0)
             elif kind == _SNAPSHOT:
                 self.snapshot = max(self.snapshot, found.get(1, 0))
                 self.is_whole &= self.snapshot <= self.last
                 self.last = max(self.last, self.snapshot)
             elif kind == _METADATA:
-                self.member_id, self.cluster_id = found.get(1, 0), found.get(2, 0)
+                self.member_id = found.get(1, 0)
+                self.cluster_id = found.get(2, 0)
             elif kind != _CRC:
                 raise Damaged(f"etcd's WAL has a record of the unknown type {kind}")
 

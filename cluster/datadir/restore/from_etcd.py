@@ -78,16 +78,20 @@ def main(argv: list[str]) -> int:
     try:
         import_etcd(config)
     except UnusableDataDir as unusable:
-        code, cause = unusable.code, str(unusable)
+        code = unusable.code
+        cause = str(unusable)
     except (target_dirs.Occupied, etcd_files.Refused) as refused:
-        code, cause = Exit.USAGE, str(refused)
+        code = Exit.USAGE
+        cause = str(refused)
     except Shortage as shortage:
-        code, cause = Exit.NO_SPACE, str(shortage)
+        code = Exit.NO_SPACE
+        cause = str(shortage)
     except Damaged as damage:
         code = Exit.DAMAGED
         cause = f"member/snap/db is damaged: {damage}"
     except OSError as error:
-        code, cause = Exit.USAGE if isinstance(error, PermissionError) else exit_for(error), str(error)
+        code = Exit.USAGE if isinstance(error, PermissionError) else exit_for(error)
+        cause = str(error)
         cause += access.explain(error)
     else:
         return 0

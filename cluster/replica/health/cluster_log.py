@@ -10,8 +10,9 @@ from collections.abc import Mapping
 
 from cluster.runtime import log
 
-LINES, SECONDS = 20, 60.0
-"""The rate limit for flapping members: at most LINES log lines in SECONDS."""
+LINES = 20
+"""The most log lines that flapping members cause in SECONDS."""
+SECONDS = 60.0
 
 
 class ClusterLog:

@@ -35,7 +35,8 @@ class LeaderContact:
         self._leader_commit = 0
         self._applied = 0
         self._applied_at = 0
-        self._commit = self._commit_at = 0  # the highest known commit index, and when it last rose
+        self._commit = 0  # the highest known commit index
+        self._commit_at = 0  # the tick at which it last rose
 
     @property
     def out_of_touch(self) -> int:
@@ -105,7 +106,8 @@ class LeaderContact:
             self._applied_at = self._now
         if core.leader != core.id:
             return 0
-        self._responded_at[core.id], self._leader_commit = self._now, 0
+        self._responded_at[core.id] = self._now
+        self._leader_commit = 0
         self._contact_at = max(self._contact_at, core.voters.quorum_value(self._responded_at))
         silence = self._now - self._contact_at
         return silence if silence >= SILENCE_TICKS else 0

@@ -70,11 +70,14 @@ class MemberLink:
         self.raft_head = self.head(raft_type)
         self.identity = b""
         """The connection at the peer port that last brought a message of this member."""
-        self.sent = self.received = 0
-        """The bytes sent to the member, and received from it, since the last tick."""
+        self.sent = 0
+        """The bytes sent to the member since the last tick."""
+        self.received = 0
+        """The bytes received from the member since the last tick."""
         self.has_ponged = False
         self._has_used_return = False  # the member has sent on the connection that this one has dialled
-        self._dialled_sent = self._dialled_failed = False  # since the last tick
+        self._dialled_sent = False  # a send on the dialled connection has succeeded since the last tick
+        self._dialled_failed = False  # a send on it has failed since the last tick
         self._heard_at = 0.0
         self.is_stuck = False
         """Whether a connection with entries, to or from the member, has gone silent,

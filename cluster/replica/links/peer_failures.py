@@ -13,8 +13,9 @@ from collections.abc import Callable
 from cluster.runtime import log
 
 REPEAT_SECONDS = 300.0
-LINES, SECONDS = 5, 60.0
-"""The rate limit for a flapping connection: at most LINES log lines in SECONDS."""
+LINES = 5
+"""The most log lines that a flapping connection causes in SECONDS."""
+SECONDS = 60.0
 
 
 class PeerFailures:

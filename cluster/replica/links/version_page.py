@@ -29,7 +29,8 @@ class VersionPage:
         now = time.monotonic()
         if self._known and now < self._due:
             return
-        self._due, found = now + REFRESH_SECONDS, self._metrics.cluster_version(self._path)
+        self._due = now + REFRESH_SECONDS
+        found = self._metrics.cluster_version(self._path)
         if found not in ("", self._known):
             self._known = found
             self._poller.serve_version(self._listener, version.page(found))
