@@ -26,5 +26,5 @@ def mount_points() -> list[Path]:
     """The mount points that this process sees. Unlike a comparison of devices, they also show a bind mount from the
     same file system."""
     escaped = (line.split()[4] for line in Path("/proc/self/mountinfo").read_bytes().splitlines())
-    points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), one) for one in escaped)
+    points = (re.sub(rb"\\([0-7]{3})", lambda octal: bytes([int(octal[1], 8)]), field) for field in escaped)
     return [Path(os.fsdecode(point)) for point in points]

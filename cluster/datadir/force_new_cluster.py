@@ -76,7 +76,11 @@ def forced_entry(
     own: pb.Member, memberships: Sequence[Membership], found: Recovered, time_ms: int
 ) -> tuple[HardState, Entry]:
     """The hard state and the log entry that make `own` the only member, and remove all others. Pure."""
-    known = {member.ID: member for each in memberships for member in [*each.roster.removed, *each.roster.members]}
+    known = {
+        member.ID: member
+        for membership in memberships
+        for member in [*membership.roster.removed, *membership.roster.members]
+    }
     members = [pb.Member(ID=own.ID, peerURLs=known.pop(own.ID, own).peerURLs)]
     roster = pb.Membership(members=members, removed=[known[id] for id in sorted(known)])
     lost = sorted(known.keys() - memberships[0].removed.keys())
@@ -131,13 +135,13 @@ def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: Rock
     if own in memberships[0].removed:
         log.error("--force-new-cluster: this member was removed from the cluster")
         return Exit.REMOVED
-    if [each.configuration for each in memberships] == [Configuration((own,))]:
+    if [membership.configuration for membership in memberships] == [Configuration((own,))]:
         return 0
     if not found.last_index:
         log.warn("--force-new-cluster has no effect: the log of this member is empty")
         return 0
-    peers = [one for each in memberships for one in each.roster.members if own != one.ID]
-    others = {peer_address(url) for one in peers for url in one.peerURLs}
+    peers = [member for membership in memberships for member in membership.roster.members if own != member.ID]
+    others = {peer_address(url) for member in peers for url in member.peerURLs}
     time_ms = last_quorum.now_ms()  # the others were not lost if they have a leader after this moment
     if others and is_running(config.cluster_id, sorted(others), config):
         log.error(

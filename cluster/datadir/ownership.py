@@ -52,7 +52,7 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
     if is_known:
         return ""
     remedy = f"If this is the right directory, use --name {shlex.quote(owner.name)}; otherwise give another --data-dir"
-    if any(_overlap(own, one) for one in owner.members if one.id != owner.member_id) or any(
+    if any(_overlap(own, recorded) for recorded in owner.members if recorded.id != owner.member_id) or any(
         _overlap(owner.member, peer) for peer in config.peers
     ):
         return (
@@ -60,7 +60,7 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
             f"cluster ({config.name}). {remedy}"
         )
     is_unnamed_restore = bool(owner.snapshot_id) and owner.name == "default" and len(owner.members) == 1
-    shares_a_member = any(_overlap(peer, one) for peer in config.peers for one in owner.members)
+    shares_a_member = any(_overlap(peer, recorded) for peer in config.peers for recorded in owner.members)
     if config.peers and not shares_a_member and not is_unnamed_restore:
         return (
             f"belongs to cluster {owner.cluster_id:x} ({_listed(owner.members)}), but --initial-cluster has none of "
@@ -71,32 +71,32 @@ def mismatch_reason(owner: Owner, config: NodeConfig) -> str:
 
 def differences(owner: Owner, config: NodeConfig) -> list[str]:
     """A warning for each --initial-* setting that is given and differs from what the directory records."""
-    found = []
+    warnings = []
     ignored = "is ignored, because this member has data"
     if config.initial_cluster_error:
-        found.append(f"--initial-cluster {ignored}; a first start would fail: {config.initial_cluster_error}")
+        warnings.append(f"--initial-cluster {ignored}; a first start would fail: {config.initial_cluster_error}")
     elif config.initial_cluster_text and _addresses(config.members) != _addresses(owner.members):
-        found.append(
+        warnings.append(
             f"--initial-cluster {ignored}. It began with {_listed(owner.members)}, and only `member add`, "
             "`member remove` and `member update` change that"
         )
         if owner.snapshot_id and len(owner.members) == 1 and config.peers:
-            found.append(
+            warnings.append(
                 "this member was restored as a cluster of its own. For one cluster of several members, restore each "
                 "of them with --name, --initial-cluster and --initial-advertise-peer-urls"
             )
     advertised = {without_scheme(url.strip()) for url in config.initial_peer_urls_text.split(",") if url.strip()}
     if advertised and advertised != set(map(without_scheme, owner.member.addresses)):
-        found.append(
+        warnings.append(
             f"--initial-advertise-peer-urls {ignored}. It began at {','.join(owner.member.peer_urls)}, and only "
             f"`member update {owner.member_id:x}` gives it other peer URLs"
         )
     if is_explicit(config.initial_cluster_token) and config.initial_cluster_token != owner.token:
-        found.append(
+        warnings.append(
             f"--initial-cluster-token {ignored}. It belongs to cluster {owner.cluster_id:x}, and empty nodes with this "
             "token will now take that cluster for their own"
         )
-    return found
+    return warnings
 
 
 def with_recorded_identity(owner: Owner, config: NodeConfig) -> NodeConfig:

@@ -62,13 +62,17 @@ def alternatives(directory: Path, name: str) -> list[Path]:
     except FileNotFoundError:  # the working directory was removed
         return []
     groups = (candidates(given, name) for given in settings)
-    return list(dict.fromkeys(one for group in groups if directory in group for one in group if one != directory))
+    return list(dict.fromkeys(place for group in groups if directory in group for place in group if place != directory))
 
 
 def for_new_data(given: str, name: str) -> Path:
     """The directory among the `candidates` in which new data is created."""
-    found = candidates(given, name)
-    return found[-1] if len(found) > 1 and len(_homes()) > 1 and container.is_on_volume(found[-1]) else found[0]
+    directories = candidates(given, name)
+    return (
+        directories[-1]
+        if len(directories) > 1 and len(_homes()) > 1 and container.is_on_volume(directories[-1])
+        else directories[0]
+    )
 
 
 def for_restore(values: Mapping[str, str]) -> dict[str, str]:

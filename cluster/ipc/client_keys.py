@@ -91,18 +91,18 @@ class ClientKeys:
 
     def _scan(self) -> dict[str, _Stamp]:
         """The key files, each with a stamp that changes when the file does."""
-        found: dict[str, _Stamp] = {}
+        stamps: dict[str, _Stamp] = {}
         if not self._directory:
-            return found
+            return stamps
         try:
             for entry in os.scandir(self._directory):
                 if entry.name.endswith(curve.PUBLIC):
                     with contextlib.suppress(FileNotFoundError):  # it was removed just now
                         stat = entry.stat()
-                        found[entry.path] = (stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns)
+                        stamps[entry.path] = (stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns)
         except OSError as error:
             raise OSError(f"{self._directory}, the directory with clients' keys: {error.strerror}") from error
-        return found
+        return stamps
 
     def _read(self, found: dict[str, _Stamp]) -> dict[bytes, str]:
         """Read the key files. An unusable one is retried even if unchanged: descriptors might have run out."""

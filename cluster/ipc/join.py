@@ -69,10 +69,10 @@ def join(config: NodeConfig) -> NodeConfig:
         if response is not None:
             try:
                 return _joined(config, response)
-            except (CannotJoin, NoResponse) as found:
+            except (CannotJoin, NoResponse) as mismatch:
                 if difference is None:
                     deadline = time.monotonic() + max(MISMATCH_SECONDS, config.election_ms / 1000)
-                difference = found
+                difference = mismatch
         if time.monotonic() > deadline:
             break
     raise difference or NoResponse(

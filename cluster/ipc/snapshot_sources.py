@@ -19,9 +19,9 @@ def encode_sources(sources: Sequence[Source]) -> bytes:
 
 def decode_sources(text: bytes) -> list[Source]:
     """Decode a list of sources. Malformed lines are skipped, because a peer sent the text."""
-    found = []
+    sources = []
     for line in text.decode("ascii", "replace").splitlines():
         member, _, url = line.partition(" ")
         if url.startswith(("tcp://", "tls://")) and member and not set(member) - set("0123456789abcdef"):
-            found.append(Source(int(member, 16), url))
-    return found
+            sources.append(Source(int(member, 16), url))
+    return sources

@@ -129,12 +129,12 @@ def peer_listener(
     """The socket of the peer port, which listens at one or several addresses, with or without TLS. Raises OSError if an
     address is in use."""
     urls = sorted([urls] if isinstance(urls, str) else urls, key=listeners.encrypted)
-    own = _tls(urls[-1], tls, tls.certificate, tls.key)
+    tls_config = _tls(urls[-1], tls, tls.certificate, tls.key)
     return Router(
         [_listening(url, reuse_port=reuse_port) for url in urls],
         message_max=PEER_BYTES_MAX,
         connections_max=connection_limit(PEERS_MAX),
-        tls=own._replace(check_origin=tls.check_origin) if own else None,
+        tls=tls_config._replace(check_origin=tls.check_origin) if tls_config else None,
         plain_listeners=sum(not listeners.encrypted(url) for url in urls),
         round_trip_ms=network.round_trip_ms,
     )
@@ -161,14 +161,14 @@ def peer_request_socket(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_
     """A socket for occasional requests to a peer: joining a cluster, and fetching a snapshot. Sends
     fail while it is not connected. It sets no time to live, because its owner may wait for the disk."""
     host, port = _address(url)
-    own = _tls(url, tls, tls.client_certificate, tls.client_key)
+    tls_config = _tls(url, tls, tls.client_certificate, tls.client_key)
     return Dealer(
         host,
         port,
         message_max=PEER_BYTES_MAX,
         queue_max=4,
         retry_ms=(50, 500),
-        tls=own,
+        tls=tls_config,
         silence_ms_max=network.silence_ms,
         round_trip_ms=network.round_trip_ms,
         source_address=network.source,
@@ -227,28 +227,28 @@ def _passing_socket() -> system.socket:
 def passing_listener(path: str) -> system.socket:
     """The socket at which the watch process accepts apply's link for passed connections (cluster/ipc/passing.py).
     Raises OSError if it cannot listen."""
-    made = _passing_socket()
+    listener = _passing_socket()
     try:
         with contextlib.suppress(FileNotFoundError):
             os.unlink(path)  # left by the previous process, which has ended
-        made.bind(path)
-        made.listen()
+        listener.bind(path)
+        listener.listen()
     except OSError as error:
-        made.close()
+        listener.close()
         raise OSError(error.errno, f"cannot listen on ipc://{path}: {error.strerror or error}") from error
-    return made
+    return listener
 
 
 def passing_link(path: str) -> system.socket:
     """Apply's link for passing connections to the watch process. Raises OSError if it cannot connect at once."""
-    made = _passing_socket()
+    link = _passing_socket()
     try:
-        made.setsockopt(system.SOL_SOCKET, system.SO_SNDBUF, 1 << 20)  # Linux usually caps it at 416 KiB
-        made.connect(path)
+        link.setsockopt(system.SOL_SOCKET, system.SO_SNDBUF, 1 << 20)  # Linux usually caps it at 416 KiB
+        link.connect(path)
     except OSError:
-        made.close()
+        link.close()
         raise
-    return made
+    return link
 
 
 def _tcp(socket: zmq.Socket[bytes], *, bytes_max: int, queue: int) -> None:

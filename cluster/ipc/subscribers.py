@@ -65,7 +65,7 @@ class Subscribers:
 
     def read(self, topics: Container[bytes]) -> list[Subscription | Exposed]:
         """Read all requests that have arrived, and grant those for one of `topics`. The exposed topics come first."""
-        found: list[Subscription | Exposed] = []
+        subscriptions: list[Subscription | Exposed] = []
         granted: set[bytes] = set()
         exposed: set[bytes] = set()
         in_step = True
@@ -73,7 +73,7 @@ class Subscribers:
             try:
                 request = self._socket.recv(zmq.NOBLOCK, copy=False)
             except zmq.Again:
-                return [*map(Exposed, sorted(exposed)), *found]
+                return [*map(Exposed, sorted(exposed)), *subscriptions]
             kind = request.bytes[:1]
             topic = request.bytes[1:]
             if kind not in (b"\0", b"\1"):
@@ -88,7 +88,7 @@ class Subscribers:
                     granted.add(topic)
                     with contextlib.suppress(zmq.ZMQError):  # the connection has ended
                         self._granted(int(request.get(zmq.SRCFD)))
-                    found.append(Subscription(topic, True))
+                    subscriptions.append(Subscription(topic, True))
             else:
                 if in_step:
                     self._socket.setsockopt(zmq.UNSUBSCRIBE, topic)
@@ -98,7 +98,7 @@ class Subscribers:
                 if left > 0:
                     self._counts[topic] = left
                 elif self._counts.pop(topic, 0):
-                    found.append(Subscription(topic, False))
+                    subscriptions.append(Subscription(topic, False))
 
 
 def _address(request: zmq.Frame) -> str:

@@ -307,17 +307,17 @@ def _decode(head: bytes, data: bytes) -> Message:
 def _check_entries(entries: tuple[Entry, ...], term: int, index: int, log_term: int) -> None:
     """Check that the entries follow `index`@`log_term`, and that a leader of `term` could send them.
     Raises MalformedMessage."""
-    for found in entries:
+    for received in entries:
         index += 1
-        if found.index != index:
-            raise MalformedMessage(f"entry {found.index} instead of {index}")
-        if not 0 < found.term <= term or found.term < log_term:
-            raise MalformedMessage(f"entry {index} of term {found.term} after {log_term}, sent in {term}")
-        if found.kind not in _KINDS:
-            raise MalformedMessage(f"entry {index} of unknown kind {found.kind}")
-        log_term = found.term
-        if found.kind == _CONFIG:
-            _check_configuration(found.data)
+        if received.index != index:
+            raise MalformedMessage(f"entry {received.index} instead of {index}")
+        if not 0 < received.term <= term or received.term < log_term:
+            raise MalformedMessage(f"entry {index} of term {received.term} after {log_term}, sent in {term}")
+        if received.kind not in _KINDS:
+            raise MalformedMessage(f"entry {index} of unknown kind {received.kind}")
+        log_term = received.term
+        if received.kind == _CONFIG:
+            _check_configuration(received.data)
 
 
 def _check_configuration(data: bytes) -> None:

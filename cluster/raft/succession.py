@@ -74,13 +74,13 @@ class Succession:
         return self._first(voters, 0, {})
 
     def _first(self, voters: Mapping[int, Progress], transferee: int, priorities: Mapping[int, int]) -> int:
-        active = {id: one for id, one in voters.items() if self._is_active(one)}
-        ranks = [(self._rank(id, one, transferee, priorities.get(id, 0)), id) for id, one in active.items()]
+        active = {id: progress for id, progress in voters.items() if self._is_active(progress)}
+        ranks = [(self._rank(id, progress, transferee, priorities.get(id, 0)), id) for id, progress in active.items()]
         return max(ranks)[1] if ranks else 0
 
     def ready(self, voters: Mapping[int, Progress], transferee: int) -> int:
         """The successor of a leader that still serves: the best of the voters that can take over at once."""
-        return self.best({id: one for id, one in voters.items() if self._is_ready(id, one)}, transferee)
+        return self.best({id: progress for id, progress in voters.items() if self._is_ready(id, progress)}, transferee)
 
     def preferred(self, voters: Mapping[int, Progress]) -> int:
         """The voter to which a leader without a problem should yield: one with a higher priority that has passed its

@@ -82,12 +82,12 @@ def _core(node: NodeConfig, wal: WriteAheadLog, found: Recovered, attach: Attach
 
 def _changes(wal: WriteAheadLog, first: int, last: int) -> list[Entry]:
     """The entries of kind CONFIG that the store has not applied yet."""
-    found: list[Entry] = []
+    changes: list[Entry] = []
     while first <= last:
         entries = wal.read(first, last, SLICE_BYTES)
-        found += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
+        changes += [entry for entry in entries if entry.kind == EntryKind.CONFIG]
         first = entries[-1].index + 1
-    return found
+    return changes
 
 
 def _build(

@@ -45,11 +45,12 @@ def read_membership(base: int, data: bytes) -> KnownMembership:
     configuration, context = decode(data, joins=True)
     membership = pb.Membership.FromString(context)
     urls, removed = (
-        {one.ID: ",".join(one.peerURLs) for one in members} for members in (membership.members, membership.removed)
+        {member.ID: ",".join(member.peerURLs) for member in members}
+        for members in (membership.members, membership.removed)
     )
     voters = frozenset(configuration.voters)
     learners = frozenset(configuration.learners)
-    forced_ms = {one.ID: one.time_ms for one in membership.forced if one.ID in removed}
+    forced_ms = {member.ID: member.time_ms for member in membership.forced if member.ID in removed}
     return KnownMembership(base, data, voters, learners, urls, removed, forced_ms)
 
 

@@ -194,7 +194,7 @@ def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
         if present:
             etcd_receipt.save(config.data_dir, present)
     elif not receipt.has_times or not set(present) <= set(receipt.known):
-        absent = [one for one in receipt.known if one.content not in {data.content for data in present}]
+        absent = [known for known in receipt.known if known.content not in {data.content for data in present}]
         etcd_receipt.save(config.data_dir, present + absent)
 
 

@@ -42,7 +42,7 @@ class Files(NamedTuple):
         """A fingerprint of the files' sizes, times and inodes, which changes with every write and with a copy.
         Raises OSError."""
         stats = (path.stat() for path in (self.database, *self.wal))
-        return " ".join(f"{one.st_size}:{one.st_mtime_ns}:{one.st_ino}" for one in stats)
+        return " ".join(f"{stat.st_size}:{stat.st_mtime_ns}:{stat.st_ino}" for stat in stats)
 
     @contextmanager
     def locked(self) -> Iterator[int]:

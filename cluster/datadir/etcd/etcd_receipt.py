@@ -49,7 +49,9 @@ class Receipt(NamedTuple):
     has_times: bool
 
     def covers(self, data: Data) -> bool:
-        return any(one.content == data.content and not self._is_restored_again(one, data) for one in self.known)
+        return any(
+            recorded.content == data.content and not self._is_restored_again(recorded, data) for recorded in self.known
+        )
 
     def _is_restored_again(self, known: Data, data: Data) -> bool:
         if not data.restored_at:
@@ -69,7 +71,7 @@ A start asks more than once, and reading a large database takes long."""
 def identify(files: Files, receipt: Receipt | None) -> Data:
     """The present state of the files, which etcd must not have open. Raises OSError."""
     stamp = files.stamp()
-    if known := next((one for one in receipt.known if one.stamp == stamp), None) if receipt else None:
+    if known := next((recorded for recorded in receipt.known if recorded.stamp == stamp), None) if receipt else None:
         return known
     if (files.database, stamp) not in _identified:
         _identified[files.database, stamp] = _read(files, stamp)
@@ -100,8 +102,8 @@ def load(data_dir: str) -> Receipt | None:
     """The receipt in this directory; None if this version has not written one, or if it is damaged. Raises OSError."""
     path = Path(data_dir, NAME)
     try:
-        found = json.loads(path.read_bytes())
-        return Receipt([Data(*one) for one in found["known"]], int(path.stat().st_mtime) == found["written"])
+        content = json.loads(path.read_bytes())
+        return Receipt([Data(*item) for item in content["known"]], int(path.stat().st_mtime) == content["written"])
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return None
 

@@ -56,18 +56,18 @@ _COMPARED = {
 def v2_request(entry: bytes) -> dict[int, Any] | None:
     """The fields of the entry's request to the v2 store; None if it has none. Such a request is bare or wrapped in an
     InternalRaftRequest. A bare one has its method as field 2."""
-    found = fields(entry)
-    if _V2 not in found:
+    request = fields(entry)
+    if _V2 not in request:
         return None
-    return found if found[_V2].isalpha() else fields(found[_V2])
+    return request if request[_V2].isalpha() else fields(request[_V2])
 
 
 def write_id(entry: bytes) -> int:
     """The id of the request in a normal entry; 0 unless it can change something."""
-    found = fields(entry)
-    if not found.keys() - _HARMLESS - {_ID, _HEADER} or _V2 in found:
+    request = fields(entry)
+    if not request.keys() - _HARMLESS - {_ID, _HEADER} or _V2 in request:
         return 0
-    return int(fields(found.get(_HEADER, b"")).get(_ID, 0))
+    return int(fields(request.get(_HEADER, b"")).get(_ID, 0))
 
 
 def missing_change(database: Database, entries: Iterable[bytes]) -> str:
@@ -78,9 +78,9 @@ def missing_change(database: Database, entries: Iterable[bytes]) -> str:
     requests = []
     for entry in entries:
         if v2_request(entry) is None:
-            found = fields(entry)
-            user = fields(found.get(_HEADER, b"")).get(2, b"")
-            requests += [(kind, found[kind], user) for kind in found.keys() - _HARMLESS - {_ID, _HEADER}]
+            request = fields(entry)
+            user = fields(request.get(_HEADER, b"")).get(2, b"")
+            requests += [(kind, request[kind], user) for kind in request.keys() - _HARMLESS - {_ID, _HEADER}]
     if not requests:
         return ""
     state = _State(database, [_as_txn(kind, body) for kind, body, _ in requests if kind in (_DELETE, _TXN)])
@@ -159,11 +159,11 @@ class _State:
             yield from self._executed(op.request_txn) if op.HasField("request_txn") else [op]
 
     def _holds(self, compare: pb.Compare) -> bool:
-        found = self._range(compare.key, compare.range_end)
-        if not found and compare.target == pb.Compare.VALUE:
+        kvs = self._range(compare.key, compare.range_end)
+        if not kvs and compare.target == pb.Compare.VALUE:
             return False
         name = _COMPARED.get(compare.target)
-        for kv in found or [pb.KeyValue()]:
+        for kv in kvs or [pb.KeyValue()]:
             ours, theirs = (getattr(kv, name), getattr(compare, name)) if name else (0, 0)
             results = {
                 pb.Compare.EQUAL: ours == theirs,
@@ -183,16 +183,16 @@ class _State:
     @cached_property
     def _keys(self) -> dict[bytes, pb.KeyValue]:
         """The live keys that the requests compare or delete."""
-        wanted = {one for txn in self._txns for one in _read_ranges(txn)}
+        wanted = {key_range for txn in self._txns for key_range in _read_ranges(txn)}
         ranges = [(start, end) for start, end in wanted if end]
-        found: dict[bytes, pb.KeyValue] = {}
+        live: dict[bytes, pb.KeyValue] = {}
         for revision, value in self._database.entries(b"key"):
             kv = pb.KeyValue.FromString(value)
             if len(revision) > _REVISION_BYTES:  # a tombstone
-                found.pop(kv.key, None)
-            elif kv.key and ((kv.key, b"") in wanted or any(_contains(*one, kv.key) for one in ranges)):
-                found[kv.key] = kv
-        return found
+                live.pop(kv.key, None)
+            elif kv.key and ((kv.key, b"") in wanted or any(_contains(*key_range, kv.key) for key_range in ranges)):
+                live[kv.key] = kv
+        return live
 
     def _is_admin(self, user: bytes) -> bool:
         return not self._has_auth or "root" in self._users.get(user, pb.User()).roles
@@ -200,17 +200,17 @@ class _State:
     def _may_write(self, user: bytes, key: bytes) -> bool:
         roles = (self._roles.get(name.encode(), pb.Role()) for name in self._users.get(user, pb.User()).roles)
         return self._is_admin(user) or any(
-            one.permType != pb.Permission.READ and _contains(one.key, one.range_end, key)
+            grant.permType != pb.Permission.READ and _contains(grant.key, grant.range_end, key)
             for role in roles
-            for one in role.keyPermission
+            for grant in role.keyPermission
         )
 
     def _changes_auth(self, kind: int, body: bytes) -> bool | None:
         """Whether this auth request would change anything; None if `kind` is no auth request. A request about a user or
         role names it in field 1."""
-        found = fields(body)
-        name = found.get(1, b"")
-        argument = found.get(2, b"")
+        request = fields(body)
+        name = request.get(1, b"")
+        argument = request.get(2, b"")
         user = self._users.get(name)
         role = self._roles.get(name)
         if kind == _ENABLE:
@@ -230,8 +230,8 @@ class _State:
         if kind == _ROLE_GRANT:
             return role is not None and pb.Permission.FromString(argument) not in role.keyPermission
         if kind == _ROLE_REVOKE:
-            revoked = argument, found.get(3, b"")
-            return role is not None and any((one.key, one.range_end) == revoked for one in role.keyPermission)
+            revoked = argument, request.get(3, b"")
+            return role is not None and any((grant.key, grant.range_end) == revoked for grant in role.keyPermission)
         return None
 
 
@@ -258,4 +258,4 @@ def _contains(start: bytes, end: bytes, key: bytes) -> bool:
 
 def _alarms(database: Database) -> set[tuple[int, int]]:
     found = (pb.AlarmMember.FromString(key) for key, _ in database.entries(b"alarm"))
-    return {(one.memberID, one.alarm) for one in found}
+    return {(alarm.memberID, alarm.alarm) for alarm in found}

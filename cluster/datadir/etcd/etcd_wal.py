@@ -55,21 +55,21 @@ class Wal:
         """Yield the entries in the order of writing, including those that were replaced later, and set the attributes.
         Raises Damaged, DecodeError and OSError."""
         for kind, data in self._records():
-            found = fields(data)
+            record = fields(data)
             if kind == _ENTRY:
-                self.is_whole &= found.get(3, 0) <= self.last + 1
-                self.last = found.get(3, 0)
-                yield Entry(self.last, found.get(1, NORMAL), found.get(4, b""))
+                self.is_whole &= record.get(3, 0) <= self.last + 1
+                self.last = record.get(3, 0)
+                yield Entry(self.last, record.get(1, NORMAL), record.get(4, b""))
             elif kind == _STATE:
-                self.term = found.get(1, 0)
-                self.commit = found.get(3, 0)
+                self.term = record.get(1, 0)
+                self.commit = record.get(3, 0)
             elif kind == _SNAPSHOT:
-                self.snapshot = max(self.snapshot, found.get(1, 0))
+                self.snapshot = max(self.snapshot, record.get(1, 0))
                 self.is_whole &= self.snapshot <= self.last
                 self.last = max(self.last, self.snapshot)
             elif kind == _METADATA:
-                self.member_id = found.get(1, 0)
-                self.cluster_id = found.get(2, 0)
+                self.member_id = record.get(1, 0)
+                self.cluster_id = record.get(2, 0)
             elif kind != _CRC:
                 raise Damaged(f"etcd's WAL has a record of the unknown type {kind}")
 

@@ -58,14 +58,14 @@ def stale_members(config: NodeConfig, snapshot: Database) -> str:
 
 def _recorded(snapshot: Database) -> list[list[str]]:
     """The peer URLs of each member. kvorum records them from the first membership change on, etcd always."""
-    found = []
+    peer_urls = []
     for id, member in snapshot.entries(b"members"):
         try:
             urls = json.loads(member)["peerURLs"]
-            found.append([urlsplit(url).geturl() for url in urls])
+            peer_urls.append([urlsplit(url).geturl() for url in urls])
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise Damaged(f"the record of member {id!r} is malformed: {error}") from error
-    return found
+    return peer_urls
 
 
 def _host_and_port(url: str) -> str:

@@ -156,15 +156,15 @@ def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None,
         while pending and pending[-1].revision <= replay.revision:
             expected = pending.pop()
             # A record does not say which of the two hashes it has: an agent of an earlier release cannot know that.
-            found = replay.hash_kv(expected.revision, expected.compact_revision, summed=True)
-            if found != expected.hash:
-                found = replay.hash_kv(expected.revision, expected.compact_revision, summed=False)
-            if found is not None:
+            actual = replay.hash_kv(expected.revision, expected.compact_revision, summed=True)
+            if actual != expected.hash:
+                actual = replay.hash_kv(expected.revision, expected.compact_revision, summed=False)
+            if actual is not None:
                 report.hashes_compared += 1
                 report.last_hash_revision = max(report.last_hash_revision, expected.revision)
-                if found != expected.hash:
+                if actual != expected.hash:
                     raise _WrongHash(
-                        f"revision {expected.revision} has the hash {found} when restored from {chain.snapshot.name}, "
+                        f"revision {expected.revision} has the hash {actual} when restored from {chain.snapshot.name}, "
                         f"but had {expected.hash} in the cluster"
                     )
 

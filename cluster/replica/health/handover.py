@@ -105,7 +105,7 @@ class Handover:
         if self.problem and not core.eligible:
             successor = core.best_successor()
         elif self.problem or self.is_stopping:
-            voters = {id: one for id, one in core.other_voters().items() if id not in self._former_leaders}
+            voters = {id: progress for id, progress in core.other_voters().items() if id not in self._former_leaders}
             successor = self._succession.ready(voters, core.transferee)
         elif core.transferee:
             return 0

@@ -52,7 +52,7 @@ class SecondCluster:
         if has_leader:
             self._led_ms = self._now_ms()
             self._quorum = LastQuorum(self._led_ms, peers.newest.voters, peers.urls)
-        self._heard = {id: one for id, one in self._heard.items() if self._ticks - one[0] <= SILENCE_TICKS}
+        self._heard = {id: heard for id, heard in self._heard.items() if self._ticks - heard[0] <= SILENCE_TICKS}
         self._record(self._quorum, [text for _, text in self._heard.values()])
 
     def times(self) -> bytes:

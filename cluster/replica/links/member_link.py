@@ -195,9 +195,9 @@ class MemberLink:
         """The member's messages on the dialled connection, with an empty identity as their first frame. Whoever is at
         that address cannot speak for other members."""
         arrived = self._sockets.receive(self.connections.main)
-        found = [[b"", *frames] for frames in arrived if frames[0][_IDS] == self._incoming_ids]
-        self._has_used_return |= bool(found)
-        return found
+        messages = [[b"", *frames] for frames in arrived if frames[0][_IDS] == self._incoming_ids]
+        self._has_used_return |= bool(messages)
+        return messages
 
     def loss(self, now: float) -> PeerLost | None:
         """The failure of the dialled connection since the last call, if any. There is none to report while the member

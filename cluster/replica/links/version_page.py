@@ -30,7 +30,7 @@ class VersionPage:
         if self._known and now < self._due:
             return
         self._due = now + REFRESH_SECONDS
-        found = self._metrics.cluster_version(self._path)
-        if found not in ("", self._known):
-            self._known = found
-            self._poller.serve_version(self._listener, version.page(found))
+        cluster_version = self._metrics.cluster_version(self._path)
+        if cluster_version not in ("", self._known):
+            self._known = cluster_version
+            self._poller.serve_version(self._listener, version.page(cluster_version))

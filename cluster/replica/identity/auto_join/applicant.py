@@ -136,7 +136,7 @@ class Applicant:
         for response in self._calls.responses():
             if response.applicant == self._new_id and response.membership.voters and self._is_own(response):
                 self._responses[response.cluster_id, response.sender] = self._ticks, response
-        recent = {key: one for key, one in self._responses.items() if self._ticks - one[0] <= RESPONSE_TICKS}
+        recent = {key: timed for key, timed in self._responses.items() if self._ticks - timed[0] <= RESPONSE_TICKS}
         self._responses = recent
         return [response for _, response in recent.values()]
 
@@ -238,5 +238,7 @@ def _obstacle(newest: Response, responses: Sequence[Response]) -> str:
     consenting = [response for response in current if response.consent is Consent.GIVEN]
     if len(consenting) >= needed and any(response.is_leader for response in consenting):
         return ""
-    objections = [f"member {one.sender:x} {_OBJECTIONS[one.consent]}" for one in current if one not in consenting]
+    objections = [
+        f"member {refuser.sender:x} {_OBJECTIONS[refuser.consent]}" for refuser in current if refuser not in consenting
+    ]
     return "; ".join(sorted(objections)) or f"no leader of cluster {newest.cluster_id:x} responds"

@@ -113,7 +113,7 @@ class Sponsor:
         """The request that adds, replaces or removes this member's entry in the newest membership."""
         membership = self._peers.newest
         before = pb.Membership.FromString(decode(membership.data)[1])
-        members = [one for one in before.members if one.ID != member.ID]
+        members = [other for other in before.members if other.ID != member.ID]
         removed = [*before.removed]
         (removed if kind is ChangeKind.REMOVED else members).append(member)
         roster = pb.Membership(members=_by_id(members), removed=_by_id(removed), forced=before.forced)
