@@ -16,7 +16,7 @@ from kvorum import wire
 from kvorum.wire import Kind
 
 STEP_BYTES = 256 << 10
-"""A smaller change is not reported, unless nothing is left."""
+"""The smallest change of a backlog that is reported. A backlog that has become empty is always reported."""
 
 
 class _Backlog:
@@ -24,11 +24,14 @@ class _Backlog:
         self.in_edge = 0
         self.as_json = 0
         self.reported = 0
-        self.withheld = 0  # or WITHHELD
+        self.withheld = 0  # WITHHELD while the client withholds flow control, else 0
 
 
 class Backlogs:
-    """An `id` is that of a connection or of one of its calls."""
+    """Tracks the unread bytes of each connection, and reports their changes to apply.
+
+    Each method's `id` is that of a connection or of one of its calls.
+    """
 
     def __init__(self, to_apply: Callable[[bytes], object]) -> None:
         self._to_apply = to_apply
@@ -36,7 +39,7 @@ class Backlogs:
         self.json_bytes = 0
 
     def set_in_edge(self, id: int, report: int) -> None:
-        """`report` is a size, possibly with WITHHELD."""
+        """Record the bytes that the edge holds for the connection. `report` is their number, possibly with WITHHELD."""
         backlog = self._of(id)
         withheld = report & WITHHELD
         is_urgent = withheld != backlog.withheld
@@ -51,7 +54,7 @@ class Backlogs:
         self._report(id, backlog)
 
     def report_again(self) -> None:
-        """Apply has restarted, or records for it were dropped."""
+        """Report the backlogs again, because apply has restarted, or records for it were dropped."""
         for connection, backlog in list(self._backlogs.items()):
             backlog.reported = 0
             self._report(connection << 32, backlog)

@@ -19,32 +19,40 @@ Apply is unaware of held calls. If it disconnects, held calls fail with the same
 from __future__ import annotations
 
 SHARE = 0.25
-"""A larger share saves more CPU time, but makes traffic so bursty that CPUs sit idle. At 0.5, a single node served 10 %
-fewer gets."""
+"""The fraction of all pending calls that is collected before a batch is sent.
+
+A larger share saves more CPU time, but makes traffic so bursty that CPUs sit idle. At 0.5, a single node served 10 %
+fewer gets.
+"""
 HOLD_SECONDS_EACH, HOLD_SECONDS_MAX = 0.0001, 0.008
 """The hold time per pending call, and its upper limit. A client needs about 50 us to read a response and send its next
 call."""
 HOLD_CALLS_MIN = 16
 SLOW_SECONDS_EACH = 0.002
-"""A round is slow if it takes this long per pending call: at most 500 calls a second."""
+"""The time per pending call from which a round counts as slow. It corresponds to 500 calls a second."""
 HOLD_CALLS_MAX = 2_048
-"""A batch of this size is sent at once. A frame must stay within the record limit (kvorum/wire.py), and larger batches
-gain nothing."""
+"""The number of held calls at which a batch is always sent.
+
+A frame must stay within the record limit (kvorum/wire.py), and larger batches gain nothing.
+"""
 NEVER_MS = 1 << 30
 
 
 class Batcher:
-    """Counts calls without parsing them. All times are seconds on the same monotonic clock."""
+    """Holds encoded calls, and decides when to send them. It counts them without parsing them.
+
+    All times are seconds on the same monotonic clock.
+    """
 
     def __init__(self) -> None:
         self._records: list[bytes] = []
         self.held = 0
         self._first_at = 0.0
-        self.sent = 0  # since the start
+        self.sent = 0  # calls sent since the process started
         self._peak = self._previous_peak = 0  # peak pending calls in this round and the previous one
         self._round_end = 0  # number of completed calls that ends the round; 0 outside a round
         self._round_began = 0.0
-        self._slow = False  # the previous round
+        self._slow = False  # whether the previous round was slow
 
     def add(self, records: bytes, count: int, now: float) -> None:
         if not self.held:

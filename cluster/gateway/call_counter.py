@@ -62,7 +62,10 @@ class CallCounter:
         return counts
 
     def _add_client(self, counts: Counts, version: str, started: list[int]) -> None:
-        """Count calls by type and client version. `started` holds the number of calls for each method."""
+        """Add the calls of one client version to `counts`, as unary calls and streams.
+
+        `started` holds the number of calls for each method.
+        """
         streams = sum(started[method] for method in STREAMS)
         for type, count in (("unary", sum(started) - streams), ("stream", streams)):
             if count:

@@ -38,8 +38,11 @@ class ClientPort:
         self.renews_leases = False
         """Whether open keep-alive streams can be served, even if the port refuses clients."""
         self.accepts_renewals = False
-        """The same for new JSON renewals. Only a stalled WAL allows it: a member that is behind might answer them with
-        an error, after which not every client tries another member."""
+        """Whether new lease renewals over JSON are accepted, even if the port refuses clients.
+
+        They are only while the trouble is a stalled WAL: a member that is behind might answer them with an error, after
+        which not every client tries another member.
+        """
 
     @property
     def serves(self) -> bool:
@@ -50,7 +53,10 @@ class ClientPort:
         return self.mode in (edge.REFUSE, edge.SHUT)
 
     def update(self, now: int, status: Status, apply_trouble: int, has_apply: bool) -> bool:
-        """Returns whether the mode has changed. `has_apply`: the present apply process has responded."""
+        """Choose the mode from the latest reports of raft and apply. Returns whether the mode has changed.
+
+        `has_apply` says whether the present apply process has responded.
+        """
         availability = self.availability
         if not has_apply and apply_trouble == NO_TROUBLE:
             apply_trouble = BEHIND
@@ -70,7 +76,7 @@ class ClientPort:
         return True
 
     def _choose(self, has_apply: bool) -> tuple[int, str]:
-        """The mode, and the reason if it refuses clients."""
+        """The mode that the edge should have now, and the reason if that mode refuses clients."""
         availability = self.availability
         if has_apply and not availability.redirects:
             return edge.SERVE, ""

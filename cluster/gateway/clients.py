@@ -45,13 +45,15 @@ class Clients:
             self._transient = []
 
     def drop_transient(self) -> None:
-        """Drop the connections that closed before they were announced. Call only when no record is queued for the
-        process."""
+        """Drop the connections that closed before they were announced.
+
+        Call it only when no record is queued for the receiving process.
+        """
         while self._transient:
             del self._opened[self._transient.pop()]
 
     def forget(self) -> None:
-        """The process has exited: queue all open connections to be announced again."""
+        """Queue all open connections to be announced again, because the receiving process has exited."""
         self._opened = dict(self._announcements)
         self._closed = []
         self._transient = []

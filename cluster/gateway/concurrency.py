@@ -55,9 +55,9 @@ class ApplyCall(NamedTuple):
     method: Method
     request: Message
     needed: bool = True
-    """The operation needs the response even if its client is gone."""
+    """Whether the operation needs the response even if its client is gone."""
     as_node: bool = False
-    """The call has the node's permissions instead of the user's."""
+    """Whether the call runs with the node's permissions instead of the user's."""
 
 
 class CheckWrite(NamedTuple):
@@ -69,7 +69,7 @@ class WatchRange(NamedTuple):
     range_end: bytes
     start: int
     for_turn: bool = False
-    """The call waits until another client leaves the queue."""
+    """Whether the watch waits for another client to leave the queue. That time is left out of the latency metrics."""
 
 
 class NextEvents(NamedTuple):
@@ -85,7 +85,7 @@ class Reply(NamedTuple):
 
 
 class Cancelled(Exception):
-    """The client has disconnected, or its deadline has passed."""
+    """Raised in an operation when its client has disconnected, or its deadline has passed."""
 
 
 T = TypeVar("T")
@@ -213,7 +213,10 @@ class _Entry(NamedTuple):
 
 
 def _join(name: bytes, lease: int, value: bytes | None) -> Steps[_Entry]:
-    """Write the key. Without a `value`, an existing key keeps its own."""
+    """Put the call's key into the queue of `name`, and return its entry.
+
+    Without a `value`, an existing key keeps its own.
+    """
     prefix = name + b"/"
     key = _key(prefix, lease)
     create = pb.RequestOp(request_put=pb.PutRequest(key=key, value=value, lease=lease))
@@ -251,7 +254,7 @@ def _wait_for_turn(entry: _Entry, if_gone: str) -> Steps[pb.ResponseHeader]:
 
 
 def _withdraw(entry: _Entry) -> Steps[None]:
-    """Withdraw the key as the user if possible, so that the audit log has the name."""
+    """Remove the call's key from the queue, as the user if possible, so that the audit log has the user's name."""
     withdrawal = _withdrawal(entry)
     try:
         yield withdrawal
@@ -262,6 +265,10 @@ def _withdraw(entry: _Entry) -> Steps[None]:
 
 
 def _withdrawal(entry: _Entry) -> ApplyCall:
+    """The transaction that deletes the entry's key, unless another call has written it since.
+
+    A key that existed before this call is also kept if it is the oldest, because it may hold the lock.
+    """
     written = entry.header.revision
     delete = _delete(entry.key)
     if entry.created != written:

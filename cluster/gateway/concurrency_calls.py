@@ -39,10 +39,10 @@ from kvorum.errors import Code
 from kvorum.wire import Method
 
 QUEUE_BYTES = 64 << 10
-"""A watch is paused while more of its responses wait for their steps."""
+"""The bytes of a watch's responses that may wait for their steps. Above this, the watch is paused."""
 
 Later = Callable[[int, Callable[[], None]], None]
-"""Jobs.later."""
+"""The signature of Jobs.later, which runs an action after the earlier ones of the same connection."""
 
 
 class _Operation:
@@ -56,7 +56,7 @@ class _Operation:
         self.read = 0  # the id of a pending call to apply that is not `needed`
         self.blocked = False  # the client is not reading
         self.queued = 0  # bytes of watch responses that wait for their steps
-        self.paused = False  # the watch
+        self.paused = False  # the watch is paused
         self.cancelled = False  # the client has disconnected
         self.notified = False  # Cancelled has been raised in the generator
 
@@ -132,6 +132,7 @@ class ConcurrencyCalls:
         self._run(operation, lambda: operation.steps.throw(error))
 
     def _run(self, operation: _Operation, resume: Callable[[], Step]) -> None:
+        """Resume the operation's generator, and begin the step that it yields, or finish the operation."""
         operation.read = 0
         try:
             step = resume()
@@ -263,7 +264,10 @@ class ConcurrencyCalls:
 
 
 def _error(status: int, body: bytes) -> errors.KvorumError:
-    """All errors except "connection lost" and "server stopped" become Unknown, as in etcd."""
+    """Convert an error response of apply or watch into the error for the client.
+
+    All errors except "connection lost" and "server stopped" become Unknown, as in etcd.
+    """
     text = body.decode("utf-8", "replace")
     lost = status == CONNECTION_LOST.code and text in (CONNECTION_LOST.text, errors.Stopped.text)
     return errors.KvorumError(text, CONNECTION_LOST.code if lost else Code.UNKNOWN)

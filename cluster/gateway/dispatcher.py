@@ -58,11 +58,11 @@ class Dispatcher:
         self.cluster_version = ""
         """The cluster version, as last reported by apply."""
         self.has_apply = True
-        """False from the loss of the apply process until its successor responds."""
+        """Whether apply is reachable. It is False from the loss of that process until its successor responds."""
         self.refuses = False
         """Whether new JSON calls are refused (cluster/gateway/client_port.py)."""
         self.accepts_renewals = False
-        """Whether renewals of leases are exempt from that."""
+        """Whether lease renewals over JSON are accepted even while `refuses` is set."""
         self.backlogs = Backlogs(lambda record: outgoing.to_apply.append(record))
         self.json_calls = JsonCalls(clock)
         self.responses = Responses(self.leader, self.json_calls)
@@ -132,7 +132,7 @@ class Dispatcher:
             self.responses.end(id, error.code, error.text)
 
     def on_stream(self, id: int, method: int, flags: int, token: bytes) -> None:
-        """Handle the start of a bidirectional stream. The arguments are those of on_call."""
+        """Handle the start of a bidirectional stream. The arguments mean the same as in `on_call`."""
         self.metrics.calls.add()
         if id & INTERNAL:
             self.json_calls.begin(id, method)
@@ -148,8 +148,7 @@ class Dispatcher:
             self.keepalives.begin(id, token, direct=not (flags or id & INTERNAL))
 
     def _token(self, id: int, flags: int, sent: bytes) -> bytes:
-        """The token for a call: the one that the client sent, even if it is invalid, or else the one for its
-        certificate."""
+        """The auth token for a call: the one that the client sent, even if invalid, or else its certificate's."""
         if flags & (edge.TOKEN | edge.AUTHORIZATION) or id & INTERNAL:
             return strip_bearer(sent)
         return self.certificates.token(id, flags)
@@ -174,7 +173,7 @@ class Dispatcher:
             event()
 
     def _defer_if_waiting(self, id: int, event: Callable[[], None]) -> bool:
-        """Queue the event if the call is waiting for a leader check. Returns whether it is."""
+        """Queue the event if the call is waiting for a leader check. Returns whether the event was deferred."""
         events = self._waiting.get(id)
         if events is None:
             return False
@@ -199,7 +198,7 @@ class Dispatcher:
             self.watches.message(id, payload)
 
     def on_half_closed(self, id: int) -> None:
-        """The client has closed its sending side. A Watch stream stays open."""
+        """Handle a client's half-close. A keep-alive stream then ends, but a Watch stream stays open."""
         if self._waiting and self._defer_if_waiting(id, lambda: self.on_half_closed(id)):
             return
         self.keepalives.half_closed(id)
@@ -220,7 +219,8 @@ class Dispatcher:
     def on_cancelled(self, id: int, method: int = 0) -> None:
         """Cancel a call or stream that its client no longer waits for. Unknown ids are ignored.
 
-        method: that of a gRPC call. Those that are forwarded to apply have no entry here.
+        method: the method of a gRPC call. It is needed because gRPC calls that are forwarded to apply
+        are not tracked here.
         """
         if self._waiting.pop(id, None) is None:
             self.internal.cancel(*self._forwarded.pop(id, (method, id)))
@@ -236,8 +236,10 @@ class Dispatcher:
     # ---- JSON calls
 
     def open_json_call(self, handler: Handler, connection: int = 0) -> int:
-        """Allocate the id of a call or stream whose responses go to `handler`. `connection` is the edge's connection
-        id."""
+        """Allocate the id of a call or stream whose responses go to `handler`.
+
+        `connection` is the edge's connection id.
+        """
         id = self.internal.new_id(connection | JSON_CALL)
         self.responses.add_handler(id, handler)
         return id
@@ -265,7 +267,7 @@ class Dispatcher:
             self.responses.route(record.kind, record.id, record.payload, record.status)
 
     def on_watch_closed(self, id: int) -> None:
-        """The watch process has ended the stream."""
+        """Forget a stream that the watch process has ended."""
         self.watches.forget(id)
         self.leader.forget(id)
 
@@ -308,14 +310,20 @@ class Dispatcher:
         self._end_streams(self.leader.pop_all(), errors.NoLeader())
 
     def end_open_streams(self, *, except_keepalives: bool) -> None:
-        """End everything that could stay open indefinitely. Other calls finish or time out."""
+        """End the streams, lock calls and election calls that could stay open indefinitely.
+
+        Other calls finish or time out.
+        """
         self.stop()
         self.watches.dismiss_all(errors.Stopped())
         if not except_keepalives:
             self._end_streams(self.keepalives.ids(), errors.Stopped())
 
     def end_idle_streams(self) -> None:
-        """End the streams that would not finish by themselves. Whether a gRPC keep-alive stream would is not known."""
+        """End the streams that would not finish by themselves: watches, and JSON keep-alives with no pending renewal.
+
+        gRPC keep-alive streams stay open, because it is unknown whether they would finish.
+        """
         self.watches.dismiss_all(errors.Stopped())
         self._end_streams(self.keepalives.idle_json_ids(), errors.Stopped())
 
@@ -335,6 +343,6 @@ class Dispatcher:
                 self.responses.end(id, error.code, error.text)
 
     def stop(self) -> None:
-        """Fail the calls that have to clean up."""
+        """Fail the lock, election and snapshot calls with "server stopped", so that they can begin to clean up."""
         self.concurrency.stop()
         self.snapshots.stop()

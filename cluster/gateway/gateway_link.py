@@ -15,7 +15,7 @@ from native.edge import Edge
 from native.relay import Relay
 
 JOINED_FRAME_BYTES: Final = 1 << 20
-"""Waiting frames of the watch process are routed as one up to this size, so that their events share writes."""
+"""The total size up to which waiting frames of the watch process are joined, so that their events share writes."""
 
 
 class ResponseFrame(NamedTuple):
@@ -31,7 +31,7 @@ class WatchFrame(NamedTuple):
 
 
 class Disconnected(NamedTuple):
-    """The connection to "apply" or "watch" has broken, because that process exited or was restarted."""
+    """Notice that the connection to "apply" or "watch" has broken, because that process exited or was restarted."""
 
     process: str
 
@@ -85,8 +85,11 @@ class GatewayLink:
         return self._relay.newly_forwarded()
 
     def receive(self) -> Iterator[Tick | ResponseFrame | WatchFrame | Disconnected]:
-        """Events precede the responses that have waited with them, so that a backlog does not put a watcher further
-        behind the writer."""
+        """Yield the ticks, frames and disconnections that have arrived.
+
+        Watch events precede the responses that have waited with them, so that a backlog does not put a watcher further
+        behind the writer.
+        """
         for _ in range(self._ticker.overdue()):
             yield Tick()
         responses = self._relay.pending_frames(self._apply)
@@ -110,7 +113,11 @@ class GatewayLink:
             yield Tick()
 
     def _take(self, socket: int, *, everything: bool) -> list[list[bytes]]:
-        """Half a megabyte of frames or a single larger one, so that a turn ends however fast they arrive."""
+        """Receive waiting frames from `socket`.
+
+        Unless `everything` is set, this takes half a megabyte or a single larger frame, so that a turn ends however
+        fast they arrive.
+        """
         if everything:
             return self._sockets.receive(socket)
         return self._sockets.poller.take(socket)[0] if self._sockets.readable(socket) else []

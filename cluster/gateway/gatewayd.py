@@ -21,8 +21,8 @@ their id, which no HTTP/2 stream has.
 
 Backpressure: if apply or watch stops accepting frames, they wait here, up to a limit (cluster/gateway/outgoing.py). The
   edge throttles clients that have many large requests (native/src/edge/edge.h), and apply those that do not read their
-  responses (cluster/gateway/backlogs.py). If a client reads a Watch
-  stream slowly, the watch process pauses the stream and later resumes it from history.
+  responses (cluster/gateway/backlogs.py). If a client reads a Watch stream slowly, the watch process pauses the stream
+  and later resumes it from history.
 """
 
 from __future__ import annotations
@@ -70,17 +70,26 @@ if TYPE_CHECKING:
 
 COUNT_TICKS = 10
 DEFERRED_TICKS_MAX: Final = 4
-"""Must stay well below the timeouts for unsent frames and for snapshots."""
+"""The most ticks that an idle gateway may sleep through and process late.
+
+It must stay well below the timeouts for unsent frames and for snapshots.
+"""
 STATUS_SECONDS = 0.5
-"""Interval between checks of the leader. Without one, or while clients are sent away, each tick checks."""
+"""The interval between leader checks. Without a leader, or while clients are sent away, each tick checks."""
 HANG_SECONDS = 30.0
-"""Apply is treated as disconnected after this long without a response. Its own request timeouts are much shorter."""
+"""How long apply may fail to respond before it is treated as disconnected. Its request timeouts are much shorter."""
 REFUSING_HANG_ELECTIONS = 4
-"""The same in election timeouts, once the member has left. A restarted apply process holds requests for three."""
+"""The limit that replaces HANG_SECONDS while the port refuses clients, in election timeouts.
+
+A restarted apply process holds requests for three election timeouts.
+"""
 WATCH_HANG_SECONDS = 10.0
-"""Watch is treated as disconnected after this long without a tick."""
+"""How long the watch process may fail to tick before it is treated as disconnected."""
 RETURN_WAIT_MS: Final = 20
-"""While the port does not serve, every turn checks whether the member is back, because readiness waits for the port."""
+"""The longest sleep of the event loop while the port does not serve.
+
+Every turn then checks whether the member can serve again, because readiness waits for the port.
+"""
 
 
 class Link(outgoing.Sender, Protocol):
@@ -91,7 +100,7 @@ class Link(outgoing.Sender, Protocol):
         ...
 
     def watch_ticks(self) -> int:
-        """Rises for as long as the watch process runs."""
+        """The watch process's tick count, which rises for as long as that process runs."""
         ...
 
     def crashing(self) -> list[str]:
@@ -144,7 +153,7 @@ class Gateway:
         self._outgoing = Outgoing(link, clock)
         self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
-        self._dropped = self._refused = 0  # by the edge, as far as they are in the metrics
+        self._dropped = self._refused = 0  # the edge's counts, as last added to the metrics
         self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, clock, node_token)
         self._port = ClientPort(election_ticks, link.crashing)
         self._election_ticks = election_ticks
@@ -156,7 +165,7 @@ class Gateway:
         self._hang_ticks = round(HANG_SECONDS / tick_seconds)
         self._status_ticks = max(1, round(STATUS_SECONDS / tick_seconds))
         self._ticks = 0
-        self._watch_ticks = 0  # the watch process's count
+        self._watch_ticks = 0  # the watch process's tick count
         self._watch_ticked_at = 0  # the tick of this process at which that count rose
         self._hanging: set[str] = set()  # processes found hung in this turn
 
@@ -303,7 +312,10 @@ class Gateway:
         self._update_port()
 
     def _update_port(self) -> None:
-        """Raises OSError if another program has taken the port while it was closed."""
+        """Set the edge's mode to match the member's state, and end the streams that can no longer be served.
+
+        Raises OSError if another program has taken the port while it was closed.
+        """
         port = self._port
         dispatcher = self.dispatcher
         status, apply_trouble = self.link.reports()
@@ -360,7 +372,10 @@ class Gateway:
         self.metrics.streams.set(self.dispatcher.stream_count)
 
     def _check_watch(self) -> None:
-        """Open streams send nothing to a hung watch process, so only its ticks show that they have gone stale."""
+        """End all watch streams if the watch process has not ticked for WATCH_HANG_SECONDS.
+
+        Open streams send nothing to a hung watch process, so only its ticks show that they have gone stale.
+        """
         ticks = self.link.watch_ticks()
         if ticks != self._watch_ticks:
             self._watch_ticks = ticks
@@ -371,6 +386,7 @@ class Gateway:
             self._on_hanging("watch")
 
     def _check_edge(self) -> None:
+        """Log the limits that the edge has hit, and copy its counters into the metrics."""
         stats = self.front.stats()
         if self._limit_log is not None:
             self._limit_log.check(stats, self._clock())
@@ -401,7 +417,7 @@ def ip_address(peer: bytes) -> bytes:
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run with (NODE_JSON, EPOCH, NAME). Returns the exit code."""
+    """Run the gateway process. `argv` is (NODE_JSON, EPOCH, NAME). Returns the exit code."""
     name = argv[2]
     process = Process(name)
     config = NodeConfig.load(argv[0])
@@ -430,7 +446,7 @@ def main(argv: Sequence[str]) -> int:
         )
     tracer: Tracer | None = None
     if config.tracing is not None:
-        from cluster.gateway.tracing import Tracer  # 15 MB
+        from cluster.gateway.tracing import Tracer  # imported lazily: it takes 15 MB
 
         tracer = Tracer(config.tracing)
         front.trace(config.tracing.per_million)

@@ -27,11 +27,14 @@ CONNECTION_LOST = errors.Ambiguous("etcdserver: request timed out, possibly due 
 write may have been applied."""
 
 Callback = Callable[[int, bytes], None]
-"""Called with the status of a response, and its payload or error text."""
+"""A function that is called with the status of a response, and its payload or error text."""
 
 
 class _Parts:
-    """A response that arrives in parts, so that others can pass it on the connection."""
+    """The parts of a large response that have arrived so far.
+
+    Apply splits such a response so that other responses can overtake it on the connection.
+    """
 
     def __init__(self, size: int) -> None:
         self.parts: list[bytes] = []
@@ -39,7 +42,9 @@ class _Parts:
 
 
 class InternalCalls:
-    """Each call and watch runs with the permissions of the token that it is given.
+    """Makes the gateway's own calls and watches, and passes their responses to callbacks.
+
+    Each runs with the permissions of the token that it is given.
 
     on_abandoned: called for each cancellation that is sent to apply.
     node: the token of this node's own processes, which has all permissions.
@@ -74,8 +79,11 @@ class InternalCalls:
         return id
 
     def find_owner(self, token: bytes, callback: Callable[[bytes], None], client: int) -> None:
-        """Ask apply who begins an operation with `token`. If that is a user, `callback` gets a token for the rest of
-        the operation, which does not expire (cluster/ipc/owners.py)."""
+        """Ask apply which user `token` belongs to, at the start of a long operation.
+
+        If it is a user's, `callback` gets a token for the rest of the operation, which does not expire
+        (cluster/ipc/owners.py).
+        """
 
         def on_response(status: int, owner: bytes) -> None:
             lasting = self.node + owners.SEPARATOR + owner
@@ -85,12 +93,14 @@ class InternalCalls:
         self.call(owners.FIND_OWNER, b"", on_response, token, client)
 
     def report_size(self, id: int, callback: Callable[[int], None]) -> None:
-        """If the response comes in parts, pass its size to `callback` when it begins."""
+        """If the response to call `id` comes in parts, call `callback` with its total size at the first part."""
         self._on_size[id] = callback
 
     def cancel(self, method: int, id: int) -> None:
-        """No one waits for this call any more, be it a client's or an internal one. Its `callback` is not called. Apply
-        drops it without a response if it is a read."""
+        """Abandon a client's call or an internal one. Its `callback` is not called.
+
+        If the call is a read, apply drops it without a response.
+        """
         self._forget(id)
         if method in wire.DEFINITIONS and wire.DEFINITIONS[method].cancellable:
             self._on_abandoned()
@@ -133,7 +143,10 @@ class InternalCalls:
                 self._on_part(record)
 
     def _on_part(self, record: wire.Record) -> None:
-        """The format is that of EDGE_PART (native/src/edge/edge.h)."""
+        """Collect one part of a large response, and complete the call after the last part.
+
+        The record's format is that of EDGE_PART (native/src/edge/edge.h).
+        """
         id = record.id
         part = record.payload
         if record.status:

@@ -16,7 +16,10 @@ from cluster.scheduler import Scheduler, Share
 
 
 class Job:
-    """`step` is that of a Share."""
+    """Work for one connection that the scheduler runs in steps.
+
+    `step` does a little of it and returns whether more remains, as the step of a Share does.
+    """
 
     def __init__(self, jobs: Jobs, parent: Share, step: Callable[[], bool]) -> None:
         self._jobs = jobs
@@ -30,7 +33,7 @@ class Job:
         self._jobs.scheduler.wake(self.share)
 
     def end(self) -> None:
-        """It runs no further step."""
+        """End the job, so that it runs no further step."""
         self.share.step = None
         self._step = None
 
@@ -42,6 +45,8 @@ class Job:
 
 
 class _Actions:
+    """The queue of one connection's actions from Jobs.later. A job runs one of them in each step."""
+
     def __init__(self, jobs: Jobs, connection: int, on_empty: Callable[[int], object]) -> None:
         self._connection = connection
         self._on_empty = on_empty
@@ -57,7 +62,9 @@ class _Actions:
 
 
 class Jobs:
-    """An `id` is that of a connection or of one of its calls.
+    """Creates the jobs of each connection, under the scheduler's share for that connection.
+
+    Each method's `id` is that of a connection or of one of its calls.
 
     on_waited: called with the time from a job's wake-up to its step, measured between the beginnings of turns.
     """
@@ -66,12 +73,12 @@ class Jobs:
         self.scheduler = scheduler
         self.on_waited = on_waited
         self.now = 0.0
-        """When this turn began."""
+        """The time at which the current turn began."""
         self.polls = 0
         """How often the edge has been polled. A poll reports which clients have not taken what was written to them."""
         self._accounts: dict[int, str] = {}  # by connection
-        self._shares: dict[int, Share] = {}  # of the connections that have had a job
-        self._gone = scheduler.connect("")
+        self._shares: dict[int, Share] = {}  # by connection, for those that have had a job
+        self._gone = scheduler.connect("")  # the share for jobs whose connection is not open
         self._actions: dict[int, _Actions] = {}
         self._after_poll: list[Job] = []
 
@@ -79,7 +86,7 @@ class Jobs:
         self._accounts[id >> 32] = account
 
     def close(self, id: int) -> None:
-        """The connection's jobs continue."""
+        """Forget a connection that has closed. Its existing jobs continue to run."""
         account = self._accounts.pop(id >> 32, "")
         if self._shares.pop(id >> 32, None) is not None:
             self.scheduler.disconnect(account)

@@ -27,7 +27,10 @@ _REMEDIES = "To serve it to clients with a certificate, use https:// there. To s
 
 
 def is_served(config: NodeConfig) -> bool:
-    """Whether the gateway serves the JSON API. Logs a warning if that concerns clients without a certificate."""
+    """Whether the gateway serves the JSON API.
+
+    Logs a warning if the certificates turn it off, or if it lets clients bypass the required certificate.
+    """
     if reason := refusal(config):
         log.warn(reason)
         return False
@@ -40,7 +43,7 @@ def is_served(config: NodeConfig) -> bool:
 
 
 def refusal(config: NodeConfig) -> str:
-    """The warning that the certificates turn the JSON API off; "" if they do not."""
+    """The warning to log if the certificates turn the JSON API off; "" if they do not."""
     tls = config.tls
     if not (tls and _bypassing_urls(config)):
         return ""
@@ -88,6 +91,7 @@ def _client_certificate_refusal(tls: Tls) -> str:
 
 
 def _accepts_own_certificate(tls: Tls, *, skips_search: bool = False) -> bool:
+    """Whether the client port accepts --cert-file as a client certificate, tested by a local TLS handshake."""
     import ssl  # imported lazily: few nodes get here
 
     near, far = socket.socketpair()

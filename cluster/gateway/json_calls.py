@@ -14,7 +14,7 @@ from kvorum.errors import Code
 from native import edge
 
 TRANSIT_SECONDS = 0.05
-"""The time that a request is assumed to have taken from its client, unless its timeout is short."""
+"""The assumed travel time of a request from its client. With a short timeout, a tenth of that is assumed instead."""
 
 
 class JsonCalls:
@@ -54,12 +54,12 @@ class JsonCalls:
             self.end(id, status, timed=len(body) <= edge.BULK_BYTES)
 
     def mark_waiting(self, id: int) -> None:
-        """Stop the clock of a call that waits for other clients from now on."""
+        """Stop timing a call, because from now on it waits for other clients, such as the holder of a lock."""
         if id in self._in_flight:
             self._waiting_since.setdefault(id, self._clock())
 
     def due_time(self, timeout_seconds: float | None) -> float:
-        """The time from which the deadline of a request that arrives now may have passed for its client."""
+        """The earliest time at which the client of a request that arrives now may consider it timed out."""
         if timeout_seconds is None:
             return inf
         margin = timeout_seconds / 50 + min(timeout_seconds / 10, TRANSIT_SECONDS)

@@ -15,9 +15,10 @@ LOG_SECONDS = 60.0
 
 
 def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
-    """`descriptors` is the soft RLIMIT_NOFILE, which the supervisor has raised to the hard limit.
+    """The edge's limits for this configuration.
 
-    The limits for incomplete requests exceed what flow control admits (native/src/edge/edge_flow.c).
+    `descriptors` is the soft RLIMIT_NOFILE, which the supervisor has raised to the hard limit. The limits for
+    incomplete requests exceed what flow control admits (native/src/edge/edge_flow.c).
     """
     message_max = config.max_request_bytes + (512 << 10)
     narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, SIZES.streams)
@@ -73,7 +74,7 @@ class LimitLog:
         self._quiet_until = dict.fromkeys(self._texts, float("-inf"))
 
     def check(self, stats: Mapping[str, int], now: float) -> None:
-        """`stats` are the edge's counters, and `now` is seconds on a monotonic clock."""
+        """Log each limit whose counter has risen. `stats` are the edge's counters, and `now` is monotonic seconds."""
         for name, text in self._texts.items():
             count = stats[name] - self._logged[name]
             if count and now >= self._quiet_until[name]:

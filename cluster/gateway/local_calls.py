@@ -26,7 +26,7 @@ class LocalServices(NamedTuple):
 
 
 LocalHandler = Callable[[LocalServices, int, Any, bytes], None]
-"""Called with the services, the call's id, the request and the client's token."""
+"""A function that serves a local call. It gets the services, the call's id, the request and the client's token."""
 
 
 class LocalMethod(NamedTuple):
@@ -42,8 +42,11 @@ class LocalMethod(NamedTuple):
 
 
 _SERVING = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVING)
-"""The status of the only service, "". As in etcd, it does not depend on having a leader. It never changes, because a
-node keeps serving during defragmentation."""
+"""The health status of the only service, whose name is "".
+
+As in etcd, it does not depend on having a leader. It never changes,
+because a node keeps serving during defragmentation.
+"""
 
 
 def _health_check(services: LocalServices, id: int, request: pb.HealthCheckRequest, token: bytes) -> None:
@@ -53,7 +56,7 @@ def _health_check(services: LocalServices, id: int, request: pb.HealthCheckReque
 
 
 def _health_watch(services: LocalServices, id: int, request: pb.HealthCheckRequest, token: bytes) -> None:
-    """The stream stays open after its single message, even for an unknown service."""
+    """Send the service's health status once. The stream then stays open, even for an unknown service."""
     unknown = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVICE_UNKNOWN)
     services.responses.send(id, (unknown if request.service else _SERVING).SerializeToString())
 
@@ -83,7 +86,10 @@ _TABLE: list[tuple[str, type[Message], Effect, LocalHandler]] = [
     ("/grpc.health.v1.Health/Watch", pb.HealthCheckRequest, Effect.READ, _health_watch),
     ("/grpc.health.v1.Health/List", pb.HealthListRequest, Effect.READ, _health_list),
 ]
-"""The writes of elections count as retried, because their errors are UNKNOWN in etcd."""
+"""The path, request type, effect and handler of each local method.
+
+The writes of elections count as retried, because their errors are UNKNOWN in etcd.
+"""
 
 STREAMS = frozenset(
     {"/etcdserverpb.Maintenance/Snapshot", "/v3electionpb.Election/Observe", "/grpc.health.v1.Health/Watch"}

@@ -24,7 +24,7 @@ _STREAM_FLAGS: dict[int, int] = {
     Method.RANGE_STREAM: edge.UNARY,
 }
 _EFFECT_FLAGS = {Effect.READ: 0, Effect.WRITE: edge.MUTATES, Effect.RETRIED_WRITE: edge.MUTATES | edge.RETRIED}
-"""They make the edge prevent clients from retrying a write (native/src/edge/edge.h)."""
+"""The flags for each effect, with which the edge keeps clients from retrying a write (native/src/edge/edge.h)."""
 
 
 def methods() -> list[edge.Method]:
@@ -40,7 +40,10 @@ def methods() -> list[edge.Method]:
 
 
 def _forwarding_flags(method: int, access: Access) -> int:
-    """A successful call that needs a user proves its token, so its connection is among the last to be evicted."""
+    """The flags that tell the edge how to forward the calls of `method`.
+
+    A successful call that needs a user proves its token (PROVES), so its connection is among the last to be evicted.
+    """
     unary: int = edge.PIPE if access is Access.ANYONE else edge.PIPE | edge.PROVES
     return _STREAM_FLAGS.get(method, unary)
 

@@ -25,14 +25,14 @@ FRAME_ITEMS_MAX = 4_096
 """The maximum number of queue items in a frame, which must stay within wire.BATCH_RECORDS_MAX. The batcher's items hold
 up to 10,240 records in total, and every other item holds one."""
 UNSENT_TICKS = 50
-"""How long a call waits for an apply process that is starting or hangs."""
+"""How many ticks frames may wait for a process that is starting or hangs, before it is treated as exited."""
 JOINED_BYTES_MAX: Final = 64 << 10
-"""Unsent frames are joined up to this size, at which they cannot have too many records."""
+"""The size up to which unsent frames are joined. A frame of this size cannot have too many records."""
 
 
 class Sender(Protocol):
     def to_apply(self, frame: bytes) -> bool:
-        """Returns False if the socket cannot accept the frame now."""
+        """Send a frame to apply. Returns False if the socket cannot accept it now."""
         ...
 
     def to_watch(self, frame: bytes) -> bool: ...
@@ -73,7 +73,7 @@ class _Queue:
 
 
 class Outgoing:
-    """Records appended to `to_apply` and `to_watch` are sent by the next `flush`."""
+    """The send queues for apply and watch. `flush` sends the records appended to `to_apply` and `to_watch`."""
 
     def __init__(self, link: Sender, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -116,8 +116,10 @@ class Outgoing:
 
     @property
     def wait_ms(self) -> int:
-        """How long the event loop can sleep before this queue must be flushed. A socket does not signal when it has
-        space again."""
+        """How long the event loop can sleep before this queue must be flushed.
+
+        Unsent frames need polling, because a socket does not signal when it has space again.
+        """
         batch_ms = self._batcher.wait_ms(self._clock())
         return min(RETRY_MS, batch_ms) if self.unsent_bytes else batch_ms
 

@@ -20,8 +20,11 @@ INTERNAL: Final = 1 << 31
 """The bit in the lower half of a call id that marks calls made in this process. No HTTP/2 stream id has it set."""
 
 Handler = Callable[[int, int, bytes], None]
-"""Called for each response to a JSON call with the kind (edge.REPLY, SEND or END), the status, and the message or error
-text. A large response is announced before: with edge.PART, and its size in place of the status."""
+"""A function that gets each response to a JSON call.
+
+Its arguments are the kind (edge.REPLY, SEND or END), the status, and the message or error text. A large response is
+first announced with the kind edge.PART, and its size in place of the status.
+"""
 
 
 class Responses:
@@ -46,7 +49,7 @@ class Responses:
         self.route(edge.END, id, text.encode(), status)
 
     def mark_waiting(self, id: int) -> None:
-        """Tell the counters that the call waits for other clients from now on. Its client gets nothing."""
+        """Stop timing the call in the metrics, because it now waits for other clients. No response is sent."""
         if id & INTERNAL:
             self._json_calls.mark_waiting(id)
         else:
@@ -81,6 +84,6 @@ class Responses:
         self._handlers[id](edge.PART, size, b"")
 
     def remove_handler(self, id: int) -> bool:
-        """Returns whether the call was still pending."""
+        """Remove the handler of a JSON call, and count the call as cancelled. Returns whether it was still pending."""
         self._json_calls.end(id, Code.CANCELLED)
         return self._handlers.pop(id, None) is not None

@@ -27,10 +27,12 @@ from kvorum import etcd_pb2 as pb
 from kvorum.wire import Method
 
 BLOB_BYTES = 32 << 10
-"""The same message size as in etcd."""
+"""The snapshot bytes in each message to the client, the same as in etcd."""
 HOLD_TICKS = 50
-"""Interval between hold requests. Apply drops a snapshot after 30 election timeouts without a request, and an election
-timeout is at least 5 ticks."""
+"""The interval between the requests that make apply keep the snapshot of a slow client.
+
+Apply drops a snapshot after 30 election timeouts without a request, and an election timeout is at least 5 ticks.
+"""
 
 
 class _Call:
@@ -139,7 +141,10 @@ class SnapshotStreams:
             self._responses.end(call.id, status, body.decode("utf-8", "replace"))
 
     def _notify(self, call: _Call, request: Message) -> None:
-        """The response is ignored: if apply has dropped the snapshot, the next chunk request fails."""
+        """Send a hold or cancel request to apply.
+
+        The response is ignored: if apply has dropped the snapshot, the next chunk request fails.
+        """
         self._internal.call(Method.SNAPSHOT, request, lambda status, body: None, self._internal.node, call.id)
 
 

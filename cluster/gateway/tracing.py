@@ -34,7 +34,7 @@ CLOSING_SECONDS = 1.0
 
 class Tracer:
     def __init__(self, settings: Tracing, exporter: SpanExporter | None = None) -> None:
-        """`exporter` replaces the default exporter, which sends to `settings.address`."""
+        """Set up the export of spans. `exporter` replaces the default one, which sends to `settings.address`."""
         _log_to(RateLimited(60))
         names = {"service.name": settings.service, "service.version": version.KVORUM}
         if settings.instance:

@@ -46,6 +46,7 @@ class _Shared:
         self._size = 0
 
     def add(self, frame: bytes, start: int, end: int) -> None:
+        """Add the events of the shared record frame[start:end], after sending earlier ones that it cannot join."""
         (count,) = SHARED_HEAD.unpack_from(frame, start)
         at = start + SHARED_HEAD.size
         header = at + 16 * count
@@ -80,8 +81,11 @@ class _Shared:
 
 
 def route_watch_frame(frame: bytes, front: Front, dispatcher: Dispatcher) -> None:
-    """An empty frame is a liveness probe."""
-    run = 0  # where the records begin that the edge has not been given
+    """Deliver each record in a frame of the watch process to the edge or to the dispatcher.
+
+    An empty frame is a liveness probe.
+    """
+    run = 0  # the offset of the first record that is not yet delivered to the edge
     closed: list[int] = []
     shared = _Shared(front, dispatcher.responses)
     for method, kind, status, id, start, end in record_headers(frame):

@@ -50,7 +50,7 @@ class WatchStreams:
         self._outgoing.to_watch.append(wire.encode(Method.WATCH, kind, status, id, payload))
 
     def on_bookmark(self, id: int, payload: bytes) -> None:
-        """Store or withdraw a bookmark of the stream."""
+        """Store or withdraw a bookmark: the final notification of one watch, to be sent if its stream is aborted."""
         (watch_id,) = BOOKMARK_HEAD.unpack_from(payload)
         response = payload[BOOKMARK_HEAD.size :]
         if not response:

@@ -33,7 +33,7 @@ class Access(NamedTuple):
         return [*_ALLOWED, ("Access-Control-Allow-Origin", origin)] if origin in self.origins else []
 
     def refused_host(self, headers: Mapping[str, str]) -> str | None:
-        """The name in the Host header, without its port, if it is rejected; otherwise None."""
+        """The name in the Host header, without its port, if --host-whitelist rejects it; otherwise None."""
         if not self.hosts or "*" in self.hosts:
             return None
         host = headers.get("host", "")

@@ -32,25 +32,27 @@ class RequestHandler(Protocol):
 
     def data(self, chunk: bytes) -> None: ...
     def end(self) -> None:
-        """The body is complete."""
+        """Handle the end of the request body."""
         ...
 
     def blocked(self, blocked: bool) -> None:
-        """The client has stopped or resumed reading the response."""
+        """Pause or resume the response, because the client has stopped or resumed reading it."""
         ...
 
     def on_disconnect(self) -> None:
-        """The client has disconnected."""
+        """Cancel the request, because its client has disconnected."""
         ...
 
     def on_stop(self) -> None:
-        """The node stops. Called only on an endless connection. Fail the request, unless the dispatcher has it."""
+        """Fail the request because the node stops, unless the dispatcher has it.
+
+        Only `endless` handlers get this call.
+        """
         ...
 
 
 class ResponseWriter(Protocol):
-    """Writes the response to a request. Calls after the response has ended or the client has disconnected are
-    ignored."""
+    """Writes the response to a request. After the response's end or a disconnect, all calls are ignored."""
 
     def respond(
         self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
@@ -69,8 +71,10 @@ class ResponseWriter(Protocol):
     def write(self, part: bytes) -> None: ...
     def finish(self) -> None: ...
     def switch(self, headers: Iterable[tuple[str, str]], handler: Callable[[RawConnection], RequestHandler]) -> None:
-        """Send status 101 and switch protocols: all further bytes go to `handler`. Call only after the request is
-        complete."""
+        """Send status 101 and switch protocols: all further bytes go to `handler`.
+
+        Call it only after the request is complete.
+        """
         ...
 
 

@@ -34,23 +34,25 @@ from storage.sizes.memory import SIZES
 
 HEAD_BYTES_MAX = 1 << 20
 PIPELINED_BYTES_MAX = 64 << 10
-"""A connection with more bytes that wait for the parser is not read."""
+"""The most bytes of a connection that may wait for the parser. Above this, the connection is not read."""
 SLICE_BYTES, BODY_SLICE_BYTES = 512, 16 << 10
-"""What the parser takes at once: in general, and of a body that its handler only collects."""
+"""How many bytes the parser is given at once: in general, and of a body that its handler only buffers."""
 STEP_EVENTS = 6
-"""The slices and events of the parser in one step: those of a small request."""
+"""The most input slices and parser events that one step handles. This is enough for a small request."""
 HEAD_SECONDS = 5.0
 BODY_SECONDS = 60.0
 PROBE_SECONDS = 0.35
 
 
 class _Response:
+    """The ResponseWriter for one HTTP/1.1 request."""
+
     def __init__(self, connection: _Connection, request: Request) -> None:
         self._connection: _Connection | None = connection
         self._head_only = request.method == "HEAD"
         self._cors = connection.connections.access.cors(request.headers)
-        self.started = False  # a streaming response
-        self._rest = 0  # of the body or the chunk that is being written
+        self.started = False  # whether a streaming response has started
+        self._rest = 0  # bytes still to write of the body or of the current chunk
 
     def respond(
         self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
@@ -72,7 +74,10 @@ class _Response:
             self.started = True
 
     def chunk(self, body: bytes, rest: int = 0) -> None:
-        """h11 cannot send a chunk in parts, and keeps no state about chunks."""
+        """Begin a chunk with `body`. `rest` more bytes of it follow through `write`.
+
+        The framing is written here, because h11 cannot send a chunk in parts, and keeps no state about chunks.
+        """
         if self._connection is not None and body:
             self._rest = rest
             if self._connection.is_http_1_1:
@@ -121,6 +126,8 @@ class _Response:
 
 
 class _Connection:
+    """One HTTP/1.1 connection: its parser, its unparsed input and its current request."""
+
     def __init__(self, connections: Connections, id: int, *, secure: bool) -> None:
         self.connections = connections
         self.id = id
@@ -133,10 +140,10 @@ class _Connection:
         self.paused = False
         self.closing = False
         self.upgraded = False  # the connection carries another protocol
-        self.is_http_1_1 = False  # the current request
+        self.is_http_1_1 = False  # whether the current request uses HTTP/1.1
         self.received = self.idle_at = 0  # the number of BYTES events: now, and at the last IDLE
         self.input: deque[bytes] = deque()  # not given to the parser yet; b"" is the end
-        self.unparsed = self._taken = 0  # its size; what is gone of its first item
+        self.unparsed = self._taken = 0  # the bytes in `input`; the bytes already taken of its first item
         self.job = connections.jobs.new(id, self._step)
 
     # ---- input
@@ -162,6 +169,7 @@ class _Connection:
         return more and not self.closing
 
     def _slice(self, size: int) -> bytes:
+        """Remove and return up to `size` bytes of the unparsed input."""
         first = self.input[0]
         data = first[self._taken : self._taken + size]
         self._taken += len(data)
@@ -172,6 +180,7 @@ class _Connection:
         return data
 
     def _limit(self) -> None:
+        """Enforce the limits on buffered input, by rejecting a request, pausing the connection or closing it."""
         if self.connections.held > SIZES.arriving and self.held:
             if self.upgraded:
                 self.connections.report_limit()
@@ -252,6 +261,7 @@ class _Connection:
             self.close()
 
     def _pass_upgraded(self) -> bool:
+        """Give one slice of input to the upgraded protocol's handler. Returns whether input remains."""
         if self.input and self.handler is not None:
             if data := self._slice(SLICE_BYTES):
                 self.handler.data(data)
@@ -326,6 +336,7 @@ class _Connection:
         self.job.wake()
 
     def finished(self) -> None:
+        """Prepare for the next request after a complete response, or close the connection if it cannot be reused."""
         self.response = None
         self.handler = None
         if self.connections.draining or self.http.our_state is not h11.DONE or self.http.their_state is not h11.DONE:
@@ -405,8 +416,10 @@ class Connections:
         return len(self._all)
 
     def event(self, id: int, kind: int, data: bytes) -> None:
-        """Handle an event of an HTTP/1.1 connection, and ignore those of other connections. OPENED arrives only for
-        TLS."""
+        """Handle an event of an HTTP/1.1 connection, and ignore those of other connections.
+
+        OPENED arrives only for TLS.
+        """
         if kind == edge.BYTES:
             connection = self._all.get(id)
             if connection is None:

@@ -32,10 +32,13 @@ from kvorum.wire import Method
 from native import edge
 
 STEP_VALUES = 1_000
-"""The values of a request that one step decodes, in a millisecond or two. That covers a transaction of 128 puts.
-Concurrent requests that need several steps are decoded side by side, so they would all reach apply in one burst."""
+"""How many JSON values of a request one step decodes, in a millisecond or two.
+
+That covers a transaction of 128 puts. Concurrent requests that need several steps are decoded side by side, so they
+would all reach apply in one burst.
+"""
 STREAM_VALUES_MAX = 1_000
-"""A message of a stream is decoded at once. A meaningful one has about ten values."""
+"""The most JSON values in one message of a stream, which is decoded in one step. A meaningful one has about ten."""
 NUMBERS = {shape.path: int(number) for number, shape in wire.METHODS.items()}
 NUMBERS |= {local.path: number for number, local in LOCAL.items()}
 
@@ -91,7 +94,7 @@ def _too_large(size: int, size_max: int) -> str:
 
 
 class Context:
-    """What all calls use.
+    """The state and the limits that all JSON calls share.
 
     message_max: the size limit of a request as protobuf. Its JSON form, with base64 and field names, can be twice that.
     """
@@ -105,6 +108,8 @@ class Context:
 
 
 class _Exchange:
+    """The base of Unary and Stream: a JSON call's deadline, its cancellation and the output of its responses."""
+
     def __init__(self, context: Context, response: ResponseWriter, path: str, metadata: Metadata, id: int) -> None:
         self._context = context
         self._dispatcher = context.dispatcher
@@ -120,9 +125,9 @@ class _Exchange:
         self._output: Output | None = Output(
             self._dispatcher.jobs, self.job, self.connection, context.lines, response, self._pause
         )
-        self._id = 0  # at the dispatcher, until the last response
+        self._id = 0  # the call's id at the dispatcher; 0 before it begins and after its last response
         self._ended = False  # there will be no further response
-        self._held = 0  # the memory of a unary response
+        self._held = 0  # the memory charged for a unary response
 
     def _step(self) -> bool:
         return self._output is not None and self._output.step()
@@ -164,11 +169,12 @@ class _Exchange:
     def _release(self) -> None:
         if self._output is not None:
             self._output.drop()
-            self._output = None  # it refers to this object
+            self._output = None  # breaks a reference cycle: the output refers to this object
             self.job.end()
             self._hold(0)
 
     def _hold(self, size: int) -> None:
+        """Charge `size` bytes for this call to the connection's backlog, in place of the previous charge."""
         self._dispatcher.backlogs.add_json(self.connection, size - self._held)
         self._held = size
 
@@ -178,7 +184,8 @@ class _Exchange:
         self._response.respond(status, body)
 
     def _on_response(self, kind: int, status: int, body: bytes) -> None:
-        """Handle a response of a stream."""
+        """Queue a message of a streaming response, or end the stream.
+        The arguments are those of a responses.Handler."""
         output = self._output
         assert output is not None
         if kind != edge.END and not status:
@@ -268,8 +275,10 @@ class Unary(_Exchange):
 
 
 class Stream(_Exchange):
-    """A bidirectional stream (Watch, LeaseKeepAlive). It starts at the first message, or at the end of an empty
-    body."""
+    """A bidirectional JSON stream (Watch, LeaseKeepAlive).
+
+    It starts at the first message, or at the end of an empty body.
+    """
 
     endless = True
 

@@ -114,7 +114,7 @@ PATHS = json_paths(one.shape.path for one in wire.DEFINITIONS.values() if one.se
 
 _STREAMS = {Method.WATCH, Method.LEASE_KEEP_ALIVE}
 _FOR_OPERATORS = ("/v3/kvorum/hello", "/v3/maintenance/status")
-"""A member that refuses clients still serves these."""
+"""The paths that are served even while the member refuses clients."""
 
 
 class JsonGateway:
@@ -151,7 +151,7 @@ class JsonGateway:
         self.deadlines = self._context.deadlines
         self._tick_seconds = tick_seconds
         self._http2: dict[int, tuple[RequestHandler, int]] = {}  # pending HTTP/2 requests, with their sizes
-        self._http2_held = 0  # their bodies
+        self._http2_held = 0  # the total size of their bodies
         self._connections = Connections(
             dispatcher.responses.to_edge, dispatcher.jobs, self.route, tick_seconds, access, refused
         )
@@ -286,7 +286,7 @@ class _Http2Response:
         self._id = id
         self._cors = cors
         self._on_end = on_end
-        self._rest = 0  # of a complete response
+        self._rest = 0  # bytes still to write of a response that `respond` has begun
 
     def respond(
         self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0

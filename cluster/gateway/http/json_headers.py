@@ -24,7 +24,7 @@ class Metadata(NamedTuple):
 
 
 class BadTimeout(ValueError):
-    """Grpc-Timeout is invalid."""
+    """The Grpc-Timeout header of a request is invalid."""
 
 
 _UNITS = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}
@@ -38,7 +38,7 @@ DEADLINE_EXCEEDED = b"context deadline exceeded"
 
 
 def metadata_of(headers: Mapping[str, str], tick_seconds: float) -> Metadata:
-    """Raises BadTimeout."""
+    """The gRPC metadata in a request's headers. Raises BadTimeout."""
     flags = edge.HAS_LEADER if headers.get("grpc-metadata-hasleader") == "true" else 0
     token = b""
     for name, flag in _TOKENS:
@@ -72,7 +72,7 @@ class Deadlines:
         return sum(len(waiting) for waiting in self._waiting.values())
 
     def add(self, call: TimedCall, ticks: int | None) -> int:
-        """Returns the tick of the deadline, for `remove`; 0 if `ticks` is None."""
+        """Give `call` a deadline in `ticks` ticks. Returns the deadline's tick, for `remove`; 0 if `ticks` is None."""
         if ticks is None:
             return 0
         by = self._ticks + ticks + 1

@@ -21,21 +21,23 @@ from cluster.gateway.http.handlers import ResponseWriter
 from cluster.gateway.jobs import Job, Jobs
 
 PIECE_BYTES = 32 << 10
-"""A call writes about this much, and then waits for the edge to report whether its client has taken it."""
+"""About how much a call writes before it waits for the edge to report whether the client is reading."""
 QUEUE_BYTES = 128 << 10
-"""A stream with more is paused until its queue is empty."""
+"""The memory of queued messages above which a stream is paused, until its queue is empty."""
 GRPC_HEADERS: Final = [("Grpc-Metadata-Content-Type", "application/grpc")]
 _OBJECT_BYTES: Final = 400
 
 
 def memory_of(size: int) -> int:
-    """The usual memory of a message of this size together with its text."""
+    """An estimate of the memory for a protobuf message of `size` bytes together with its JSON text."""
     return size * 5 // 2 + _OBJECT_BYTES
 
 
 class Text:
-    """A message, whose text is complete when `rest` is None. A line of a stream has a `payer`: the connection that
-    is charged for its memory."""
+    """A response message and its JSON text, which is converted in steps and is complete when `rest` is None.
+
+    A line of a stream has a `payer`: the connection that is charged for its memory.
+    """
 
     def __init__(self, message: bytes, kind: type[Message], payer: int | None) -> None:
         self.memory = memory_of(len(message))
@@ -49,7 +51,7 @@ class Text:
         self._unjoined = bytearray(b'{"result":' if payer is not None else b"")
 
     def convert(self) -> None:
-        """Take one step."""
+        """Convert the next slice of the message, and append the finished pieces to `pieces`."""
         assert self.rest is not None
         text = next(self.rest, None)
         unjoined = self._unjoined
@@ -64,7 +66,7 @@ class Text:
 
 
 class Lines:
-    """The messages in the queues of all streams."""
+    """The messages in the queues of all streams. Equal messages share one Text, which is charged to one connection."""
 
     def __init__(self, backlogs: Backlogs) -> None:
         self._backlogs = backlogs
@@ -79,7 +81,10 @@ class Lines:
         return text
 
     def release(self, text: Text, connection: int) -> None:
-        """When the payer is done with a line, a connection that is not pays for it."""
+        """Drop one use of `text` by `connection`.
+
+        When the payer's last use ends, the charge moves to another connection that still has the line queued.
+        """
         if text.key is None:
             return
         text.users[connection] -= 1
@@ -96,7 +101,7 @@ class Lines:
 
 
 class Output:
-    """The response of one call. The call's `job` runs `step`.
+    """Queues, converts and writes the response messages of one call. The call's `job` runs `step`.
 
     on_pause: stops or resumes the source of a stream's messages.
     """
@@ -125,10 +130,10 @@ class Output:
         self._then: Callable[[], None] | None = None
         self._hold: Callable[[int], None] | None = None
         self.streaming = False
-        """A streaming response has started."""
+        """Whether a streaming response has started."""
 
     def add_body(self, message: bytes, kind: type[Message], hold: Callable[[int], None]) -> None:
-        """The only message of a unary response. `hold` is called with the memory to charge for it.
+        """Queue the only message of a unary response. `hold` is called with the memory to charge for it.
 
         The charge falls with each step. Otherwise the budget would take a client whose large response is being
         converted or written for one that does not read (cluster/serving/budget.py).
@@ -180,6 +185,7 @@ class Output:
             self._lines.release(self._queue.popleft(), self._connection)
 
     def step(self) -> bool:
+        """Convert and write a bounded part of the queue. Returns whether the job should run again without a wake-up."""
         if self._poll != self._jobs.polls:
             self._poll = self._jobs.polls
             self._written = 0
@@ -203,6 +209,7 @@ class Output:
         return False
 
     def _write(self, text: Text) -> None:
+        """Write the next piece of `text`, the first in the queue. After its last piece, remove it from the queue."""
         piece = text.pieces[self._at]
         if self._hold is not None and self._at:
             text.pieces[self._at] = b""

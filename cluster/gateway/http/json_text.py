@@ -20,26 +20,26 @@ from kvorum.json_codec import Field, is_repeated, text_of
 from native import edge
 
 SLICE_BYTES = 8 << 10
-"""A few hundred small messages, which take a millisecond or two."""
+"""The encoded bytes that one step converts. That is a few hundred small messages, or a millisecond or two."""
 KEY_VALUES_BYTES = 64 << 10
-"""The text that C writes in one step."""
+"""How much JSON text the C converter of KeyValues writes in one step."""
 _VARINT = 0
 _FIXED64 = 1
 _DELIMITED = 2
 
 
 class Run(NamedTuple):
-    """Adjacent records of one field. `payload` is where that of the first begins."""
+    """Adjacent records of one protobuf field, as offsets in the data. The first record's value begins at `payload`."""
 
     start: int
     payload: int
     end: int
     text: bytes = b""
-    """If C has converted them."""
+    """The JSON text of the records if C has converted them; otherwise empty."""
 
 
 def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[bytes]:
-    """Yield the text of the message data[start:end], after each step what that has added."""
+    """Convert the message data[start:end] to JSON in steps, and yield the text that each step adds, if any."""
     if end - start <= SLICE_BYTES:
         yield text_of(kind.FromString(data[start:end])).encode()
         return
@@ -55,7 +55,7 @@ def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[b
 
 
 def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[bytes, None, dict[int, list[Run]]]:
-    """The runs of each field, by its number."""
+    """Split data[at:end] into runs, yielding b"" after each. Returns the runs of each field, by field number."""
     runs: dict[int, list[Run]] = {}
     fields = kind.DESCRIPTOR.fields
     lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]
@@ -70,7 +70,7 @@ def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[byte
 
 
 def _run(data: bytes, start: int, end: int) -> Run:
-    """At least one record, and further ones within SLICE_BYTES."""
+    """The run that begins at `start`: one record, and the following ones of the same field up to SLICE_BYTES."""
     at = start
     payload = 0
     first_tag = _varint(data, start)[0]
@@ -90,7 +90,7 @@ def _run(data: bytes, start: int, end: int) -> Run:
 
 
 def _varint(data: bytes, at: int) -> tuple[int, int]:
-    """Its value and its end."""
+    """Decode the varint at offset `at`. Returns its value and the offset after it."""
     value = 0
     shift = 0
     while data[at] >= 0x80:
@@ -113,7 +113,7 @@ def _value(records: bytes, kind: type[Message]) -> bytes:
 def _single(
     data: bytes, kind: type[Message], field: Field, runs: list[Run], head: bytes
 ) -> Generator[bytes, None, bool]:
-    """Returns whether the field has a text."""
+    """Yield `head` and the JSON text of a non-repeated field. Returns False, without any text, for a default value."""
     if len(runs) == 1 and _is_large_message(field, runs[0]):
         yield head
         yield from slices(data, GetMessageClass(field.message_type), runs[0].payload, runs[0].end)
@@ -124,6 +124,7 @@ def _single(
 
 
 def _list(data: bytes, kind: type[Message], field: Field, runs: list[Run], head: bytes) -> Generator[bytes, None, bool]:
+    """Yield `head` and the JSON array of a repeated field. Returns False, without any text, if it has no items."""
     before = head + b"["
     runs.reverse()
     while runs:

@@ -81,6 +81,7 @@ class Handshake:
 
 
 def _bridged(request: Request) -> Request:
+    """The POST request that a WebSocket stands for, with the token from its subprotocol or cookie."""
     headers = {name: request.headers[name] for name in _FORWARDED if name in request.headers}
     if "sec-websocket-protocol" in request.headers:
         headers["authorization"] = request.headers["sec-websocket-protocol"].replace("Bearer,", "Bearer", 1)
@@ -109,7 +110,7 @@ class WebSocket:
         self._protocol = Connection(ConnectionType.SERVER)
         self._ended = False
         self._is_last = False
-        self._rest = 0  # of the line that is being written
+        self._rest = 0  # bytes still to write of the current line
         self._decoder = codecs.getincrementaldecoder("utf-8")("replace")
         self._handler = route(request, self)
         if isinstance(self._handler, AfterBody):
@@ -140,7 +141,7 @@ class WebSocket:
         self._handler.data(part + b"\n" if last else part)
 
     def end(self) -> None:
-        """Never called, because a half-close closes the connection."""
+        """Do nothing. A WebSocket's body never ends, because a half-close closes the connection."""
 
     def blocked(self, blocked: bool) -> None:
         self._handler.blocked(blocked)
@@ -167,7 +168,7 @@ class WebSocket:
         self.write(body)
 
     def write(self, part: bytes) -> None:
-        """A chunk is one line. One that comes in parts is sent as the fragments of a message."""
+        """Send a part of the current line, as a fragment of the line's text message."""
         self._rest -= len(part)
         if part and not self._ended:
             text = self._decoder.decode(part, final=not self._rest)
