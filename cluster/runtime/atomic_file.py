@@ -17,7 +17,7 @@ def replace(path: str, content: bytes, *, mode: int = 0o666, sync: bool = False,
 
 
 def write(path: str, content: bytes, *, mode: int, sync: bool) -> None:
-    """The first half of `replace`, for a caller that renames the file itself. Raises OSError."""
+    """Write `content` to `path`, as the first half of `replace`. The caller renames the file. Raises OSError."""
     fd = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
     try:
         rest = content

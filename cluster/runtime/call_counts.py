@@ -31,12 +31,15 @@ Counts = dict[tuple[str, ...], list[int]]
 STARTED, RECEIVED, SENT = 0, 1, 2
 """Indexes in a method's row: calls started, messages received, messages sent."""
 ENDED = slice(3, 20)
-"""Completed calls, by gRPC status."""
+"""The columns of a method's row that count completed calls, by gRPC status."""
 LASTED = slice(20, 32)
-"""Timed calls by duration: one bucket for each of BOUNDS_SECONDS, and a last one for longer calls. The wait for a lock
-or for leadership is not part of the duration, and a call with a bulk response is not timed (native/src/edge/edge.h)."""
+"""The columns that count timed calls by duration: one for each of BOUNDS_SECONDS, and a last one for longer calls.
+
+The wait for a lock or for leadership is not part of the duration, and a call with a bulk response is not timed
+(native/src/edge/edge.h).
+"""
 LASTED_MS = 32
-"""Total duration of timed calls, in milliseconds."""
+"""The column with the total duration of timed calls, in milliseconds."""
 BOUNDS_SECONDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
 SLOW_METHODS = (
@@ -48,7 +51,7 @@ SLOW_METHODS = (
 
 
 def path(metrics_directory: str, gateway: str) -> str:
-    """The file of the gateway process with this name."""
+    """The path of the file with the call counts of the process `gateway`."""
     return os.path.join(metrics_directory, f"{gateway}.calls")
 
 

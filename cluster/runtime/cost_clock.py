@@ -16,7 +16,7 @@ from cluster.runtime.cpu_wait import CpuWait
 
 
 class CostClock:
-    """Only the thread that creates it may use it."""
+    """A clock that counts one thread's CPU time and disk waits. Only the thread that creates it may use it."""
 
     def __init__(self) -> None:
         self._cpu_wait = CpuWait(only=threading.get_native_id())
@@ -27,7 +27,7 @@ class CostClock:
         self._asleep = time.monotonic() - time.thread_time()
 
     def seconds(self) -> float:
-        """The cost so far. Only differences have a meaning."""
+        """The thread's CPU time and disk waits so far. Only differences between two readings are meaningful."""
         usage = resource.getrusage(resource.RUSAGE_THREAD)
         worked = time.thread_time()
         switches = usage.ru_nvcsw + usage.ru_nivcsw

@@ -8,7 +8,11 @@ from cluster.runtime import log
 
 
 class CpuWait:
-    """Covers the threads that exist when it is created, or `only` that ID. They must live as long as the process."""
+    """Reads from /proc how long threads have waited for a CPU.
+
+    It covers the threads that exist when it is created, or the thread with the ID `only`.
+    They must live as long as the process.
+    """
 
     def __init__(self, threads: str = "/proc/self/task", only: int = 0) -> None:
         self._files: list[int] = []

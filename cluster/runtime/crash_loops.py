@@ -15,12 +15,12 @@ _NAME = "crash-loops"
 
 
 def write(run_dir: str, processes: Iterable[str]) -> None:
-    """Replace the list atomically. Raises OSError."""
+    """Record which processes are in a crash loop, replacing the file atomically. Raises OSError."""
     atomic_file.replace(os.path.join(run_dir, _NAME), " ".join(processes).encode("ascii"))
 
 
 def read(run_dir: str) -> list[str]:
-    """The names of the processes. The file exists only after the first crash loop."""
+    """The names of the processes that are in a crash loop. The file exists only after the first crash loop."""
     try:
         with open(os.path.join(run_dir, _NAME), encoding="ascii") as file:
             return file.read().split()

@@ -14,7 +14,7 @@ from cluster.runtime import log
 from kvorum.backup import daily_record
 
 TIMER_LINK = Path("/etc/systemd/system/timers.target.wants/kvorum-backup.timer")
-"""`systemctl enable` creates it, and `systemctl disable` removes it."""
+"""The link that exists while the timer is enabled. `systemctl enable` creates it, and `disable` removes it."""
 RECORD = "backup-state"
 
 HELP = {

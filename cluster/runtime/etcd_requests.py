@@ -7,7 +7,7 @@ from typing import Final
 from kvorum.wire import Method
 
 READ_ONLY_TXN: Final = -1
-"""A pseudo-method, because etcd counts read-only transactions separately."""
+"""The pseudo-method for read-only transactions, which etcd counts separately."""
 
 _WRITES: dict[int, str] = {
     Method.PUT: "Put",

@@ -22,23 +22,23 @@ class Exit(IntEnum):
     """Why a process of a node ended."""
 
     USAGE = 64
-    """A setting is invalid, or contradicts another one or the data directory; or the installation is broken."""
+    """Exit code: a setting is invalid or contradicts another or the data directory, or the installation is broken."""
     DAMAGED = 65
-    """The data on disk is damaged, or belongs to another cluster or member. An operator must intervene."""
+    """Exit code: the data on disk is damaged, or belongs to another cluster or member. An operator must intervene."""
     NO_RESPONSE = 68
-    """This node is trying to join a cluster, but no member responds. A later attempt may succeed."""
+    """Exit code: this node is trying to join a cluster, but no member responds. A later attempt may succeed."""
     REMOVED = 69
-    """This member was removed from its cluster. Its data is no longer usable."""
+    """Exit code: this member was removed from its cluster. Its data is no longer usable."""
     UNAVAILABLE = 71
-    """The machine lacks something that may still come: an address, a name, a free port or lock, a file or a mount."""
+    """Exit code: an address, a name, a free port or lock, a file or a mount is missing, but may still come."""
     DISK_FAILED = 74
-    """A write or fsync failed. The state of the page cache is then unknown, so the operation is not retried."""
+    """Exit code: a write or fsync failed. The page cache's state is then unknown, so the operation is not retried."""
     NO_SPACE = 75
-    """The disk is full. The data on it is intact, and space may become free."""
+    """Exit code: the disk is full. The data on it is intact, and space may become free."""
 
 
 FINAL = frozenset({Exit.USAGE, Exit.DAMAGED, Exit.REMOVED, Exit.DISK_FAILED})
-"""Codes after which the node stops."""
+"""The exit codes after which the whole node stops, because a restart cannot help."""
 
 _MEANING = {
     0: " (a normal exit)",
@@ -67,7 +67,7 @@ _LASTING = frozenset(
 
 
 def errno_of(error: BaseException | None) -> int | None:
-    """The number of the first error of the operating system among `error` and its causes."""
+    """The errno of the first OSError among `error` and its causes; None if there is none."""
     while error is not None:
         if isinstance(error, OSError) and error.errno:
             return error.errno
@@ -76,8 +76,11 @@ def errno_of(error: BaseException | None) -> int | None:
 
 
 def exit_for_setting(error: BaseException) -> Exit:
-    """The exit code if what a setting names cannot be used. It depends on the first error of the operating system
-    among `error` and its causes. Without one, the setting or the content of its file is invalid."""
+    """The exit code for a file, an address or another resource that a setting names and that cannot be used.
+
+    It depends on the first errno among `error` and its causes. Without one,
+    the setting or the content of its file is invalid.
+    """
     code = errno_of(error)
     if code is None or code in _LASTING:
         return Exit.USAGE

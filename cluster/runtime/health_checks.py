@@ -58,7 +58,7 @@ class HealthMetrics(MetricSet):
         }
 
     def labels(self, series: SeriesSpec, cells: Cells | None) -> Labels | None:
-        """A check that has never run has no last result."""
+        """The labels of a series; None hides it. The last result of a check is hidden until the check has run."""
         if series.kind == "gauge" and not (
             cells and any(cells[one.at] for one in self.series if one.labels[:2] == series.labels)
         ):
@@ -67,7 +67,9 @@ class HealthMetrics(MetricSet):
 
 
 class HealthChecks:
-    """Publishes the results of health checks in the run directory, or nowhere if `run_dir` is "".
+    """Reads the state of the node's processes from their metrics, and publishes the results of health checks.
+
+    The results go to the run directory, or nowhere if `run_dir` is "".
 
     gateways: the names of the node's gateway processes.
     tick_seconds: the heartbeat interval. An idle process runs only that often.
@@ -90,14 +92,17 @@ class HealthChecks:
         return ApplyMetrics()
 
     def is_unready(self) -> bool:
-        """Apply is read first, because the gateways follow its state."""
+        """Whether apply reports that the member is not ready, or a process does not serve its ports.
+
+        Apply is read first, because the gateways follow its state.
+        """
         if not self._run_dir:
             return False
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         return not self._apply.value(path, "kvorum_member_ready") or bool(self.port_problem())
 
     def port_problem(self) -> str:
-        """Names a process whose ports do not serve. "" if all do."""
+        """A message that names a process whose ports do not serve; "" if all do."""
         for name, metrics in self._port_owners.items():
             if not metrics.value(os.path.join(metrics_directory(self._run_dir), name), SERVING):
                 return f"its {name} process does not serve clients"
@@ -110,7 +115,10 @@ class HealthChecks:
         return (is_catching_up or self.is_waiting()) and not self.does_apply_hang()
 
     def is_waiting(self) -> bool:
-        """Whether apply reports that this member has no place in a cluster yet (cluster/apply/readiness.py)."""
+        """Whether apply reports that this member awaits its admission or its cluster's data.
+
+        cluster/apply/readiness.py decides that.
+        """
         path = os.path.join(metrics_directory(self._run_dir), "apply")
         return bool(self._apply.value(path, "kvorum_member_waiting"))
 

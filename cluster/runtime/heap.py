@@ -12,13 +12,13 @@ import time
 from storage.sizes.memory import SIZES
 
 PIECE_BYTES_MAX = 4 << 20
-"""A larger block is allocated with mmap, and returned as soon as it is freed."""
+"""The largest block that comes from the heap. A larger one is allocated with mmap, and returned once it is freed."""
 KEPT_SECONDS = 5.0
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # malloc.h
 
 
 class Heap:
-    """The heap of this process. Has no effect with a C library other than glibc."""
+    """Tunes this process's allocator, and returns free memory. It has no effect with a C library other than glibc."""
 
     def __init__(self) -> None:
         libc = ctypes.CDLL(None)

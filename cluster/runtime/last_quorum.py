@@ -26,7 +26,7 @@ WRITE_SECONDS = 0.5
 
 class LastQuorum(NamedTuple):
     time_ms: int
-    """By this machine's clock; 0 if it is unknown."""
+    """When this member last had a leader, by this machine's clock; 0 if that is unknown."""
     voters: frozenset[int]
     urls: dict[int, str]
     """The peer URLs of each other member, separated by commas."""
@@ -52,7 +52,11 @@ def read(data_dir: str) -> LastQuorum:
 
 
 def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> None:
-    """`before` is what the file holds, if that is known. Raises OSError."""
+    """Record `quorum` in the data directory. Raises OSError.
+
+    `before` is what the file holds, if that is known. If only the time differs from it,
+    the time is overwritten in place.
+    """
     path = Path(data_dir, _QUORUM)
     head = f"[{quorum.time_ms:20}"
     if quorum[1:] != before[1:]:
@@ -65,7 +69,7 @@ def write(data_dir: str, quorum: LastQuorum, before: LastQuorum = UNKNOWN) -> No
 
 
 def second_cluster(run_dir: str) -> list[str]:
-    """A description of each member of a second cluster."""
+    """A description of each member of a second cluster with this cluster's ID that this member currently hears."""
     try:
         return Path(run_dir, _SECOND_CLUSTER).read_text().splitlines()
     except FileNotFoundError:
@@ -73,7 +77,7 @@ def second_cluster(run_dir: str) -> list[str]:
 
 
 class Recorder:
-    """Writes both files in a thread, because the raft process must not wait for a disk."""
+    """Writes quorum.json and second-cluster in a thread, because the raft process must not wait for a disk."""
 
     def __init__(self, data_dir: str, run_dir: str) -> None:
         self._data_dir = data_dir
@@ -111,7 +115,7 @@ class Recorder:
                 self._forget()
 
     def _forget(self) -> None:
-        """An outdated time could make a healthy member look lost."""
+        """Delete quorum.json after a failed write, because an outdated time could make a healthy member look lost."""
         try:
             Path(self._data_dir, _QUORUM).unlink(missing_ok=True)
         except OSError as error:

@@ -17,7 +17,10 @@ from cluster.runtime.state_file import StateFile
 
 
 class Loaded(NamedTuple):
-    """`begins` and `ends` belong to the certificate that expires first. `error` says why the file is unusable now."""
+    """The state of one file with certificates or keys, as a process has loaded it.
+
+    `begins` and `ends` belong to the certificate that expires first. `error` says why the file is unusable now.
+    """
 
     path: str
     begins: int | None = None
@@ -30,12 +33,15 @@ class Publisher:
         self._file = StateFile(run_dir, f"loaded.{name}", "the state of certificates and keys")
 
     def publish(self, files: Iterable[Loaded]) -> None:
-        """A failure is logged, and the next call tries again."""
+        """Write the state of this process's files to the run directory.
+
+        A failure is logged, and the next call tries again.
+        """
         self._file.write(merged(files))
 
 
 def read(run_dir: str) -> list[Loaded]:
-    """What all processes have published."""
+    """The state of each loaded file, merged from what all processes of the node have published."""
     found: list[Loaded] = []
     for name in glob.glob("loaded.*", root_dir=run_dir):
         with contextlib.suppress(FileNotFoundError):  # the run directory is being removed
@@ -44,7 +50,7 @@ def read(run_dir: str) -> list[Loaded]:
 
 
 def merged(files: Iterable[Loaded]) -> list[Loaded]:
-    """One entry for each path, with the earliest end and any error."""
+    """Merge `files` into one entry for each path, with the earliest expiry and any error."""
     found: dict[str, Loaded] = {}
     for one in files:
         other = found.get(one.path, one)

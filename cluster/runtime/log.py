@@ -36,7 +36,7 @@ class Output:
     """One log destination."""
 
     def __init__(self, name: str) -> None:
-        """Raises OSError if the file `name` can't be opened for appending."""
+        """Open "stdout", "stderr" or the file `name`. Raises OSError if the file can't be opened for appending."""
         self._name = name
         self._fd = STANDARD[name] if name in STANDARD else _open(name)
         self._is_file = name not in STANDARD and stat.S_ISREG(os.fstat(self._fd).st_mode)
@@ -105,7 +105,7 @@ def settings(level: str, format: str, outputs: Sequence[str]) -> dict[str, str]:
 
 
 def inherit(name: str, environment: Mapping[str, str] = os.environ) -> None:
-    """`setup` for a process that a node has started, with the node's settings."""
+    """Set up logging in a process that a node has started, with the node's settings from `environment`."""
     level = environment.get("KVORUM_LOG_LEVEL", "info")
     format = environment.get("KVORUM_LOG_FORMAT", "console")
     setup(name, level, format, environment.get("KVORUM_LOG_OUTPUTS", "stderr").split(","))
@@ -151,7 +151,7 @@ class RateLimited:
         self._line(info, text)
 
     def try_warn(self, text: str) -> bool:
-        """Like `warn`. Returns False if the message was suppressed."""
+        """Log a warning unless the rate limit suppresses it. Returns whether it was logged."""
         return self._line(warn, text)
 
     def _line(self, emit: Callable[[str], None], text: str) -> bool:
@@ -178,7 +178,7 @@ class Hourly:
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._limit = RateLimited(60.0, 10, clock)
-        self._quiet_until: dict[str, float] = {}  # the lines of the last hour, so the limit bounds it
+        self._quiet_until: dict[str, float] = {}  # the warnings of the last hour; the rate limit bounds its size
 
     def warn(self, text: str) -> None:
         now = self._clock()

@@ -16,7 +16,7 @@ _NAME = "members"
 
 
 class Listed(NamedTuple):
-    """`id` is hexadecimal. It is also the name of a member that has never started."""
+    """A member in the list. `id` is hexadecimal, and also serves as the name of a member that has never started."""
 
     id: str
     name: str
@@ -32,7 +32,7 @@ class MemberListFile:
 
 
 def read(run_dir: str) -> list[Listed]:
-    """Empty until the apply process has opened its store."""
+    """The member list that apply has published. It is empty until the apply process has opened its store."""
     try:
         return [Listed(*one) for one in json.loads(Path(run_dir, _NAME).read_bytes())]
     except FileNotFoundError:

@@ -51,7 +51,10 @@ class Settings(Protocol):
 
 
 def fit(settings: Settings | None = None) -> Limit:
-    """Set storage.sizes.memory.SIZES. Call it at the start of a process that opens a store or serves clients."""
+    """Set storage.sizes.memory.SIZES to suit the memory limit, and return that limit.
+
+    Call it at the start of a process that opens a store or serves clients.
+    """
     limit = read()
     if settings is None:
         sizes = memory.derive(limit.bytes)
@@ -70,7 +73,7 @@ def fit(settings: Settings | None = None) -> Limit:
 
 
 def describe(limit: Limit) -> str:
-    """The result of `fit`, for the log."""
+    """A text for the log with the memory limit and the sizes that `fit` has derived from it."""
     return f"memory {limit.bytes // MIB} MiB ({limit.source}): {memory.SIZES.describe()}"
 
 
@@ -85,7 +88,10 @@ def shortage(limit: Limit) -> str:
 
 
 def read(root: Path = Path("/")) -> Limit:
-    """A file that is missing or unreadable sets no limit. `root` is the directory that contains proc and sys."""
+    """The lowest memory limit of the machine and of this process's cgroups.
+
+    A file that is missing or unreadable sets no limit. `root` is the directory that contains proc and sys.
+    """
     limits = [Limit(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), "the machine's")]
     if total := re.search(r"^MemTotal: *(\d+) kB", _text(root / "proc/meminfo"), re.MULTILINE):
         limits.append(Limit(int(total[1]) << 10, "the machine's"))  # LXC shows a container's limit only here
@@ -115,7 +121,7 @@ def _cgroups(root: Path) -> Iterator[Path]:
 
 
 def _unescaped(path: str) -> str:
-    """mountinfo writes spaces and backslashes as octal escapes."""
+    """Decode a path from mountinfo, which writes spaces and backslashes as octal escapes."""
     return re.sub(r"\\([0-7]{3})", lambda escape: chr(int(escape[1], 8)), path)
 
 

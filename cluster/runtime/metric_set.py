@@ -37,12 +37,12 @@ def _cells(memory: bytes | bytearray | mmap.mmap) -> Cells:
 
 
 def exponential_buckets(start: float, count: int) -> tuple[float, ...]:
-    """Bucket bounds start, 2 start, 4 start ..., as in etcd."""
+    """`count` histogram bounds that begin at `start` and double each time, as in etcd."""
     return tuple(start * 2**i for i in range(count))
 
 
 class SeriesSpec(NamedTuple):
-    """One series. `at` is the index of its first cell."""
+    """The declaration of one time series. `at` is the index of its first cell."""
 
     name: str
     kind: str  # counter | gauge | histogram
@@ -114,7 +114,7 @@ class MetricSet:
         return _cells(content)
 
     def value(self, path: str, name: str) -> float:
-        """The metric `name` in the file `path`. 0 if the file doesn't exist yet."""
+        """The sum of the series of the metric `name` in the file `path`. 0 if the file doesn't exist yet."""
         cells = self.read(path)
         return sum(cells[series.at] for series in self.series if series.name == name) if cells else 0.0
 

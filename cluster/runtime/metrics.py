@@ -22,7 +22,10 @@ _SUCCESS = {True: "true", False: "false"}
 
 
 def _last_turn(metrics: MetricSet, process: str) -> Gauge:
-    """Every event loop runs at least once per tick, so an old value indicates a hung process."""
+    """Declare the gauge with the time of a process's last loop turn.
+
+    Every event loop runs at least once per tick, so an old value indicates a hung process.
+    """
     help = "Unix time of the process's last event loop turn; 0 before the first. An old value indicates a hang."
     return metrics.gauge(LAST_TURN, help, (("process", process),))
 
@@ -33,7 +36,7 @@ def _serving(metrics: MetricSet, process: str) -> Gauge:
 
 
 class RaftMetrics(MemberMetricSet):
-    """The raft process."""
+    """The metrics of the raft process."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -146,7 +149,7 @@ _VERSION = "cluster_version"
 
 
 class ApplyMetrics(MemberMetricSet):
-    """The apply process."""
+    """The metrics of the apply process."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -538,7 +541,7 @@ class ApplyMetrics(MemberMetricSet):
 
 
 class WatchMetrics(MetricSet):
-    """The watch process."""
+    """The metrics of the watch process."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -607,7 +610,7 @@ class WatchMetrics(MetricSet):
 
 
 class GatewayMetrics(MetricSet):
-    """A gateway process."""
+    """The metrics of one gateway process."""
 
     def __init__(self, name: str = "gateway") -> None:
         super().__init__()

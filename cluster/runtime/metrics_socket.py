@@ -8,7 +8,10 @@ from http.client import HTTPConnection, HTTPResponse
 
 
 def get(socket_path: str, page: str, seconds: float) -> tuple[HTTPResponse, bytes]:
-    """The response and its body. `seconds` limits each wait. Raises OSError and HTTPException."""
+    """GET `page` over the socket. Returns the response and its body.
+
+    `seconds` limits each wait. Raises OSError and HTTPException.
+    """
     with closing(HTTPConnection("localhost")) as connection:
         connection.sock = socket.socket(socket.AF_UNIX)
         connection.sock.settimeout(seconds)

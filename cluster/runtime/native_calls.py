@@ -13,18 +13,21 @@ from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import MetricSet, exponential_buckets
 
 METHODS, ROW = 64, 38
-"""A file has a row of numbers for each method. Row 0 has unknown methods and malformed batches."""
+"""The number of rows in a file, one for each method, and of columns in a row.
+
+Row 0 counts unknown methods and malformed batches.
+"""
 STARTED = 0
 ENDED = slice(1, 18)
-"""Completed calls, by gRPC status."""
+"""The columns that count completed calls, by gRPC status."""
 LASTED = slice(18, 37)
-"""Completed calls by duration: one bucket for each of BOUNDS_SECONDS, and a last one for longer calls."""
+"""The columns that count completed calls by duration: one for each of BOUNDS_SECONDS, and one for longer calls."""
 SECONDS = 37
 BOUNDS_SECONDS = exponential_buckets(0.0001, 18)
 
 
 class _File(MetricSet):
-    """Rows instead of declared series, of which there would be a thousand."""
+    """A metric set that holds plain rows of counters. Declaring them as series would take a thousand."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -35,15 +38,17 @@ class _File(MetricSet):
 
 
 def open_rows(beside: str | None) -> Cells:
-    """The counters of a process, for writing. They continue those of its predecessor. `beside` is the file of its
-    metric set, or None for private memory."""
+    """Open the counters of a process for writing. They continue those of its predecessor.
+
+    `beside` is the file of the process's metric set, or None for private memory.
+    """
     file = _File()
     file.open(f"{beside}.native" if beside else None)
     return file.rows()
 
 
 def read(metrics_directory: str) -> list[Sequence[float]]:
-    """The row of each method, summed over the processes."""
+    """The row of counters of each method, summed over the apply and watch processes."""
     total = [0.0] * (METHODS * ROW)
     for process in ("apply", "watch"):
         if cells := _File().read(os.path.join(metrics_directory, f"{process}.native")):

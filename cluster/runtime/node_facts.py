@@ -28,10 +28,10 @@ class NodeFacts(NamedTuple):
     """The result of `usage_of` for each process, by name."""
     crash_looping: list[str]
     disks: Mapping[str, Disk]
-    """Those of the directories "data" and "wal", which may be the same."""
+    """The file systems of the directories "data" and "wal", which may be the same one."""
     loaded_files: list[Loaded]
     daily_snapshots: Mapping[str, float]
-    """By the name of the metric."""
+    """The values of the metrics about daily snapshots, by the metric's name."""
 
     @property
     def resident_bytes(self) -> float:
@@ -43,19 +43,22 @@ class NodeFacts(NamedTuple):
 
     @property
     def cpu_seconds(self) -> float:
-        """Includes the processes that have exited."""
+        """The CPU time of all processes of the node, including those that have exited."""
         return sum(process["cpu"] + process["ended_cpu"] for process in self.usage.values())
 
     @property
     def distinct_disks(self) -> Mapping[str, Disk]:
-        """Omits "wal" if it shares the file system of "data"."""
+        """The node's file systems, each once: "wal" is omitted if it shares the file system of "data"."""
         if self.disks["wal"].device == self.disks["data"].device:
             return {"data": self.disks["data"]}
         return self.disks
 
 
 def collect(pids: Mapping[str, int], run_dir: str, data_dir: str, wal_dir: str) -> NodeFacts:
-    """`pids` has the node's processes by name, with 0 for one that is not running. Raises OSError."""
+    """Read the current facts about a node. Raises OSError.
+
+    `pids` has the node's processes by name, with 0 for one that is not running.
+    """
     return NodeFacts(
         usage={name: usage_of(pid) for name, pid in pids.items()},
         crash_looping=crash_loops.read(run_dir),

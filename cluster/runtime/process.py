@@ -15,7 +15,10 @@ from storage.engine.rocks_errors import StoreDamaged
 
 
 class Process:
-    """This process. SIGTERM sets `stopping`, which the process's loop checks at least every tick."""
+    """Sets up the current process as part of a node: its end with its parent, its memory sizes and its signals.
+
+    SIGTERM sets `stopping`, which the process's loop checks at least every tick.
+    """
 
     def __init__(self, name: str) -> None:
         die_with_parent()
@@ -30,8 +33,10 @@ class Process:
         self.stopping = True
 
     def freeze_heap(self) -> None:
-        """Call this when all long-lived objects exist. The garbage collector then no longer scans them, which would
-        cause long pauses."""
+        """Exempt all existing objects from garbage collection, because scanning them would cause long pauses.
+
+        Call this when all long-lived objects exist.
+        """
         gc.collect()
         gc.freeze()
         gc.set_threshold(50_000, 20, 100)

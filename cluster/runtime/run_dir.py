@@ -35,17 +35,22 @@ from collections.abc import Iterator, Mapping
 PREFIX = "kvorum-"
 MARK = "OWNER"
 SOCKET_PATH_MAX = 107
-"""sun_path of Linux has 108 bytes with the final zero."""
+"""The maximum length of a Unix socket's path. Linux's sun_path has 108 bytes with the final zero."""
 _NAME_MAX = 20
 """Bytes reserved for the names of sockets."""
 _FILES = frozenset({MARK, "node.json", "metrics", "secret", "shown-revision", "clock-offset"})
 LOST_SECONDS = 1.0
-"""An entry is lost after it has been missing for this long. A restarted process removes its sockets and binds them
-again."""
+"""How long an entry of the run directory must be missing to count as lost.
+
+A short absence is normal: a restarted process removes its sockets and binds them again.
+"""
 
 
 class RunDir:
-    """The directory at `location`, until `remove`. `path` refers to it, and is short enough for sockets."""
+    """A locked run directory at `location`, which exists until `remove`.
+
+    `path` refers to the same directory, and is short enough for sockets.
+    """
 
     def __init__(self, location: str, fd: int) -> None:
         self.location = location
@@ -57,8 +62,10 @@ class RunDir:
 
     @classmethod
     def create(cls, environment: Mapping[str, str], data_dir: str = "") -> RunDir:
-        """Create a run directory, and remove stale ones beside it and in `data_dir`. Raises OSError if no BASE is
-        usable."""
+        """Create a run directory, and remove stale ones beside it and in `data_dir`.
+
+        Raises OSError if none of the possible base directories is usable.
+        """
         if data_dir:
             _remove_stale(data_dir)
         failures = []
@@ -89,7 +96,7 @@ class RunDir:
         return sorted(self._expected - present)
 
     def lost(self, now: float) -> list[str]:
-        """The entries that all calls in the last LOST_SECONDS have found missing."""
+        """The entries that have been missing at every call of this method for at least LOST_SECONDS."""
         self._missing_since = {name: self._missing_since.get(name, now) for name in self.missing()}
         return [name for name, since in self._missing_since.items() if now - since >= LOST_SECONDS]
 

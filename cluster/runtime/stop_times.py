@@ -15,7 +15,10 @@ GATEWAYS_MAX: Final = 64
 DISMISSAL_SECONDS: Final = 1.0
 """How long the watch process may take to end streams in good order."""
 STREAMS_SECONDS: Final = 1.5
-"""When a gateway ends the streams that are still open. The rest of the drain is for sending their errors."""
+"""How long after the start of its drain a gateway ends the streams that are still open.
+
+The rest of the drain is for sending their errors.
+"""
 DRAIN_SECONDS: Final = 2.0
 """How long a gateway lets the calls in progress finish."""
 GRACE_SECONDS: Final = 5.0
@@ -25,7 +28,10 @@ assert DISMISSAL_SECONDS < STREAMS_SECONDS < DRAIN_SECONDS < GRACE_SECONDS
 
 
 def gateways_grace_seconds(gateways: int) -> float:
-    """The gateways stop together. Many of them may share few cores, so they get up to twice the time."""
+    """The time between SIGTERM and SIGKILL for this many gateways.
+
+    They stop together, and many of them may share few cores, so they get up to twice GRACE_SECONDS.
+    """
     return GRACE_SECONDS * (1 + max(gateways - 1, 0) / GATEWAYS_MAX)
 
 

@@ -12,8 +12,11 @@ _CLOCK_BOOTTIME = 7  # portable builds of Python may lack time.CLOCK_BOOTTIME, a
 
 
 def usage_of(pid: int) -> dict[str, float]:
-    """Memory in bytes (proportional set size), virtual memory and its limit, CPU seconds of the process and of its
-    exited children, open files and their limit, and Unix start time. All are 0 if the process no longer exists."""
+    """The resource usage of the process `pid`. All values are 0 if the process no longer exists.
+
+    They are: memory in bytes (proportional set size), virtual memory and its limit, CPU seconds of the process and of
+    its exited children, open files and their limit, and Unix start time.
+    """
     try:
         with open(f"/proc/{pid}/stat", encoding="ascii", errors="replace") as file:
             fields = file.read().rpartition(")")[2].split()
@@ -40,6 +43,6 @@ def usage_of(pid: int) -> dict[str, float]:
 
 
 def _soft_limit(limits: list[str], name: str) -> float:
-    """The limit `name` in the lines of /proc/PID/limits. No limit is 2**64, as in etcd's metrics."""
+    """The soft limit `name` in the lines of /proc/PID/limits. "unlimited" becomes 2**64, as in etcd's metrics."""
     text = next((line.removeprefix(name).split()[0] for line in limits if line.startswith(name)), "0")
     return 2.0**64 if text == "unlimited" else float(text)

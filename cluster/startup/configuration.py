@@ -15,7 +15,10 @@ from cluster.config.settings import ConfigError
 from cluster.datadir import data_dir, files, places
 
 RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
-"""As in etcd: the name of a new pod appears in DNS some seconds after its start."""
+"""How long a start waits for peer names to appear in DNS, and the pause between attempts.
+
+etcd waits too: the name of a new pod appears in DNS some seconds after its start.
+"""
 
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:

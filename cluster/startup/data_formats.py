@@ -16,8 +16,10 @@ def member(config: NodeConfig) -> driver.Member:
 
 
 def verify(config: NodeConfig, *, read_only: bool = False) -> OSError | None:
-    """Returns the error if the store does not open, which is no reason to refuse a start, because the member may
-    replace it. With `read_only`, the member may be running.
+    """Check that the node can start on the formats of its WAL and store. With `read_only`, it may be running.
+
+    Returns the error if the store does not open. That is no reason to refuse a start, because the member may replace
+    the store.
 
     Raises CannotMigrate, ConfigError if the store is too new for --compatible-with, or OSError.
     """

@@ -26,8 +26,11 @@ EXTENSION_SECONDS = 60
 
 
 class Job(NamedTuple):
-    """`what` names the work in errors. `lock`: the name under which the process holds a lock of the data directory, so
-    that a later node waits for its last write. An import and a restore lock the whole directory themselves."""
+    """A preparation of the start, which runs `module` in a process of its own. `what` names the work in errors.
+
+    `lock` is the name under which the process holds a lock of the data directory, so that a later node waits for its
+    last write. An import and a restore lock the whole directory themselves.
+    """
 
     module: str
     what: str
@@ -42,7 +45,7 @@ FORCE_NEW_CLUSTER = Job("cluster.datadir.force_new_cluster", "--force-new-cluste
 
 
 class NodeEnds(Exception):
-    """The node must exit with `code`: 0 if it was asked to stop. The reason of a failure has been logged."""
+    """Raised when the node must exit with `code`: 0 if it was asked to stop. A failure's reason has been logged."""
 
     def __init__(self, code: int) -> None:
         super().__init__(code)
@@ -50,7 +53,7 @@ class NodeEnds(Exception):
 
 
 def run(job: Job, config: NodeConfig, environment: Mapping[str, str]) -> None:
-    """Returns if the job has succeeded, and the start can continue. Raises NodeEnds."""
+    """Run `job`, and wait for it to end. Raises NodeEnds unless it has succeeded and the start can continue."""
     logging = log.settings(config.log_level, config.log_format, config.log_outputs)
     try:
         with _node_json(config, environment) as node_json:
@@ -70,7 +73,7 @@ def run(job: Job, config: NodeConfig, environment: Mapping[str, str]) -> None:
 
 @contextlib.contextmanager
 def _node_json(config: NodeConfig, environment: Mapping[str, str]) -> Iterator[str]:
-    """The path of the settings: in the node's run directory or, before it has one, in a temporary one."""
+    """Provide the path of node.json: in the node's run directory or, before it has one, in a temporary one."""
     if config.run_dir:
         yield config.ipc("node.json")
         return

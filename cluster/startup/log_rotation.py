@@ -31,12 +31,12 @@ _STAMP = "%Y-%m-%dT%H-%M-%S.%f"
 
 
 def start(paths: Sequence[str], rotation: Rotation) -> None:
-    """Rotate the files until this process ends."""
+    """Start a thread that rotates the files until this process ends."""
     threading.Thread(target=_run, args=(paths, rotation), name="log rotation", daemon=True).start()
 
 
 def _run(paths: Sequence[str], rotation: Rotation) -> None:
-    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # they are for the main thread
+    signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())  # signals are for the main thread
     failures = log.RateLimited(seconds=3600)
     tidy_at = 0.0
     while True:

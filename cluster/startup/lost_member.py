@@ -26,7 +26,7 @@ from cluster.runtime.last_quorum import LastQuorum
 from kvorum import etcd_pb2 as pb
 
 LEADER_AGE_MS = 500
-"""A peer that has had a leader this recently has one now, so the other peers need not be awaited."""
+"""How recently a peer must have had a leader to count as having one now. The other peers are then not awaited."""
 RETRY_SECONDS = 1.0
 
 
@@ -37,7 +37,10 @@ class Verdict(Enum):
 
 
 def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Membership]) -> tuple[Verdict, str]:
-    """The verdict on the responses, by sender, and the peer URLs of the survivor's cluster. Pure."""
+    """Decide whether the member `own` may start, given its peers' member lists `rosters`, by sender. Pure.
+
+    Returns the verdict, and the peer URLs of the cluster that has removed the member by force, or "".
+    """
     led_age = now_ms - _led_ms(own, quorum, now_ms, rosters)
     for roster in rosters.values():
         # A survivor that was behind may not know this member, but has removed its peers.
@@ -53,7 +56,7 @@ def judge(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.Me
 
 
 def may_start(config: NodeConfig) -> bool:
-    """Blocks while the verdict is WAIT. Logs the reason of a refusal."""
+    """Ask the peers whether this member may start, and wait while that is undecided. Logs the reason of a refusal."""
     quorum = last_quorum.read(config.data_dir)
     waiting = log.RateLimited(600.0, 1)
     while quorum.urls:
@@ -82,7 +85,7 @@ def _led_ms(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.
 
 
 def _adopt(config: NodeConfig, quorum: LastQuorum, led_ms: int) -> None:
-    """Pass a peer's later time on to the raft process, so that it comes to the same verdict."""
+    """Record `led_ms` in quorum.json if it is later than the time there, so that raft comes to the same verdict."""
     try:
         if led_ms > quorum.time_ms:
             last_quorum.write(config.data_dir, quorum._replace(time_ms=led_ms), quorum)
@@ -91,6 +94,10 @@ def _adopt(config: NodeConfig, quorum: LastQuorum, led_ms: int) -> None:
 
 
 def _ask(config: NodeConfig, quorum: LastQuorum) -> dict[int, pb.Membership]:
+    """Fetch the member lists of the last quorum's peers, by sender.
+
+    It stops early at a peer that lists this member and has a leader.
+    """
     rosters = {}
     age_ms_max = max(LEADER_AGE_MS, 2 * config.heartbeat_ms)
     addresses = [peer_address(url) for urls in quorum.urls.values() for url in urls.split(",")]

@@ -26,7 +26,7 @@ REPORT_SECONDS = 5.0
 
 
 class Stopped(Exception):
-    """The node was asked to stop."""
+    """Raised to abort the migration when the node is asked to stop."""
 
 
 class Reporter:
@@ -49,7 +49,7 @@ class Reporter:
 
 
 def explain(error: Exception, config: NodeConfig) -> tuple[Exit, str]:
-    """The exit code for an error of the driver, and its cause with the remedy."""
+    """The exit code for an error of the migration, and a message with its cause and the remedy."""
     if isinstance(error, OldLogDamaged):
         return Exit.DAMAGED, (
             f"the WAL is damaged: {error}. Check --wal-dir. If a majority of the members is intact, upgrade those, "
@@ -72,7 +72,7 @@ def explain(error: Exception, config: NodeConfig) -> tuple[Exit, str]:
 
 
 def main(argv: list[str]) -> int:
-    """Run with the arguments (NODE_JSON). Returns the exit code."""
+    """Migrate the data directory. `argv` is (NODE_JSON). Returns the exit code."""
     process = Process("migration")
     config = enter(argv, "migration")
     data_dir = Path(config.data_dir)

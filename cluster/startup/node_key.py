@@ -23,7 +23,7 @@ def prepare(config: NodeConfig) -> NodeConfig:
     path: on a full disk, where a node still serves reads, that is in the run directory. Raises OSError."""
     path = os.path.join(config.data_dir, NODE_KEY_NAME)
     if config.curve is None or not config.curve.is_node_key:
-        _remove(path)  # clients that have used it insist on it while it exists
+        _remove(path)  # clients that have used the key keep using it while its file exists
         return config
     try:
         _create(path)

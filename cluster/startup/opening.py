@@ -19,14 +19,17 @@ from cluster.startup import launcher
 
 
 def open_directory(config: NodeConfig, environment: Mapping[str, str]) -> DataDir:
-    """Raises UnusableDataDir or NodeEnds."""
+    """Import or restore the member's data if that is due, and then lock and open the data directory.
+
+    Raises UnusableDataDir or NodeEnds.
+    """
     discarding.settle(config)
     action = decide(observe_node(config), config).action
     if action is Action.IMPORT:
         launcher.run(launcher.IMPORT, config, environment)
     if action is Action.RESTORE:
         launcher.run(launcher.RESTORE, config, environment)
-        if not files.has_member(config.data_dir):  # it has found the cluster running
+        if not files.has_member(config.data_dir):  # the restore has found the cluster running
             config = config._replace(initial_cluster_state="existing")
     elif config.initial_backup:
         log.info(f"{config.initial_backup} is not restored: only an empty member of a new cluster does that")

@@ -52,7 +52,7 @@ _SHARED = ("listen-peer-urls", "listen-metrics-urls", "listen-client-urls", "lis
 
 
 class Ports:
-    """The claims of one node, until `close`."""
+    """Claims the ports of one node against other nodes on the machine, and holds the claims until `close`."""
 
     def __init__(self) -> None:
         self._held = contextlib.ExitStack()
@@ -123,8 +123,11 @@ class Ports:
         self._held.close()
 
     def _choose(self, url: str) -> int:
-        """A free port. A socket stays bound to it, so that the kernel does not choose it again. That socket does not
-        prevent a listener from binding the port."""
+        """Have the kernel choose a free port on the host of `url`, and return it.
+
+        A socket stays bound to the port, so that the kernel does not choose it again. That socket does not prevent a
+        listener from binding the port.
+        """
         port: int = self._held.enter_context(listeners.bound(_with_port(url, 0))).getsockname()[1]
         return port
 
@@ -184,7 +187,7 @@ def _is_free(url: str) -> bool:
 
 
 def _listeners(config: NodeConfig) -> Iterator[tuple[str, str]]:
-    """The settings and their URLs."""
+    """Yield the setting's name and the URL of each listener of the node."""
     for setting, (field, _) in _FIELDS.items():
         for url in _urls(getattr(config, field)):
             yield setting, url

@@ -16,7 +16,10 @@ POLL_SECONDS = 5.0
 
 
 class Renewal:
-    """The interval is measured by the wall clock, as validity is, so a step of that clock causes a run at once."""
+    """Starts the check of the self-signed certificates every INTERVAL_SECONDS. The supervisor calls `poll`.
+
+    The interval is measured by the wall clock, as validity is, so a step of that clock causes a run at once.
+    """
 
     def __init__(self, config: NodeConfig, environment: dict[str, str], node_json: Callable[[], str]) -> None:
         self._is_needed = bool((config.tls and config.tls.make_years) or config.peer_tls.make_years)
@@ -26,7 +29,10 @@ class Renewal:
         self._process: subprocess.Popen[bytes] | None = None
 
     def poll(self) -> float | None:
-        """Returns the seconds until the next call, or None if the node has no self-signed certificate."""
+        """Collect a check that has ended, and start the next one if it is due.
+
+        Returns the seconds until the next call, or None if the node has no self-signed certificate.
+        """
         if not self._is_needed:
             return None
         if self._process is not None and self._process.poll() is not None:

@@ -30,11 +30,18 @@ from kvorum._shared.filesystem import sync_dir
 from native.edge import TlsError
 
 RENEWAL_DAYS = 45
-"""Before `check health` warns, but no earlier than necessary: a client that trusts a copy needs the new certificate."""
+"""How many days before its expiry a self-signed certificate is renewed.
+
+That is before `check health` warns, but no earlier than necessary:
+a client that trusts a copy needs the new certificate.
+"""
 
 
 def maintain(config: NodeConfig, now: float) -> None:
-    """Raises OSError and TlsError if a pair cannot be created. A failed renewal is only logged."""
+    """Create the node's missing self-signed certificates, and renew those that expire soon.
+
+    Raises OSError or TlsError if a pair cannot be created. A failed renewal is only logged.
+    """
     if config.tls and config.tls.make_years:
         metrics = filter(listeners.encrypted, config.listen_metrics)
         _maintain(config.tls, (*config.listen_gateway, *config.advertise_client_urls, *metrics), now)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 USER = "kvorum"
 SETTINGS, STATE, RUNTIME = "/etc/kvorum", "/var/lib/kvorum", "/run/kvorum"
-"""systemd creates the last two before each start, and gives them to the user."""
+"""The service's directories. systemd creates STATE and RUNTIME before each start, and gives them to USER."""
 
 
 def is_within(path: str, directory: str) -> bool:

@@ -12,7 +12,10 @@ from storage.sizes.measuring import disk_sizes
 
 
 def find(config: NodeConfig) -> Iterator[str]:
-    """`config` is the result of exposure.restrict(). This also fits the process's memory sizes to it."""
+    """Yield the warnings about `config`, which is the result of exposure.restrict().
+
+    This also fits the process's memory sizes to `config`.
+    """
     yield from config.warnings
     if (quota := config.quota_backend_bytes) > QUOTA_BYTES_MAX:
         yield f"--quota-backend-bytes={quota} exceeds the suggested maximum of {QUOTA_BYTES_MAX} bytes"

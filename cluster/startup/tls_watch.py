@@ -21,8 +21,11 @@ CHECK_SECONDS = 1.0
 
 
 class TlsWatch:
-    """Watches the TLS files of all sockets of the C library `lib`, and `spares`. `peer_files` are the pairs of a
-    certificate and a CA file that are used for peer traffic."""
+    """Watches the TLS files of all sockets of the C library `lib`.
+
+    `spares` are further TLS configurations, whose files are watched even if no socket uses them. `peer_files` are the
+    pairs of a certificate and a CA file that are used for peer traffic.
+    """
 
     def __init__(
         self,
@@ -43,7 +46,7 @@ class TlsWatch:
 
     @classmethod
     def for_raft(cls, node: NodeConfig) -> TlsWatch:
-        """The raft process also watches the files of the metrics port if no gateway has them."""
+        """Create the raft process's watch of the peers' TLS files, and of the metrics port's if no gateway has them."""
         from native._poller import ffi, lib
 
         peers = node.peer_tls
@@ -61,7 +64,7 @@ class TlsWatch:
         return watch
 
     def check(self) -> None:
-        """Does nothing if the last check was less than CHECK_SECONDS ago."""
+        """Reload changed files, log new errors, and publish the state. This happens at most once in CHECK_SECONDS."""
         now = time.monotonic()
         if now < self._due:
             return
@@ -79,7 +82,10 @@ class TlsWatch:
 
 
 def files_of(state: tls_survey.State, for_peers: bool) -> Iterator[Loaded]:
-    """An entry for each file of `state`, and a second one if two of its CAs count."""
+    """Yield an entry for each file of `state`.
+
+    The CA file can get two: one for the CA of this member's own chain, and one for all CAs that it trusts.
+    """
     periods = [(state.certificate, state.chain), (state.key, None), (state.crl, None), (state.ca, state.anchor)]
     if not (for_peers and state.anchor):
         periods.append((state.ca, state.trusted))

@@ -50,7 +50,7 @@ def serve(control: socket.socket) -> list[str]:
     signal.set_wakeup_fd(wakeup_writer, warn_on_full_buffer=False)
     signal.signal(signal.SIGCHLD, lambda *_: None)  # only a signal with a handler is written to the pipe
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGCHLD])  # the mask is inherited
-    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # ignoring it would lose one for a new fork
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])  # with SIG_IGN, a new fork could miss a SIGTERM
     parent = os.getpid()
     while True:
         for key, _ in selector.select():

@@ -28,7 +28,7 @@ START_SECONDS_MAX = 60.0
 
 
 class NoForkServer(Exception):
-    """The fork server cannot be started. The node must end with `code`."""
+    """Raised when the fork server cannot be started. The node must end with `code`."""
 
     def __init__(self, code: int, reason: str) -> None:
         super().__init__(reason)
@@ -58,7 +58,7 @@ class Fork:
         self.send_signal(signal.SIGKILL)
 
     def wait(self, timeout: float) -> int:
-        """Raises subprocess.TimeoutExpired."""
+        """Wait for the process to end, and return its exit code. Raises subprocess.TimeoutExpired."""
         deadline = time.monotonic() + timeout
         while self.poll() is None:
             left = deadline - time.monotonic()

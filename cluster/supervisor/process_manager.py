@@ -31,12 +31,15 @@ from cluster.runtime.exits import describe
 PAUSE_SECONDS_MIN = 0.05
 PAUSE_SECONDS_MAX = 5.0
 STEADY_SECONDS = 10.0
-"""A run of this length counts as steady, and resets the restart backoff."""
+"""How long a process must run to count as steady, which resets its restart backoff."""
 CRASH_LOOP_FAILURES = 5
 """Number of consecutive failed runs or starts that count as a crash loop. A steady run ends the loop."""
 
 KILLED_SECONDS_MAX = 10.0
-"""A killed process ends at once, unless it is blocked in disk I/O. Its locks keep a successor out."""
+"""How long to wait for a process to end after SIGKILL.
+
+It ends at once, unless it is blocked in disk I/O. Its locks then keep a successor out.
+"""
 
 
 class Backoff:
@@ -55,14 +58,14 @@ class Backoff:
 
 
 class CannotStart(Exception):
-    """A process can't be started now; the message is the reason. The start is retried after a pause."""
+    """Raised when a process can't be started now; the message is the reason. The start is retried after a pause."""
 
 
 class Child(Protocol):
     """The subset of subprocess.Popen that the manager uses."""
 
     returncode: int | None
-    """Set by `poll`. Polling another child can set it, too."""
+    """The exit code, or None while the child runs. `poll` sets it, and polling another child can set it too."""
 
     @property
     def pid(self) -> int: ...
@@ -73,7 +76,7 @@ class Child(Protocol):
 
 
 class ManagedProcess:
-    """One of the processes, running or not."""
+    """One of the manager's processes, running or not, with its restart schedule."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -139,10 +142,10 @@ class ProcessManager:
         self._timers[callback] = 0.0
 
     def run(self, *, ends_when_empty: bool = True) -> int:
-        """Run until SIGTERM or SIGINT (0), until on_exit returns a code, or until no process is left (0) if it
-        `ends_when_empty`.
+        """Start and restart the processes, and run the timers. Returns an exit code.
 
-        Processes may still be running on return: call `stop` next.
+        It returns 0 after SIGTERM or SIGINT, and with `ends_when_empty` also once no process is left. If on_exit
+        returns a code, it returns that. Processes may still be running then: call `stop` next.
         """
         self._handle_signals()
         while not self.stopping:
@@ -233,6 +236,7 @@ class ProcessManager:
             self._on_change()
 
     def _wait(self, now: float) -> None:
+        """Run the timers that are due, and then sleep until the next timer, start, signal or readable descriptor."""
         for callback in [callback for callback, when in self._timers.items() if now >= when]:
             again = callback()
             if again is None:

@@ -76,7 +76,7 @@ _PORT_USERS = {
 
 
 class CannotMove(Exception):
-    """The node has lost its run directory or a port, and cannot get a new one."""
+    """Raised when the node has lost its run directory or a port, and cannot get a new one."""
 
 
 def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str] = ()) -> int:
@@ -119,8 +119,10 @@ def run(config: NodeConfig, environment: Mapping[str, str], notes: Sequence[str]
 
 
 class Supervisor:
-    """Runs a node whose data directory is locked. Creates the run directory, which the caller removes. Raises
-    OSError."""
+    """Runs a node whose data directory is locked.
+
+    The constructor creates the run directory, which the caller removes. It raises OSError.
+    """
 
     def __init__(self, data: DataDir, ports: Ports, environment: Mapping[str, str]) -> None:
         self.config = config = ports.claim_all(data.config)._replace(node_token=secrets.token_hex(16))
@@ -183,6 +185,7 @@ class Supervisor:
         self._manager.stop(["watch"], ["apply"], ["raft"], grace_seconds=GRACE_SECONDS)
 
     def _watch(self) -> float:
+        """Handle a lost run directory, a new identity, requests for ports and crash loops. Returns the next pause."""
         now = time.monotonic()
         lost = self.run_dir.lost(now)
         if lost:
@@ -203,8 +206,10 @@ class Supervisor:
         self._renew_run_dir()
 
     def _change_identity(self) -> None:
-        """Restart the processes as the member that the cluster has added (--auto-join). Raises CannotMove or
-        UnusableDataDir."""
+        """Restart the processes as the member that the cluster has added (--auto-join).
+
+        Raises CannotMove or UnusableDataDir.
+        """
         self._stop_processes()
         self.data.discard_provisional()
         self.config = self.data.with_identity(self.config)
@@ -212,7 +217,7 @@ class Supervisor:
         self._renew_run_dir()
 
     def _renew_run_dir(self) -> None:
-        """No process may be running. Raises CannotMove."""
+        """Replace the run directory by a new one. No process may be running. Raises CannotMove."""
         self._close_monitoring()
         try:
             new = RunDir.create(self._environment, self.config.data_dir)
@@ -223,8 +228,10 @@ class Supervisor:
             raise CannotMove(f"cannot move to a new run directory: {error}") from error
 
     def _move_ports(self, settings: Sequence[str]) -> None:
-        """Give up the ports of `settings` for another node, and restart the processes that use them. Raises
-        CannotMove."""
+        """Give up the ports of `settings` for another node, and restart the processes that use them.
+
+        Raises CannotMove.
+        """
         users = {name for setting in settings for name in _PORT_USERS[setting]}
         try:
             for setting in settings:
@@ -264,12 +271,12 @@ class Supervisor:
         if config.tls is not None or config.peer_tls.certificate:
             yield launcher.CERTIFICATES
         if config.compatible_with or not detection.is_current(Path(config.data_dir), store, Path(config.wal_dir)):
-            yield launcher.MIGRATION  # it first verifies the formats
+            yield launcher.MIGRATION  # this job first verifies the formats
         if config.force_new_cluster or exists(store_dir.forced(store)):
             yield launcher.FORCE_NEW_CLUSTER
 
     def _open_monitoring(self) -> None:
-        """Listen now, and start the server when its first client connects."""
+        """Listen on the metrics port now, and start its server when the first client connects."""
         self._monitoring = MonitoringServer(self.config, self.pids, self.restarts)
         self._awaited = [listener.fileno() for listener in self._monitoring.listeners]
         for fd in self._awaited:
@@ -291,7 +298,7 @@ class Supervisor:
             self._monitoring = None
 
     def pids(self) -> dict[str, int]:
-        """The processes of the node by name, 0 for one that isn't running."""
+        """The pid of each process of the node, by name; 0 for one that isn't running."""
         managed = self._manager.processes
         own = {"supervisor": os.getpid(), "forkserver": self._forks.pid}
         return own | {name: process.pid for name, process in managed.items()}
@@ -360,14 +367,14 @@ class Supervisor:
 
 
 def _log_sizes(config: NodeConfig) -> None:
-    """Each process derives the same sizes for itself."""
+    """Log the memory and disk sizes of this node. Each process derives the same sizes for itself."""
     limit = memory_limit.fit(config)
     disk = disk_sizes(config.data_dir)
     log.info(f"sized for {memory_limit.describe(limit)}; {disk.describe()}")
 
 
 def _check_audit_log(config: NodeConfig) -> None:
-    """Raises OSError if the audit log can't be written. A full disk is not an error: space may become free."""
+    """Check that the audit log can be written, or raise OSError. A full disk is no error: space may become free."""
     try:
         if config.audit_log:
             os.close(os.open(config.audit_log, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600))

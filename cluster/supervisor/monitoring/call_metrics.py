@@ -40,7 +40,10 @@ CODES = (
 
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
 _WITHOUT_BUCKETS = set(SLOW_METHODS) - {"Defragment", "Snapshot"}
-"""etcdGRPCRequestsSlow ignores Defragment by name, and Snapshot as a stream."""
+"""The slow methods whose latency has no buckets, unless --metrics is extensive.
+
+Defragment and Snapshot keep theirs: etcdGRPCRequestsSlow ignores the first by name, and the second as a stream.
+"""
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
 """The streams whose failures etcd counts. In kvorum a send fails only after a disconnect, which etcd does not count."""
 
@@ -56,7 +59,7 @@ _NATIVE_LABELS = {0: 'method="unknown",type="unary"'} | {
 
 
 def families(counts: Counts) -> Iterator[Metric]:
-    """All metrics except the per-method series."""
+    """The metrics of calls to etcd's API, except the per-method series."""
     received, sent = counts.get(("bytes",), [0, 0])
     yield CounterMetricFamily("etcd_network_client_grpc_received_bytes", "Bytes received from gRPC clients.", received)
     yield CounterMetricFamily("etcd_network_client_grpc_sent_bytes", "Bytes sent to gRPC clients.", sent)

@@ -9,7 +9,10 @@ from cluster.runtime.metric_set import MetricSet, exponential_buckets
 
 
 def feature_gates(config: NodeConfig) -> GaugeMetricFamily:
-    """For each gate, whether this node behaves like etcd with the gate enabled. Most values are fixed."""
+    """The metric that says for each feature gate whether this node behaves like etcd with the gate enabled.
+
+    Most values are fixed.
+    """
     family = GaugeMetricFamily(
         "etcd_server_feature_enabled", "1 if the feature gate is enabled, otherwise 0.", labels=["name", "stage"]
     )

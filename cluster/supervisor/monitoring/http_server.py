@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 HEAD_SECONDS_MAX = 5.0
 CONNECTIONS_MAX = 1024
-"""Each connection has a thread. The limit is lowered to a third of RLIMIT_NOFILE if that is smaller."""
+"""The most connections of one listener, each with a thread. It is lowered to a third of RLIMIT_NOFILE if needed."""
 
 
 class Policy(NamedTuple):

@@ -22,10 +22,10 @@ DEADLINE_EXCEEDED = "context deadline exceeded"
 
 
 class NodeCaller:
-    """Opens a connection per call, so it is thread-safe. Deadlines are time.monotonic() values.
+    """Makes single calls to this node or another member. Deadlines are time.monotonic() values.
 
-    This node is called through its local socket: while apply restarts, any process could listen on the TCP port and
-    would receive the node's token.
+    It opens a connection per call, so it is thread-safe. This node is called through its local socket: while apply
+    restarts, any process could listen on the TCP port and would receive the node's token.
 
     Args:
       secret: returns the cluster secret, which authenticates calls to other members.
@@ -43,7 +43,7 @@ class NodeCaller:
         return self.call(Method.RANGE, request, deadline)[0]
 
     def status(self, deadline: float) -> tuple[str, pb.StatusResponse]:
-        """Returns the error text ("" on success) and the member's status."""
+        """Request this member's status. Returns the error text ("" on success) and the response."""
         failure, body = self.call(Method.STATUS, pb.StatusRequest(cluster=True).SerializeToString(), deadline)
         return failure, pb.StatusResponse() if failure else pb.StatusResponse.FromString(body)
 

@@ -46,7 +46,10 @@ class NodePages:
         self._status_page: Any = None
 
     def render(self, method: str, target: str, *, status_page: bool) -> Page:
-        """Unlike the client port, this one also accepts a path with a trailing slash."""
+        """The page for a request. `status_page` says whether the listener may show the HTML status page.
+
+        Unlike the client port, the metrics port also accepts a path with a trailing slash.
+        """
         path, _, query = target.partition("?")
         path = path.rstrip("/") or "/"
         if path.startswith("/status/"):  # where the relative links of /status/ lead

@@ -40,7 +40,9 @@ _DEFAULT_ENDPOINT = f"tcp://127.0.0.1:{NATIVE_PORT}"
 
 
 class MonitoringServer:
-    """Create it in the supervisor's main thread. Raises OSError if an address is in use.
+    """The listeners of the metrics port, and the threads that serve them after `start`.
+
+    Create it in the supervisor's main thread. Raises OSError if an address is in use.
 
     Args:
       pids, restarts: return the pid and the restart count of each of the node's processes, by name.

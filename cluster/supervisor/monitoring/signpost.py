@@ -35,7 +35,7 @@ def serve(connection: socket.socket, advice: bytes, seconds: float) -> bool:
             if (left := deadline - time.monotonic()) <= 0:
                 raise TimeoutError("timed out")
             connection.settimeout(left)
-            if not (chunk := socket.socket.recv(connection, size - len(data))):  # bypasses TLS, as do the others
+            if not (chunk := socket.socket.recv(connection, size - len(data))):  # socket.socket's methods bypass TLS
                 raise ConnectionResetError("the client has closed the connection")
             data += chunk
         return data

@@ -26,12 +26,14 @@ from kvorum.wire import Method
 HTML = "text/html; charset=utf-8"
 REFRESH_SECONDS = 2
 STALE_SECONDS = 10
-"""Content of this age is marked as out of date. Members that do not respond can delay a survey by several seconds."""
+"""The age at which the page marks its content as out of date.
+
+Members that do not respond can delay a survey by several seconds.
+"""
 PAGE_SECONDS_MIN = 1.0
 RESPONSE_SECONDS_MAX = 1.0
 BASELINE_SECONDS_MAX = 60.0
-"""Rates are computed against the previous survey. If that is older than this, they are omitted until the next
-refresh."""
+"""The maximum age of the previous survey for computing rates. With an older one, they wait for the next refresh."""
 
 _SCRIPT = f"""
 const find = (selector) => document.querySelector(selector);
@@ -93,7 +95,10 @@ class StatusPage:
 
 
 def document(title: str, main: str) -> str:
-    """The links are relative, so that they also work below the path of a proxy, such as `kubectl proxy`."""
+    """The whole HTML page around the content `main`.
+
+    The links are relative, so that they also work below the path of a proxy, such as `kubectl proxy`.
+    """
     return f"""<!DOCTYPE html>
 <html lang="en">
 <meta charset="utf-8">

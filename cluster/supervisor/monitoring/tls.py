@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 def loaded(config: NodeConfig) -> list[Loaded]:
-    """What this port has loaded."""
+    """The state of the TLS files that the metrics port has loaded; empty if it has no TLS."""
     if not any(map(listeners.encrypted, config.listen_metrics)):
         return []
     from native import tls_socket
