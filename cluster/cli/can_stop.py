@@ -32,14 +32,15 @@ from kvorum.wire import Method
 CALL_SECONDS = 2.0
 METRICS_SECONDS = 10.0
 CONTACT_SECONDS = 6.0
-"""Every running member sends a message to every other within this time (cluster/replica/links/raft_link.py)."""
+"""How long to wait for a peer's messages. Every running member sends a message to every other within this time
+(cluster/replica/links/raft_link.py)."""
 TURN_LEASE = int.from_bytes(b"kv-stop!")
 TURN_SECONDS = 60
-"""Longer than a survey and the stop of a node."""
+"""The TTL of the lease that grants the turn to stop. It is longer than a survey and the stop of a node together."""
 SETTLE_SECONDS = 5.0
 """How long a caller with a command waits for a yes, for example during an election."""
 QUEUE_SECONDS_MAX = 300.0
-"""How long it waits while others have the turn."""
+"""How long a caller with a command waits in total while other callers have the turn."""
 _CURVE_GREETING = (b"\xff" + bytes(8) + b"\x7f\x03\x00CURVE").ljust(64, b"\0")
 _RECEIVED = re.compile(r'^etcd_network_peer_received_bytes_total\{From="([0-9a-f]+)"\} (\S+)$', re.M)
 _ACTIVE = re.compile(r'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
@@ -59,6 +60,7 @@ def main(config_file: str, command: Sequence[str]) -> int:
 
 
 def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
+    """Print the verdict, and after a yes run `command`, if there is one. Returns the exit code."""
     print(verdict.text, flush=True)
     if verdict.answer is not Answer.YES or not command:
         return verdict.answer
@@ -73,6 +75,10 @@ def _conclude(verdict: Verdict, command: Sequence[str]) -> int:
 
 
 def _in_turn(member: _Member, command: Sequence[str]) -> int:
+    """Wait for a yes, take the turn, and run `command` while holding it. Returns the exit code.
+
+    A member that does not vote, or is the only voter, needs no turn.
+    """
     began = busy_at = time.monotonic()
     while True:
         asked_at = time.monotonic()
@@ -101,7 +107,10 @@ def _in_turn(member: _Member, command: Sequence[str]) -> int:
 
 
 def _end_turn(data_dir: str) -> None:
-    """A restarted node has new credentials. If it is down, the lease expires instead."""
+    """Give up the turn by revoking its lease. If the node is down, the lease expires instead.
+
+    The node is looked up again, because a restart has changed its credentials.
+    """
     with contextlib.suppress(OSError, ValueError, errors.KvorumError):
         if runs(data_dir):
             _Member(data_dir).ask("", Method.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=TURN_LEASE).SerializeToString())
@@ -127,7 +136,7 @@ class _Member:
         return body
 
     def verdict(self) -> Verdict:
-        """Raises KvorumError if the member does not respond."""
+        """Survey the cluster, and decide whether this member can stop. Raises KvorumError if it does not respond."""
         survey = Surveyor(self.ask, [self._url]).survey()
         own = [member for member in survey.members if member.id == self._id]
         self.votes = not any(member.is_learner or is_unadmitted(member) for member in own)
@@ -137,7 +146,7 @@ class _Member:
         return can_stop(survey, self._id, self._in_contact(survey))
 
     def _in_contact(self, survey: Survey) -> set[int]:
-        """The members whose native port is closed to this one by their settings, and that send it peer messages."""
+        """The members that cannot be surveyed because of their settings, but that send this member peer messages."""
         closed = {one.id for one in survey.members if one.status is None and one.endpoint and self._is_closed(one)}
         if not closed:
             return set()
@@ -150,9 +159,9 @@ class _Member:
                 return heard
 
     def _received(self) -> dict[int, float]:
-        """The bytes that each active peer has sent so far. One that waits for its admission sends some too.
+        """The bytes that each active peer has sent to this member so far, including peers that await their admission.
 
-        Raises OSError without a complete page: compared with missing counts, a silent peer would seem to send.
+        Raises OSError without a complete metrics page: compared with missing counts, a silent peer would seem to send.
         """
         try:
             response, body = metrics_socket.get(self._metrics_socket, "/metrics", METRICS_SECONDS)
@@ -165,7 +174,10 @@ class _Member:
         return {int(id, 16): float(count) for id, count in _RECEIVED.findall(page) if id in active}
 
     def _is_closed(self, other: Seen) -> bool:
-        """Whether it listens on its own loopback, or only one of the two uses CURVE, as while that is introduced."""
+        """Whether the settings keep this member from reaching the native port of `other`.
+
+        That is so if `other` listens on its own loopback, or if only one of the two uses CURVE, as during its rollout.
+        """
         return is_loopback(other.endpoint) or _mechanism(other.endpoint) == (b"NULL" if self._curve else b"CURVE")
 
     def is_turn_taken(self) -> bool:
@@ -174,7 +186,7 @@ class _Member:
         return not failure and pb.LeaseTimeToLiveResponse.FromString(body).TTL >= 0
 
     def take_turn(self) -> str:
-        """Returns the error text, or "" on success."""
+        """Try to take the turn by granting its lease. Returns the error text, or "" on success."""
         request = pb.LeaseGrantRequest(ID=TURN_LEASE, TTL=TURN_SECONDS).SerializeToString()
         return self._caller.call(Method.LEASE_GRANT, request, time.monotonic() + CALL_SECONDS)[0]
 

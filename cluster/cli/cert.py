@@ -76,7 +76,7 @@ def _create(stem: str, pair: Pair, owner: tuple[int, int] | None) -> None:
 
 
 def _renew(given: argparse.Namespace) -> None:
-    """All files are checked before the first is written."""
+    """Renew the given certificates. All files are checked before the first is written."""
     ca = _ca(given)
     now = time.time()
     renewed: list[tuple[str, bytes, bytes]] = []
@@ -121,6 +121,7 @@ def _belongs(certificate: Certificate, key: str) -> bool:
 
 
 def _note_early_end(certificate: bytes, days: int) -> None:
+    """Warn if the CA's expiry has made the certificate valid for fewer than the requested `days`."""
     if reading.ends(certificate) < time.time() + (days - 1) * issuing.DAY:
         print(f"kvorum: the certificate ends with its CA, in less than {days} days: rotate the CA", file=sys.stderr)
 
@@ -185,6 +186,7 @@ def _distrust(given: argparse.Namespace) -> None:
 
 
 def _chains_beside(bundle: str) -> Iterator[tuple[str, list[Certificate]]]:
+    """The paths and chains of the members' and clients' certificates in the same directory as the CA file `bundle`."""
     directory = glob.escape(os.path.dirname(bundle))
     for path in sorted(path for end in _EXTENSIONS for path in glob.glob(os.path.join(directory, f"*{end}"))):
         with contextlib.suppress(CertificateError):  # a key, for example
@@ -225,12 +227,12 @@ def _stem(path: str) -> str:
 
 
 def _certificate_path(given: str) -> str:
-    """The extension may be omitted."""
+    """The path of the certificate file that `given` names, with or without its extension."""
     return next(filter(os.path.isfile, (given + end for end in ("", *_EXTENSIONS))), given)
 
 
 def _key_path(certificate: str) -> str:
-    """FILE.key, or cfssl's FILE-key.pem if only that exists."""
+    """The path of a certificate's private key: FILE.key, or cfssl's FILE-key.pem if only that exists."""
     stem = _stem(certificate)
     return next(filter(os.path.exists, (f"{stem}.key", f"{stem}-key.pem")), f"{stem}.key")
 
@@ -250,6 +252,7 @@ def _read(path: str) -> bytes:
 
 @contextlib.contextmanager
 def _about(path: str) -> Iterator[None]:
+    """Prefix `path` to the message of a CertificateError that the block raises."""
     try:
         yield
     except CertificateError as error:

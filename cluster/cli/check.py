@@ -79,10 +79,12 @@ def main(config: NodeConfig, file: str, notes: Sequence[str]) -> int:
 class _Error(NamedTuple):
     text: str
     is_denied: bool = False
-    """The cause is a missing permission, so it matters as which user the check ran."""
+    """Whether the cause is a missing permission. The message then names the user as which the check ran."""
 
 
 class _Check:
+    """Collects errors and warnings about a configuration. Each public method but `fail` checks one topic."""
+
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
         self.errors: list[_Error] = []
@@ -92,7 +94,10 @@ class _Check:
         self.errors.append(_Error(text, is_denied=errno_of(cause) == errno.EACCES))
 
     def addresses(self) -> None:
-        """A port that is in use is only a warning: its user may be what the node is going to replace."""
+        """Check that the node can bind its listen addresses.
+
+        A port that is in use is only a warning: the node may be about to replace the process that uses it.
+        """
         config = self._config
         settings = {
             "listen-peer-urls": config.listen_peers,
@@ -152,7 +157,10 @@ class _Check:
             self.fail(f"cannot read the formats of {self._config.data_dir}: {error}", error)
 
     def backup(self) -> None:
-        """A bucket is not contacted."""
+        """Check that the initial backup and its key are readable, if a start would restore it.
+
+        A bucket is not contacted.
+        """
         config = self._config
         if decide(observe_node(config), config).action is not Action.RESTORE:
             return
@@ -165,7 +173,10 @@ class _Check:
                 self.fail(f"cannot read {path} (--{setting}): {error.strerror}", error)
 
     def space(self) -> None:
-        """For --initial-backup a shortage is only a warning: the member may find its cluster running."""
+        """Check that the disk has enough free space for the import or the restore that a start would do.
+
+        For --initial-backup a shortage is only a warning: the member may find its cluster running.
+        """
         config = self._config
         action = decide(observe_node(config), config).action
         if action is Action.IMPORT and not self.errors:
@@ -224,14 +235,17 @@ class _Check:
             self._verify(outgoing, as_server=False)
 
     def _verify(self, tls: PeerTls, *, as_server: bool) -> None:
-        """Apply the peer port's own verification. A refusal is only a warning: the others may have other settings."""
+        """Check this member's certificate as its own peer port would.
+
+        A refusal is only a warning: the other members may have other settings.
+        """
         crl = tls.crl if os.path.exists(tls.crl) else ""  # a missing one has its own warning
         paths = {"certificate": tls.certificate, "key": tls.key, "ca": tls.ca, "crl": crl}
         if reason := own_refusal(paths | {"hosts": tls.hosts, "name": tls.name}, as_server=as_server):
             self.warnings.append(f"members with these TLS settings would refuse {tls.certificate}: {reason}")
 
     def _loads(self, tls: Tls | PeerTls) -> bool:
-        """Check one set of files. Returns whether its certificate can be examined further."""
+        """Load one set of TLS files, and record its faults. Returns whether the certificate can be examined further."""
         if tls.make_years and not (os.path.exists(tls.certificate) and os.path.exists(tls.key)):
             return False  # a start generates them
         if tls.crl and not os.path.exists(tls.crl):
@@ -250,6 +264,7 @@ class _Check:
         return not tls.make_years
 
     def _examine(self, tls: Tls | PeerTls) -> None:
+        """Check the certificate's dates, its chain to a trusted CA, and that it allows the required uses."""
         now = time.time()
         chain = reading.certificates(Path(tls.certificate).read_bytes())
         trusted = reading.certificates(Path(tls.ca).read_bytes()) if tls.ca else []
@@ -313,7 +328,7 @@ def _covers(chain: bytes, host: str) -> bool:
 
 
 def _user(config: NodeConfig, file: str) -> pwd.struct_passwd | None:
-    """The user that runs the node, if that is not the user of this process, and this is root."""
+    """The account that runs the node, if this process is root and the node is not; otherwise None."""
     if os.geteuid():
         return None
     with contextlib.suppress(OSError, KeyError):

@@ -11,7 +11,7 @@ from cluster.runtime.exits import Exit
 
 
 def main() -> int:
-    """Returns the exit code; USAGE if standard input is not a request."""
+    """Read a request from standard input and print the plan. Returns the exit code; USAGE for invalid input."""
     try:
         request = codec.decode(rounds.Request, json.loads("" if sys.stdin.isatty() else sys.stdin.read()))
     except ValueError as error:

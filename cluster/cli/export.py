@@ -34,7 +34,10 @@ SALVAGE = "`kvorum export --salvage` saves what is readable, and lists what is l
 
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
-    """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal."""
+    """Export the store in `data_dir` to the file `output`. Returns the exit code.
+
+    An empty `wal_dir` means DATA-DIR/wal.
+    """
     where = Path(data_dir)
     target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
@@ -77,7 +80,7 @@ def main(data_dir: str, output: str, wal_dir: str = "") -> int:
 
 
 def obstacle(data_dir: Path, wal: Path, target: Path) -> str:
-    """Why no kind of export can begin, or ""."""
+    """The error message if no kind of export can begin with these paths; otherwise ""."""
     store = data_dir / "store"
     for directory in (data_dir, target.parent):
         if not os.path.isdir(directory):

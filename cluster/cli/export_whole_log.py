@@ -29,7 +29,10 @@ from storage.store_state import UnknownFormat
 
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
-    """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal."""
+    """Export the member in `data_dir`, with all entries of its log, to the file `output`. Returns the exit code.
+
+    An empty `wal_dir` means DATA-DIR/wal.
+    """
     where = Path(data_dir)
     target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
@@ -58,7 +61,10 @@ def _wal_obstacle(data_dir: Path, wal: Path) -> str:
 
 
 def _export(data_dir: Path, log: ReadableLog, scratch: Path, target: Path) -> int:
-    """Export the first store that the log continues: the member's own, or one that was about to replace it."""
+    """Apply the log to a copy of the store, and export the result. Returns the exit code.
+
+    It uses the first store that the log continues: the member's own, or one that was about to replace it.
+    """
     if not log.has_end:
         return _damaged(f"the WAL of {data_dir} is damaged")
     if not log.last:

@@ -15,7 +15,10 @@ from storage.migrations import detection
 
 
 def main(data_dir: str, wal_dir: str) -> int:
-    """Returns the exit code. An empty `wal_dir` means DATA-DIR/wal. It reads only what all formats keep in place."""
+    """Print the format versions of the directory, its WAL and its store. Returns the exit code.
+
+    An empty `wal_dir` means DATA-DIR/wal. Only fields that have the same position in all formats are read.
+    """
     where = Path(data_dir)
     try:
         directory = json.loads((where / detection.MEMBER).read_bytes())["format"]

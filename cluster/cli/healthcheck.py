@@ -13,7 +13,7 @@ from cluster.serving.pages import CHECK_SECONDS_MAX
 
 
 def main() -> int:
-    """Returns 0 if the node in this container is healthy, and otherwise 1."""
+    """Print the /health page of the node in this container. Returns 0 if the node is healthy, and otherwise 1."""
     directories = run_dirs()
     if len(directories) != 1:
         print(f"unhealthy: expected one running node of this user, found {len(directories)}", file=sys.stderr)

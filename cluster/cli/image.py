@@ -21,18 +21,18 @@ from cluster.startup import configuration
 from kvorum._shared.filesystem import is_dir
 
 VOLUME = Path("/bitnami")
-"""Users mount it, its folder etcd, or etcd/data."""
+"""The root of Bitnami's data volume. Users mount this directory, its folder etcd, or etcd/data."""
 HOMES = (Path("/var/lib/kvorum"), Path("/"))
 """The working directories of this image and of etcd's, in which a relative data directory can be."""
 
 
 def standalone() -> int:
-    """The default command, and Bitnami's run.sh. Returns the exit code."""
+    """Run a node as the image's default command, or as Bitnami's run.sh. Returns the exit code."""
     return _node(is_standalone=True)
 
 
 def etcd() -> int:
-    """The command `etcd`. Returns the exit code."""
+    """Run a node as the image's command `etcd`. Returns the exit code."""
     return _node(is_standalone=False)
 
 
@@ -45,7 +45,10 @@ def _node(*, is_standalone: bool) -> int:
 def _settings(
     given: Mapping[str, str], is_standalone: bool, flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn
 ) -> dict[str, str]:
-    """`given` is the container's environment, and `environment` that of the node's processes."""
+    """The node's settings under Bitnami's conventions, with its data directory and its initial snapshot.
+
+    `given` is the container's environment, and `environment` that of the node's processes.
+    """
     bitnami = Bitnami(given, is_standalone=is_standalone)
     values = bitnami.settings(flags, warn)
     plain = sources.gather(flags, given, lambda repeated: None)
@@ -99,5 +102,5 @@ def _data_dir(values: Mapping[str, str], plain: Mapping[str, str], variable: str
 
 
 def _has_data(directory: str) -> bool:
-    """Whether it has data of kvorum or etcd. An interrupted restore does not count, because it can be repeated."""
+    """Whether `directory` has data of kvorum or etcd. An interrupted restore does not count: it can be repeated."""
     return data_names.names_its_members(directory) or os.path.isdir(os.path.join(directory, "member"))

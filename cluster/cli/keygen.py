@@ -12,8 +12,10 @@ from cluster.startup import service
 
 
 def main(name: str, user: str, owner: str = "") -> int:
-    """Write NAME.key and NAME.key_secret, the second for the account `owner`. Returns the exit code; USAGE if the files
-    can't be created, or one exists."""
+    """Write NAME.key and NAME.key_secret, and give the latter to the account `owner`.
+
+    Returns the exit code; USAGE if the files can't be created, or one exists.
+    """
     if not user.isprintable() or '"' in user:
         print(f"kvorum: --user {user!r}: expected printable characters without quotes", file=sys.stderr)
         return Exit.USAGE

@@ -32,7 +32,7 @@ from cluster.runtime.stop_times import GATEWAYS_MAX, node_stop_seconds
 from cluster.supervisor.process_manager import LEAVE_STOPPED, RESTART, CannotStart, ProcessManager
 
 NODES_MAX = 6
-"""Without --base-port the gateway of node 7 would be at port 72379, which doesn't exist."""
+"""The maximum number of nodes without --base-port. Node 7 would need port 72379, which doesn't exist."""
 
 GRACE_SECONDS = node_stop_seconds(GATEWAYS_MAX) + 1
 """Time between SIGTERM and SIGKILL: longer than a node needs to stop, even if it must kill all its processes."""
@@ -85,7 +85,7 @@ def arguments(nodes: list[LocalNode], node: LocalNode, settings: Mapping[str, st
 
 
 def main(count: int, data_dir: str | None, base_port: int | None, settings: Mapping[str, str], control: bool) -> int:
-    """Raises ConfigError."""
+    """Run a cluster of `count` nodes until it is stopped. Returns the exit code. Raises ConfigError."""
     layout(count, "", local_ports.FIRST if base_port == 0 else base_port)  # before anything is created
     if data_dir and files.has_member(data_dir) and not os.path.exists(Path(data_dir, "node1")):
         raise ConfigError(
@@ -117,7 +117,10 @@ def port_problem(nodes: list[LocalNode]) -> str:
 
 
 def _await_ports(nodes: list[LocalNode]) -> None:
-    """Raises ConfigError if the ports stay taken. Another cluster on them would pass this one's health checks."""
+    """Wait until the nodes' ports are free. Raises ConfigError if they stay taken.
+
+    Another cluster on these ports would pass this one's health checks.
+    """
     deadline = time.monotonic() + PORTS_SECONDS_MAX
     while problem := port_problem(nodes):
         if time.monotonic() > deadline:
@@ -126,7 +129,7 @@ def _await_ports(nodes: list[LocalNode]) -> None:
 
 
 def _small_files() -> dict[str, str]:
-    """The environment for WAL segments that just hold the largest entry of the default settings."""
+    """Environment variables that shrink WAL segments to just hold the largest entry of the default settings."""
     from kvorum import wire  # imported late: `make up` uses this module before it has installed the libraries
     from storage.log.wal import TEST_VARIABLE
 
@@ -134,7 +137,10 @@ def _small_files() -> dict[str, str]:
 
 
 def _run(nodes: list[LocalNode], settings: Mapping[str, str], environment: dict[str, str], control: bool) -> int:
-    """Run the nodes until SIGTERM or SIGINT (0). Without `control`, also until none is left (the last exit code)."""
+    """Run the nodes until SIGTERM or SIGINT, and return 0.
+
+    Without `control`, the run also ends when no node is left, and returns the exit code of the last one.
+    """
     by_name = {node.name: node for node in nodes}
     last = 0
 

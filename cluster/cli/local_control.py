@@ -20,10 +20,12 @@ _OK = "ok"
 
 
 class Control:
-    """`poll` is a timer of the manager.
+    """Reports when the nodes are ready, and performs the commands from standard input.
+
+    The process manager calls `poll` as a timer.
 
     Args:
-      health_ports: by the nodes' names.
+      health_ports: the port of each node's /readyz, by the node's name.
       announcement: printed when all nodes are ready.
     """
 
@@ -46,6 +48,10 @@ class Control:
         self._has_ended = False
 
     def poll(self) -> float | None:
+        """Read input, print a report that is due, and perform the next command.
+
+        Returns the seconds until the next poll, or None if no more polls are needed.
+        """
         if self._reads_commands:
             self._read()
         if self._report:
@@ -67,7 +73,10 @@ class Control:
             self._input += b"\n"
 
     def _report_if_ready(self) -> None:
-        """Without a majority no node becomes ready, so none is awaited."""
+        """Print the pending report once the awaited nodes are ready, or an error if one of them has stopped.
+
+        Without a majority no node becomes ready, so the report is then printed at once.
+        """
         running = [name for name, each in self._manager.processes.items() if each.start_at is not None]
         failed = [name for name in self._awaited if name not in running]
         if failed:
@@ -81,7 +90,7 @@ class Control:
         self._report = ""
 
     def _perform(self, words: list[str]) -> str:
-        """Returns what to print when the awaited nodes are ready."""
+        """Stop or start the node that a command names. Returns what to print when the awaited nodes are ready."""
         processes = self._manager.processes
         if len(words) != 2 or words[0] not in ("stop", "start") or words[1] not in processes:
             return f"error: expected `stop NAME` or `start NAME`, with one of {', '.join(processes)}"

@@ -22,7 +22,10 @@ FIRST = 10_000
 END = 32_760
 ATTEMPTS = 200
 FILE = "base-port"
-"""In the cluster's directory. The members' data has their peer URLs, so a later start needs the same ports."""
+"""The file in the cluster's directory that records the chosen base port.
+
+The members' data has their peer URLs, so a later start needs the same ports.
+"""
 
 
 def base_port(nodes: int, directory: Path, held: ExitStack) -> int:
@@ -64,6 +67,7 @@ def problem(first_ports: Iterable[int]) -> str:
 
 
 def _reserve(base: int, nodes: int, held: ExitStack) -> bool:
+    """Try to reserve the nodes' blocks of ports from `base` on, until `held` closes. Returns whether all were free."""
     first_ports = range(base, base + PORTS_APART * nodes, PORTS_APART)
     with ExitStack() as blocks:
         try:

@@ -65,7 +65,10 @@ def main(argv: Sequence[str] | None = None, gather: Gather = gather, *, as_etcd:
 
 
 def _for_argparse(words: Sequence[str]) -> list[str]:
-    """`kvorum node` accepts Go's flag syntax, as etcd does; `kvorum snapshot` accepts --flag=true, as etcdutl does."""
+    """Translate the command line into argparse's syntax.
+
+    `kvorum node` accepts Go's flag syntax, as etcd does; `kvorum snapshot` accepts --flag=true, as etcdutl does.
+    """
     if "snapshot" in words[:1]:
         return _with_bare_switches(words, ("--skip-hash-check", "--mark-compacted", "--new-lease-ids"))
     if "node" in words[:1]:
@@ -74,7 +77,10 @@ def _for_argparse(words: Sequence[str]) -> list[str]:
 
 
 def _with_bare_switches(words: Sequence[str], switches: Sequence[str]) -> list[str]:
-    """--switch=true becomes --switch, and --switch=false removes it. Raises ConfigError for another value."""
+    """Rewrite --switch=true as --switch, and remove the switch for --switch=false.
+
+    Raises ConfigError for another value.
+    """
     found: list[str] = []
     for word in words:
         flag, equals, text = word.partition("=")

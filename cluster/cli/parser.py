@@ -28,7 +28,10 @@ class Parser(argparse.ArgumentParser):
     _words: Sequence[str] = ()
 
     def parse_known_args(self, args: Any = None, namespace: Any = None) -> tuple[Any, list[str]]:
-        """Refuses unknown arguments. argparse would leave them to the top parser, which lacks this command's flags."""
+        """Parse the arguments, and exit with an error if any is unknown.
+
+        argparse would leave unknown ones to the top parser, which lacks this command's flags to suggest.
+        """
         self._words = sys.argv[1:] if args is None else list(args)
         parsed, unknown = super().parse_known_args(self._words, namespace)
         if unknown:

@@ -32,11 +32,11 @@ _OTHER_SOURCES = "Give the new password with --password-file or --prompt"
 
 
 class _Failure(Exception):
-    """Its text is the whole message."""
+    """The password cannot be reset. The exception's text is the complete message for the user."""
 
 
 def main(data_dir: str, config_file: str, password_file: str, *, prompt: bool) -> int:
-    """Returns the exit code. Raises ConfigError."""
+    """Read the new password, and give it to root. Returns the exit code. Raises ConfigError."""
     try:
         node = _find_node(data_dir, config_file)
         _require_authentication(node)
@@ -74,7 +74,11 @@ def _find_node(data_dir: str, config_file: str) -> RunningNode:
 
 
 def _default_data_dir(config_file: str) -> str:
-    """A node that the user or the machine names is never replaced by another that happens to run."""
+    """The member's data directory if --data-dir is not given.
+
+    It comes from the environment, the configuration file or the systemd unit. Only if none of these names a node is the
+    only running one chosen.
+    """
     if variable := os.environ.get("KVORUM_DATA_DIR"):
         return variable
     config_file = config_file or os.environ.get("KVORUM_CONFIG_FILE", "")
@@ -89,7 +93,10 @@ def _default_data_dir(config_file: str) -> str:
 
 
 def _require_authentication(node: RunningNode) -> None:
-    """AuthStatus is linearizable, so this also shows that the member has a quorum."""
+    """Raise _Failure unless authentication is enabled.
+
+    AuthStatus is linearizable, so this also shows that the member has a quorum.
+    """
     failure, body = _call(node, Method.AUTH_STATUS, pb.AuthStatusRequest(), QUORUM_SECONDS)
     if failure:
         raise _Failure(
@@ -104,6 +111,7 @@ def _require_authentication(node: RunningNode) -> None:
 
 
 def _readable_again(own_file: str) -> str:
+    """Return the path of the member's root-password-file. Raises ConfigError if it is unset or cannot be reread."""
     if not own_file:
         raise ConfigError(f"the member has no root-password-file. {_OTHER_SOURCES}")
     if not root_password.can_read_again(own_file):
@@ -127,7 +135,10 @@ def _prompted() -> bytes:
 
 
 def _change(node: RunningNode, password: str) -> None:
-    """The login is needed because a change succeeds without effect for a user who was added with --no-password."""
+    """Change root's password, and verify it by a login. Raises _Failure.
+
+    The login is needed because a change succeeds without effect for a user who was added with --no-password.
+    """
     change = pb.AuthUserChangePasswordRequest(name=ROOT, password=password)
     failure, _ = _call(node, Method.USER_CHANGE_PASSWORD, change, HASH_SECONDS)
     if failure:

@@ -48,7 +48,7 @@ def find_data_dir(config_file: str) -> str:
 
 
 def runs(data_dir: str) -> bool:
-    """Whether the member's raft process runs. A node that starts meanwhile waits for this lock."""
+    """Whether the member's raft process runs, judged by its lock. A node that starts meanwhile waits for the lock."""
     try:
         with open(os.path.join(data_dir, "LOCK.raft"), "rb") as file:
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -64,7 +64,7 @@ def runs(data_dir: str) -> bool:
 
 
 def saved_settings(run_dir: str) -> dict[str, Any]:
-    """The fields of the node's NodeConfig. An earlier release lacks some."""
+    """The fields of the NodeConfig that the node saved in `run_dir`. A node of an earlier release lacks some."""
     with open(os.path.join(run_dir, "node.json"), encoding="utf-8") as file:
         return dict(json.load(file))
 

@@ -32,7 +32,10 @@ from storage.store_state import UnknownFormat
 
 
 def main(data_dir: str, output: str, wal_dir: str = "") -> int:
-    """Returns the exit code, which is 0 if a snapshot was written. An empty `wal_dir` means DATA-DIR/wal."""
+    """Salvage the data in `data_dir` into the file `output`. Returns the exit code, 0 if a snapshot was written.
+
+    An empty `wal_dir` means DATA-DIR/wal.
+    """
     where = Path(data_dir)
     target = Path(output)
     wal = Path(wal_dir) if wal_dir else where / "wal"
@@ -121,7 +124,7 @@ def _report(result: driver.Salvaged) -> Iterator[str]:
 
 
 def _joined(ranges: Iterable[Range]) -> list[tuple[Range, bool]]:
-    """Join the ranges that only one key separates, and tell which are joined."""
+    """Merge the key ranges that only one key separates. Each result says whether it is such a merged range."""
     joined: list[tuple[Range, bool]] = []
     for start, end in ranges:
         if joined and start == (joined[-1][0][1] or b"") + b"\0":
@@ -132,6 +135,7 @@ def _joined(ranges: Iterable[Range]) -> list[tuple[Range, bool]]:
 
 
 def _runs(indexes: list[int]) -> list[tuple[int, int]]:
+    """Group consecutive indexes into (first, last) pairs."""
     runs: list[tuple[int, int]] = []
     for index in indexes:
         runs.append((runs.pop()[0] if runs and runs[-1][1] == index - 1 else index, index))

@@ -33,7 +33,10 @@ _OWN_PORTS = {
 
 
 class Addresses(NamedTuple):
-    """`peers` are the advertised peer addresses, at least one. NodeConfig describes the other fields."""
+    """The validated listen and advertise addresses of a node.
+
+    `peers` are the advertised peer addresses, at least one. NodeConfig describes the other fields.
+    """
 
     peers: tuple[str, ...]
     listen_peers: tuple[str, ...]
@@ -116,8 +119,10 @@ def _texts(urls: Iterable[Url]) -> tuple[str, ...]:
 
 
 def _listen(get: Get, schemes: tuple[str, ...], setting: str, served: Sequence[Url] = ()) -> list[Url]:
-    """The URLs of `setting`, without duplicates and without those that a wildcard address covers. `served`: the
-    listeners that the same process already has."""
+    """The URLs of `setting`, without duplicates and without those that a wildcard address covers.
+
+    `served` are the listeners that the same process already has.
+    """
     given = dict.fromkeys(_literal(setting, url) for url in parse_urls(setting, get(setting), schemes))
     every = {*given, *served}
     urls = [
@@ -129,8 +134,11 @@ def _listen(get: Get, schemes: tuple[str, ...], setting: str, served: Sequence[U
 
 
 def _literal(setting: str, url: Url) -> Url:
-    """The URL with an IP address. Host names other than localhost are rejected, as in etcd: a name can resolve to
-    several addresses, and these can change."""
+    """Validate a listen URL, and return it with a literal IP address as its host.
+
+    Host names other than localhost are rejected, as in etcd: a name can resolve to several addresses,
+    and these can change.
+    """
     if url.path:
         return url
     try:
@@ -144,7 +152,7 @@ def _literal(setting: str, url: Url) -> Url:
 
 
 def _check_distinct(settings: Mapping[str, Sequence[Url]]) -> None:
-    """Two listeners cannot share an address. Only a port for etcd's clients can serve both http and https."""
+    """Raise ConfigError if two listeners share an address. Only a port for etcd's clients can serve http and https."""
     every = [(setting, url) for setting, urls in settings.items() for url in urls if url.port or url.path]
     for (earlier, one), (setting, other) in itertools.combinations(every, 2):
         if setting == earlier and setting.startswith("listen-client-") and one.host == other.host and not one.path:
@@ -190,7 +198,9 @@ def _advertise_clients(get: Get, listen: Sequence[Url]) -> tuple[str, ...]:
 
 
 def _advertise_own(get: Get, port: str) -> str:
-    """The advertised URL of a native port; by default its listen URL. Clients replace a wildcard by the host that they
-    connected to."""
+    """The advertised URL of a native port; by default its listen URL.
+
+    Clients replace a wildcard by the host that they connected to.
+    """
     setting = f"advertise-{port}-url"
     return parse_one(setting, get(setting) or get(f"listen-{port}-url")).text()

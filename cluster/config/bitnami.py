@@ -31,7 +31,7 @@ _OWN = (
     *(_PASSWORD, _ALLOW_NONE, "ETCD_DISASTER_RECOVERY"),
     *("ETCD_START_FROM_SNAPSHOT", "ETCD_INIT_SNAPSHOTS_DIR", "ETCD_INIT_SNAPSHOT_FILENAME"),
 )
-"""Bitnami's variables that have an effect here. Its others get the warning for an unknown setting."""
+"""Bitnami's variables that have an effect here. Its other variables get the warning for an unknown setting."""
 _ETCDS = tuple(setting.variable.replace("KVORUM_", "ETCD_", 1) for setting in BY_NAME.values())
 _CLIENT_TLS = ("cert-file", "key-file", "client-cert-auth", "trusted-ca-file", "auto-tls", "ca-file")
 _PROTECTING = ("cert-file", "cert-auth", "trusted-ca-file", "auto-tls", "crl-file", "allowed-cn", "allowed-hostname")
@@ -42,7 +42,7 @@ _NATIVE_PORT = {"listen-native-url": "tcp://0.0.0.0:2381"}
 
 
 class Bitnami:
-    """Raises ConfigError, as all its methods do."""
+    """Translates a container's environment into a node's settings. The constructor and methods raise ConfigError."""
 
     def __init__(self, environment: Mapping[str, str], *, is_standalone: bool) -> None:
         self._is_standalone = is_standalone
@@ -104,9 +104,12 @@ class Bitnami:
             )
 
     def _open_ports(self, values: Mapping[str, str]) -> dict[str, str]:
-        """The defaults of a container whose client port is not configured. Otherwise open native ports could bypass
-        that port's restrictions. With the command `etcd`, only Bitnami's variables show that it is not etcd's image,
-        which listens on loopback."""
+        """The default listen settings that open the container's ports, or {} if they stay on loopback.
+
+        This is only for a container whose client port is not configured; otherwise open native ports could bypass that
+        port's restrictions. With the command `etcd`, the ports are opened only if Bitnami's variables show that the
+        image does not stand in for etcd's own, which listens on loopback.
+        """
         if not (
             self._is_standalone or self._own[_PASSWORD] or self._own[_ALLOW_NONE] or "root-password-file" in values
         ):
@@ -122,7 +125,10 @@ class Bitnami:
 
 
 def _with_files_read(environment: Mapping[str, str]) -> dict[str, str]:
-    """NAME_FILE replaces NAME. ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings."""
+    """A copy of `environment` in which each variable NAME_FILE is replaced by NAME, with the file's text.
+
+    ETCD_ROOT_PASSWORD_FILE and ETCD_CERT_FILE stay, because they are settings.
+    """
     variables = dict(environment)
     for name in (*_OWN, *_ETCDS):
         if f"{name}_FILE" not in _ETCDS and (path := variables.pop(f"{name}_FILE", "")):
@@ -151,7 +157,10 @@ def _from_file(path: Path, warn: Warn) -> dict[str, str]:
 
 
 def _from_cfg(variables: Mapping[str, str], warn: Warn) -> dict[str, str]:
-    """ETCD_CFG_* are keys of etcd's file, with CLIENT_ and PEER_ for its two groups of TLS settings."""
+    """The settings that the ETCD_CFG_* `variables` give.
+
+    Their names are keys of etcd's file, with CLIENT_ and PEER_ for its two groups of TLS settings.
+    """
     top: dict[str, str] = {}
     groups: dict[str, dict[str, str]] = {}
     for variable, text in variables.items():
@@ -186,7 +195,10 @@ def _check_unused_file(path: Path, values: Mapping[str, str], used: str, warn: W
 
 
 def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, str], remedy: str, warn: Warn) -> None:
-    """Refuse a source that does not apply, if it has a protection that the node's settings `values` lack."""
+    """Warn that the settings `unused` from `source` are ignored.
+
+    Raises ConfigError instead if they encrypt or restrict a port, and the node's settings `values` do not.
+    """
     protecting = _protections(unused)
     if lacking := [name for name in protecting if not _is_on(values, name)]:
         raise ConfigError(f"{source} would be ignored, and with it {', '.join(lacking)}. {remedy}")
@@ -195,7 +207,10 @@ def _check_unused(source: str, unused: Mapping[str, str], values: Mapping[str, s
 
 
 def _check_not_weakened(before: Mapping[str, str], values: Mapping[str, str], source: str) -> None:
-    """Refuse a `source` that switches off a protection of the variables, which gave the settings `before`."""
+    """Raise ConfigError if `source` switches off encryption or a restriction that the variables have set.
+
+    `before` are the settings without `source`, and `values` the settings with it.
+    """
     lost = [name for name in _protections(before) if not _is_on(values, name)]
     for name in ("listen-client-urls", "listen-peer-urls"):
         if "https:" in before.get(name, "") and "http:" not in before[name] and "http:" in values[name]:
@@ -222,4 +237,4 @@ def _admits_only_certificates(values: Mapping[str, str]) -> bool:
 
 
 def _ignore(warning: str) -> None:
-    """For a source that is read twice, or does not apply."""
+    """Discard a warning about a source that is read twice, or does not apply."""

@@ -29,13 +29,13 @@ RELEASES = {
     "0.7": _Supported(5, formats.STORE_COMPRESSED),
     "0.8": _Supported(5, formats.STORE_COMPRESSED),
 }
-"""Oldest first. 0.2 is missing, because it cannot read what a restore writes."""
+"""What each release supports, oldest first. 0.2 is missing, because it cannot read what a restore writes."""
 
 _RELEASE = re.compile(r"v?(\d+\.\d+)(\.\d+)?", re.ASCII)
 
 
 def parse(text: str) -> str:
-    """The key of RELEASES for 0.5, 0.5.0 or v0.5.0, and "" for "". Raises ConfigError."""
+    """Normalize 0.5, 0.5.0 or v0.5.0 to its key in RELEASES; "" stays "". Raises ConfigError."""
     if not text:
         return ""
     match = _RELEASE.fullmatch(text.strip())
@@ -45,12 +45,12 @@ def parse(text: str) -> str:
 
 
 def feature_level(release: str) -> int:
-    """The highest level that the release applies. "" means this one."""
+    """The highest feature level that `release` supports. "" means the running release."""
     return (RELEASES[release] if release else _PRESENT).feature_level
 
 
 def store_format(release: str) -> int:
-    """The newest format that the release reads. "" means this one."""
+    """The newest store format that `release` reads. "" means the running release."""
     return (RELEASES[release] if release else _PRESENT).store_format
 
 
@@ -60,7 +60,7 @@ def oldest_reader(format: int) -> str:
 
 
 def conflict(release: str, format: int) -> str:
-    """Why the setting `release` is too late for a store of this format, with the remedy; "" if it is not."""
+    """The error message if a store of this format is too new for --compatible-with `release`; otherwise ""."""
     if format <= store_format(release):
         return ""
     return (

@@ -27,7 +27,7 @@ from cluster.runtime.exits import errno_of
 PUBLIC, SECRET = ".key", ".key_secret"
 """The extensions of key files."""
 NEXT = ".next"
-"""Appended to the path of the cluster's key file, it names the file of the new key during a rotation."""
+"""The suffix that is appended to the path of the cluster's key file to name the new key during a rotation."""
 _LINE = re.compile(r"""\s*([\w-]+)\s*=\s*("[^"]*"|'[^']*'|[^#\s]+)""")
 _Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
 _BASE85 = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz!#$%&()*+-;<=>?@^_`{|}~"
@@ -47,7 +47,7 @@ class Curve(NamedTuple):
 
 
 class KeyFile(NamedTuple):
-    """Keys have 32 bytes. `secret` is b"" in a public file; `user` is "" if the file names none."""
+    """The content of a key file. Keys have 32 bytes; `secret` is b"" in a public file; `user` may be ""."""
 
     public: bytes
     secret: bytes
@@ -82,7 +82,7 @@ def read(path: str) -> KeyFile:
 
 
 def read_pair(path: str) -> KeyFile:
-    """Like `read`, for a file that must have a secret key and its public key."""
+    """Parse a key file that must have a secret key and the matching public key. Raises OSError."""
     import zmq  # imported lazily, see `generate`
     from zmq.utils import z85
 
@@ -93,7 +93,7 @@ def read_pair(path: str) -> KeyFile:
 
 
 class ClusterKeys:
-    """The cluster's key pairs, as its files last had them. A file that is unusable changes nothing.
+    """The cluster's key pairs, as last read from its key files. If a file becomes unusable, its old pair is kept.
 
     Raises:
       OSError: the file at `path` is unusable.
@@ -106,7 +106,7 @@ class ClusterKeys:
         self.failure = ""
         """Why the last `refresh` could not use a file; "" if it could."""
         self.failure_errno: int | None = None
-        """Set if an error of the operating system has caused `failure`."""
+        """The errno, if an error of the operating system has caused `failure`."""
         self.refresh()
 
     @property

@@ -19,6 +19,6 @@ def default_names(name: str) -> tuple[str, str]:
 
 
 def names_its_members(directory: str | Path) -> bool:
-    """Whether the data of kvorum or etcd says who the members are, so that the --initial-* settings do not."""
+    """Whether `directory` has data of kvorum or etcd with a member list, which overrides the --initial-* settings."""
     names = (MEMBER, MEMBER_MIGRATING, ETCD_DATABASE)
     return any(os.path.exists(os.path.join(directory, name)) for name in names)

@@ -19,7 +19,10 @@ from cluster.config.initial_cluster import Unresolved
 from cluster.config.settings import BY_NAME, ConfigError
 
 Lookup = Callable[[str], list[tuple[str, int]]]
-"""Returns the hosts and ports of the SRV records of a name; empty if the name does not exist. Raises ConfigError."""
+"""A function that returns the hosts and ports of a name's SRV records; empty if the name does not exist.
+
+It raises ConfigError if the query fails.
+"""
 
 
 def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dict[str, str]:

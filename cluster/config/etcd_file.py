@@ -34,7 +34,7 @@ _FLOAT = re.compile(r"[-+]?(\d[\d_]*\.\d*|\.\d+|\d+(?=[eE]))([eE][-+]?\d{1,2})?"
 _INTEGER = re.compile(r"[-+]?\d[\d_]*", re.ASCII)
 
 _MAY_BE_EMPTY = ("auth-token", "initial-cluster-token")
-"""For these, an empty string is a value, and does not select the default."""
+"""The settings for which an empty string is a value, and does not select the default."""
 
 _TLS = ("cert-file", "key-file", "client-cert-file", "client-key-file", "client-cert-auth", "trusted-ca-file")
 _GROUPS = {
@@ -52,7 +52,7 @@ _GROUPS = {
     "socket-options": {"reuse-port": "socket-reuse-port", "reuse-address": "socket-reuse-address"},
     "discovery-config": {"endpoints": "discovery-endpoints", "token": "discovery-token"},
 }
-"""For each group its keys, with the names of their flags."""
+"""The nested groups of etcd's file. Each maps its keys to the names of their flags."""
 
 
 def read(path: str, content: bytes, warn: Warn) -> dict[str, str]:
@@ -67,7 +67,7 @@ def read(path: str, content: bytes, warn: Warn) -> dict[str, str]:
 
 
 def _root(path: str, content: bytes) -> yaml.Node | None:
-    """The first document; None if it is empty."""
+    """Parse the file, and return its first YAML document; None if that is empty. Raises ConfigError."""
     try:
         depth = 0
         for event in yaml.parse(content, Loader=_LOADER):
@@ -88,7 +88,7 @@ def _root(path: str, content: bytes) -> yaml.Node | None:
 
 
 def _settings(path: str, root: yaml.Node | None) -> Iterator[tuple[str, str, yaml.Node]]:
-    """For each setting its key, the name of its flag ("" if a group has no such key), and its value."""
+    """Yield each setting's key, the name of its flag ("" if its group has no such key), and its value."""
     for key, node in _entries(root, set()).items():
         if key not in _GROUPS:
             yield key, key, node

@@ -94,12 +94,15 @@ SUPPORTED: tuple[Setting, ...] = (
 _SUPPORTED_BY_NAME = {setting.name: setting for setting in SUPPORTED}
 
 DEFAULTS = {setting.name: setting.default for setting in SUPPORTED} | {"discovery-endpoints": "", "discovery-token": ""}
-"""The etcd settings that are resolved together with kvorum's own. Only a new member rejects the two for discovery."""
+"""The defaults of the etcd settings that are resolved together with kvorum's own.
+
+The two discovery settings are among them because only a new member rejects them.
+"""
 
 _REFUSED = {
     "logger": ("zap", "choose the log format with --log-format"),
 }
-"""For each setting the value that is accepted, and why all others are refused."""
+"""The settings that accept only one value: that value, and the reason why all others are refused."""
 
 _REMOVED = {
     **dict.fromkeys(("discovery", "discovery-proxy"), ("", NO_DISCOVERY)),
@@ -120,7 +123,7 @@ _FIXED = {
     "all-alpha": ("false", "enable each feature gate by name"),
     "all-beta": ("true", "kvorum has no beta features to disable"),
 }
-"""For each setting, the value that matches kvorum's behaviour, and why other values have no effect."""
+"""The settings that kvorum cannot change: the value that matches its behaviour, and why others have no effect."""
 
 _BOLT = "it tunes bbolt, and kvorum keeps its data in RocksDB"
 _IGNORED = "etcd ignores it, too"
@@ -153,7 +156,7 @@ _NEEDLESS: dict[str, str] = {
     "enable-lease-checkpoint-persist": "lease checkpoints are always written to the Raft log",
     "fast-lease-keep-alive": "the leader always renews leases without a Raft write",
 }
-"""Why a setting has no effect."""
+"""The settings that have no effect, each with the reason."""
 
 _GATES = {
     "AllBeta": "all-beta",
@@ -167,7 +170,7 @@ _GATES = {
     "StopGRPCServiceOnDefrag": "stop-grpc-service-on-defrag",
     "TxnModeWriteWithSharedBuffer": "txn-mode-write-with-shared-buffer",
 }
-"""The feature gates. The setting of a gate has the name that etcd's flag had before 3.6, without "experimental-"."""
+"""The setting for each of etcd's feature gates. It has the name of etcd's flag before 3.6, without "experimental-"."""
 
 _ALL_ALPHA = ("CompactHashCheck", "InitialCorruptCheck", "SetMemberLocalAddr")
 """The gates that AllAlpha sets and that have an effect here."""
@@ -236,7 +239,7 @@ def translate(name: str, text: str, given: str, warn: Warn, *, strict: bool) -> 
 
 
 def _gates(text: str, given: str, warn: Warn) -> dict[str, str]:
-    """--feature-gates InitialCorruptCheck=true,..."""
+    """Translate the value of --feature-gates, such as InitialCorruptCheck=true,..., into settings."""
     gates: dict[str, str] = {}
     for part in filter(str.strip, text.split(",")):
         gate, _, value = map(str.strip, part.partition("="))

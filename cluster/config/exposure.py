@@ -40,7 +40,7 @@ class Port(NamedTuple):
 
 
 def restrict(config: NodeConfig) -> NodeConfig:
-    """`config` without the default listeners' access for clients that etcd would refuse."""
+    """A copy of `config` in which the default native and metrics listeners admit no client that etcd would refuse."""
     if config.curve is None and "listen-native-url" in config.movable_ports and _bypasses_etcd(config):
         config = config._replace(curve=Curve(f"{config.data_dir}/{NODE_KEY_NAME}"))
     if "listen-metrics-urls" in config.movable_ports:
@@ -51,7 +51,7 @@ def restrict(config: NodeConfig) -> NodeConfig:
 
 
 def shows_status(config: NodeConfig, url: str) -> bool:
-    """Whether the metrics listener `url` may show more than etcd's does."""
+    """Whether the metrics listener `url` may serve the status page, which shows more than etcd's metrics port."""
     plain_native = [config.listen_native] if config.curve is None else []
     return config.insecure or _admit_clients_of(config, [*config.listen_client, *plain_native], url)
 
@@ -100,7 +100,7 @@ def advice(config: NodeConfig, *, at_metrics_port: bool = False) -> bytes:
 
 
 def exposed(ports: Iterable[Port]) -> list[str]:
-    """The settings of the ports that other machines can reach, and that aren't encrypted, as flags."""
+    """The flags that configure those of `ports` which other machines can reach without encryption."""
     found = [f"--{port.setting}" for port in ports if not port.encrypted and not _is_local(port.url)]
     return list(dict.fromkeys(found))
 
@@ -122,7 +122,7 @@ def refusal(config: NodeConfig) -> str:
 
 
 def warnings(config: NodeConfig) -> list[str]:
-    """At most two: one for the native ports, and one for the exposed ports that etcd also has."""
+    """The warnings about unprotected ports: at most one for the native ports, and one for those that etcd also has."""
     if config.insecure:
         return []
     found = []

@@ -18,7 +18,10 @@ _FLAG = re.compile(r"--?([a-z][a-z0-9.-]*)(?:=(.*))?", re.DOTALL)
 
 
 def for_argparse(words: Sequence[str]) -> list[str]:
-    """The arguments of `kvorum node`. Words that are not flags stay as they are, for argparse to report."""
+    """Translate the arguments of `kvorum node` from Go's syntax into argparse's.
+
+    Words that are not flags stay as they are, for argparse to report.
+    """
     rest = list(reversed(words))
     found = list[str]()
     gates = list[str]()

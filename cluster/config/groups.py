@@ -25,7 +25,7 @@ _PREFIXES = {
     "Access control": ("auth-", "root-password-", "bcrypt-", "audit-", "cors", "host-whitelist", "insecure"),
     "Logging and tracing": ("log-", "warning-", "enable-distributed-", "distributed-"),
 }
-"""How the names in each group begin. A test checks that every setting is in exactly one group."""
+"""The prefixes of the settings' names in each group. A test checks that every setting is in exactly one group."""
 
 GROUPS: dict[str, list[Setting]] = {
     title: [setting for setting in SETTINGS if setting.name.startswith(prefixes)]

@@ -22,6 +22,8 @@ def first_members(config: NodeConfig) -> Membership:
 
 
 class Node:
+    """This member's names and versions, and the messages that carry them."""
+
     def __init__(self, config: NodeConfig) -> None:
         self.name = config.name
         self.member_id = config.member_id

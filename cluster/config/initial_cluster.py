@@ -23,13 +23,14 @@ from storage.log.configuration import MEMBERS_MAX
 
 DEFAULT_TOKEN = BY_NAME["initial-cluster-token"].default
 DEFAULT_LIST = "default=http://localhost:2380"
-"""etcd's default. With another --name it means a cluster of that member alone."""
+"""etcd's default for --initial-cluster. With another --name it means a cluster of that member alone."""
 PEER_URLS_MAX = 8
 """Maximum number of peer URLs of one member."""
 
 
 class Unresolved(ConfigError):
-    """DNS lacks a name or a record that a first start needs. It may appear soon, as the name of a new pod does."""
+    """Raised when DNS lacks a name or a record that a first start needs. It may appear soon,
+    as a new pod's name does."""
 
 
 class Member(NamedTuple):
@@ -42,7 +43,7 @@ class Member(NamedTuple):
 
     @classmethod
     def at(cls, id: int, name: str, addresses: Iterable[str]) -> Member:
-        """The addresses are sorted as etcd sorts their URLs."""
+        """Create a member with these peer addresses, sorted as etcd sorts their URLs."""
         first, *more = sorted(addresses, key=for_clients)
         return cls(id, name, first, tuple(more))
 
@@ -66,8 +67,10 @@ class Member(NamedTuple):
 
 
 class InitialCluster(NamedTuple):
-    """`members` are sorted by id. If the list is invalid for a first start, `error` is the reason, and `members`
-    contains only this member."""
+    """The first members of a cluster, sorted by id, and the id of this member.
+
+    If --initial-cluster is invalid for a first start, `error` is the reason, and `members` contains only this member.
+    """
 
     members: tuple[Member, ...]
     member_id: int
@@ -79,12 +82,12 @@ class InitialCluster(NamedTuple):
 
 
 def member_id(peer_urls: list[str], token: str) -> int:
-    """etcd's rule: the first 8 bytes, big-endian, of SHA-1 over the sorted peer URLs and the cluster's token."""
+    """A member's id, as in etcd: the first 8 bytes, big-endian, of SHA-1 over its sorted peer URLs and the token."""
     return int.from_bytes(sha1(("".join(sorted(peer_urls)) + token).encode()).digest()[:8], "big")
 
 
 def cluster_id(member_ids: list[int]) -> int:
-    """etcd's rule: the first 8 bytes of SHA-1 over the sorted member ids, 8 bytes big-endian each."""
+    """A cluster's id, as in etcd: the first 8 bytes of SHA-1 over the sorted member ids, 8 bytes big-endian each."""
     return int.from_bytes(sha1(b"".join(id.to_bytes(8, "big") for id in sorted(member_ids))).digest()[:8], "big")
 
 
@@ -116,7 +119,7 @@ def given_list(name: str, text: str) -> str:
 
 
 def same_addresses(ours: Sequence[str], theirs: Sequence[str]) -> bool:
-    """Whether both name the same peer addresses, as written or after name resolution. Raises Unresolved."""
+    """Whether two lists name the same peer addresses, as written or after name resolution. Raises Unresolved."""
     if len(ours) != len(theirs):
         return False
     left = set(ours) - set(theirs)
@@ -148,7 +151,7 @@ def _ips(host: str) -> set[object]:
 
 
 def _parse(name: str, text: str) -> dict[str, list[str]]:
-    """The addresses of each name.
+    """Parse --initial-cluster into the peer addresses of each member name. Raises ConfigError.
 
     Another member's name may be empty, as `member add` prints it for a member that has not started.
     """

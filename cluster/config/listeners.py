@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 PATH_BYTES_MAX = 107
 """Linux's limit on the path of a Unix socket."""
 WILDCARD = "0.0.0.0"
-"""Every address of this machine, IPv4 and IPv6."""
+"""The host that stands for every address of this machine, IPv4 and IPv6."""
 _BACKLOG = 4096
 
 
@@ -93,7 +93,7 @@ def listening(url: str, backlog: int, *, reuse_port: bool = False) -> socket.soc
 
 
 def check_free(url: str, *, reuse_port: bool = False) -> None:
-    """Raises OSError if it is not possible to listen on `url` now."""
+    """Check that a socket can be bound to `url` now. Raises OSError if not."""
     bound(url, reuse_port=reuse_port).close()
     close_all([url])
 

@@ -11,7 +11,7 @@ from cluster.config.values import Get, Warn, boolean, choice, texts
 from cluster.runtime import log
 
 _LEVELS = {"": "info", "warning": "warn", "dpanic": "error", "panic": "error", "fatal": "error"}
-"""Other level names that etcd accepts. kvorum logs nothing above the level "error"."""
+"""The other level names that etcd accepts, with kvorum's equivalents. kvorum logs nothing above the level "error"."""
 _OUTPUTS = {"default": "stderr", "systemd/journal": "stderr", "/dev/stderr": "stderr", "/dev/stdout": "stdout"}
 _ROTATION = {"maxsize": 0, "maxage": 0, "maxbackups": 0, "localtime": False, "compress": False}
 """The keys of --log-rotation-config-json, with their defaults."""

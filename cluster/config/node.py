@@ -45,25 +45,31 @@ from cluster.config.tracing import Tracing
 from cluster.config.values import Get, Warn, between, boolean, choice, milliseconds, number, seconds, texts, unsigned
 
 QUOTA_BYTES = 2 << 30
-"""What quota-backend-bytes = 0 means."""
+"""The default quota, which applies if --quota-backend-bytes is 0."""
 QUOTA_BYTES_MAX = 8 << 30
-"""etcd's suggested maximum. A larger quota is allowed with a warning, as in etcd."""
+"""The largest quota that etcd suggests. A larger one is allowed with a warning, as in etcd."""
 REQUEST_BYTES_LIMIT = 46 << 20
 """Hard limit on the request size, regardless of max-request-bytes. An entry must fit into a WAL segment (64 MiB),
 together with the rest of its batch (storage.state.requests.GATHERED_BYTES) and the space that a leader reserves
 (storage/sizes/disk.py)."""
 REQUEST_BYTES_SUGGESTED = 10 << 20
-"""A larger limit is allowed with a warning, as in etcd: a large request delays all others."""
+"""The largest suggested --max-request-bytes, because a large request delays all others.
+
+A larger limit is allowed with a warning, as in etcd.
+"""
 RATE_BYTES_MIN = 1 << 20
-"""At a lower rate, the sender of a snapshot would consider the receiver dead (cluster/apply/snapshots/sender.py)."""
+"""The lowest allowed --snapshot-transfer-rate-bytes.
+
+At a lower rate, the sender of a snapshot would consider the receiver dead (cluster/apply/snapshots/sender.py).
+"""
 PROGRESS_MS = 600_000
-"""What watch-progress-notify-interval = 0 means."""
+"""The interval of progress notifications if --watch-progress-notify-interval is 0."""
 ELECTION_MS_MAX = 50_000
-"""As in etcd: a longer timeout is rejected as a mistake."""
+"""The longest allowed --election-timeout. As in etcd, a longer one is rejected as a mistake."""
 NAME_BYTES_MAX = 4096
-"""The name appears in every log line and in the member list."""
+"""The maximum length of --name, which appears in every log line and in the member list."""
 UINT32_MAX = (1 << 32) - 1
-"""The gateway and the scanner of requests keep their limits in 32 bits. As milliseconds, this is 49 days."""
+"""The cap on the limits that the gateway and the request scanner keep in 32 bits. As milliseconds, it is 49 days."""
 
 
 class NodeConfig(NamedTuple):
@@ -161,7 +167,7 @@ class NodeConfig(NamedTuple):
 
     @property
     def history_id(self) -> int:
-        """Identifies the cluster and the data that its log builds on.
+        """An id of the cluster together with the snapshot that its log builds on.
 
         Members with different history ids must ignore each other: they would build different stores from the same
         entries.
@@ -344,7 +350,7 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
 
 
 def _name(name: str) -> str:
-    """As in etcd, any string that is valid in --initial-cluster."""
+    """Validate --name, and return it. As in etcd, any string is allowed that is valid in --initial-cluster."""
     encoded = name.encode(errors="replace")
     if not 0 < len(encoded) <= NAME_BYTES_MAX or encoded.decode() != name or set(name) & set(",=\0"):
         raise ConfigError(f"--name {name[:200]!r}: expected 1 to {NAME_BYTES_MAX} bytes of UTF-8 without comma and =")
@@ -383,7 +389,10 @@ def _timing(heartbeat_ms: int, election_ms: int) -> tuple[int, int]:
 
 
 def _retention(get: Get, mode: str, warn: Warn) -> int:
-    """Seconds or revisions. As in etcd, a number alone means hours if the mode is periodic."""
+    """Parse --auto-compaction-retention into seconds in periodic mode, or else a number of revisions.
+
+    As in etcd, a number alone means hours if the mode is periodic.
+    """
     setting = "auto-compaction-retention"
     text = get(setting).strip()
     if re.fullmatch(r"\+?[0-9]{1,19}", text):
@@ -405,7 +414,10 @@ def _min_age_ms(get: Get) -> int:
 
 
 def _corrupt_check_seconds(get: Get) -> int:
-    """etcd has two periodic corruption checks. kvorum has one, which runs at the shorter of the two intervals."""
+    """The interval of the periodic corruption check, or 0 if it is off.
+
+    etcd has two such checks. kvorum has one, which runs at the shorter of the two intervals.
+    """
     periods = [seconds("corrupt-check-time", get)]
     if boolean("compact-hash-check-enabled", get):
         periods.append(seconds("compact-hash-check-time", get))

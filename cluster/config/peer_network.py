@@ -16,9 +16,12 @@ from cluster.config import listeners
 from cluster.config.values import Get, Warn, boolean
 
 SILENCE_MS = 3000
-"""A working peer responds twice a second, also while a large message arrives slowly (native/src/zmtp/zmtp_heartbeat.c).
+"""How long a peer connection may be silent before it is replaced, with the default election timeout.
+
+A working peer responds twice a second, also while a large message arrives slowly (native/src/zmtp/zmtp_heartbeat.c).
 If only one direction stops, one end may notice that only after the other has given up. So twice this time and an
-election must fit into the 10 s that are promised."""
+election must fit into the 10 s that are promised.
+"""
 REDIAL_SECONDS = 2.0
 UNCONFIRMED_SECONDS = 20.0
 AVOID_SECONDS = 60.0
@@ -26,7 +29,10 @@ PRESENCE_SECONDS = 2.0
 
 
 class PeerNetwork(NamedTuple):
-    """`source` is the IP address of outgoing connections; with "", the kernel chooses it."""
+    """The source address and the timeouts of a member's peer connections.
+
+    `source` is the IP address of outgoing connections; with "", the kernel chooses it.
+    """
 
     source: str = ""
     heartbeat_ms: int = 100
@@ -39,28 +45,34 @@ class PeerNetwork(NamedTuple):
 
     @property
     def silence_ms(self) -> int:
-        """A connection is replaced after this time without a byte. With a long election timeout, that is in time to
-        prevent an election."""
+        """How long a connection may deliver no byte before it is replaced.
+
+        With a long election timeout, the replacement comes in time to prevent an election.
+        """
         return max(SILENCE_MS, self.election_ms // 2)
 
     @property
     def suspect_ms(self) -> int:
-        """After this much silence, a connection counts as stuck, although it is not given up yet."""
+        """How long a connection may be silent before it counts as stuck, although it is not given up yet."""
         return self.silence_ms // 2
 
     @property
     def probation_seconds(self) -> float:
-        """Long enough for a new connection to carry entries, and to become suspect if they do not arrive."""
+        """How long the main connection must work after a failure before an express connection is opened beside it.
+
+        It is long enough for a new connection to carry entries, and to become suspect if they do not arrive.
+        """
         return (self.suspect_ms + max(1000, 2 * self.heartbeat_ms)) / 1000
 
     @property
     def confirmation_seconds(self) -> float:
-        """How long a new connection keeps its messages without a response to its probe, if there is another one."""
+        """How long messages stay on a new connection whose probe has had no response,
+        if there is another connection."""
         return 2 * self.round_trip_ms / 1000
 
     @property
     def redial_seconds(self) -> float:
-        """How long an address gets to accept a connection, and then to respond to a probe on an idle one."""
+        """How long a peer address may take to accept a connection, or to respond to a probe on an idle connection."""
         return max(REDIAL_SECONDS, 5 * self.heartbeat_ms / 1000)
 
     @property

@@ -16,8 +16,7 @@ _LISTEN = "listen-peer-urls"
 _CLUSTER = "initial-cluster"
 _SETTINGS = (_LISTEN, "initial-advertise-peer-urls", _CLUSTER)
 _NO_PORT = "http://localhost:0"
-"""Placeholder for the listener of a member without a peer port, and is advertised unless the settings have another
-URL."""
+"""The placeholder listen URL of a member without a peer port. It is advertised unless the settings have another URL."""
 
 
 def without_sockets(values: Mapping[str, str], warn: Warn) -> tuple[Mapping[str, str], bool]:

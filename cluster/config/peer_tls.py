@@ -27,7 +27,10 @@ from cluster.config.values import Get, Warn, boolean
 
 
 class PeerTls(NamedTuple):
-    """Files are absolute paths, "" for none. The other fields: see native/src/tls/tls_files.h."""
+    """The validated TLS settings for peer traffic.
+
+    Files are absolute paths, "" for none. native/src/tls/tls_files.h describes the fields that have no comment here.
+    """
 
     certificate: str
     key: str
@@ -46,7 +49,10 @@ class PeerTls(NamedTuple):
 
 
 def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
-    """Check the settings. `listens`: whether --listen-peer-urls has a TLS URL. Raises ConfigError."""
+    """Validate the peer TLS settings, and return them. Raises ConfigError.
+
+    `listens` says whether --listen-peer-urls has a TLS URL.
+    """
     certificate, key, client_certificate, client_key, ca, crl = (
         os.path.abspath(get(f"peer-{name}")) if get(f"peer-{name}") else ""
         for name in ("cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file", "crl-file")
@@ -100,5 +106,8 @@ def resolve(get: Get, *, listens: bool, data_dir: str, warn: Warn) -> PeerTls:
 
 
 def _common_names(text: str) -> str:
-    """etcd splits the setting at commas, and release 89e0005 treated it as one name. Accept both."""
+    """The names that --peer-cert-allowed-cn admits: each of its comma-separated parts, and the whole text.
+
+    etcd splits the setting at commas, and release 89e0005 treated it as one name.
+    """
     return ",".join((text, text.replace(",", "\\,"))) if "," in text and "\\," not in text else text

@@ -1,4 +1,4 @@
-"""Reads --root-password-file. The supervisor does at a start, and passes the hash on
+"""Reads --root-password-file. The supervisor reads it once at a start, and passes the hash on
 (cluster/apply/auth/root_password.py). No message shows any part of the file."""
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import BinaryIO
 from cluster.config.settings import ConfigError
 
 BYTES_MAX = 72
-"""bcrypt would ignore further bytes."""
+"""The maximum length of a password. bcrypt would ignore further bytes."""
 FILE_BYTES_MAX = 1 << 16
 _DESCRIPTORS = ("/proc/", "/dev/fd/", "/dev/stdin")
 
@@ -38,7 +38,7 @@ def _text(file: BinaryIO, label: str) -> str:
 
 
 def checked(text: str, label: str) -> bytes:
-    """The password as clients send it. Raises ConfigError."""
+    """Validate a password, and return it encoded as clients send it. Raises ConfigError."""
     try:
         password = text.encode()
     except UnicodeError:
@@ -53,12 +53,12 @@ def checked(text: str, label: str) -> bytes:
 
 
 def read(path: str, label: str = "--root-password-file") -> bytes:
-    """Raises ConfigError."""
+    """The validated password in the file `path`. `label` names the file in messages. Raises ConfigError."""
     return checked(file_text(path, label), f"{label} {path}")
 
 
 def read_from(file: BinaryIO, label: str) -> bytes:
-    """Raises ConfigError."""
+    """The validated password in an open file. `label` names the file in messages. Raises ConfigError."""
     return checked(_text(file, label), label)
 
 

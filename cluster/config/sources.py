@@ -42,7 +42,7 @@ _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 
 class _Float(NamedTuple):
-    """A float of TOML as it was written: the releases 0.1 and 0.10 are the same number."""
+    """A TOML float, kept as it was written. As numbers, the releases 0.1 and 0.10 would be equal."""
 
     text: str
 
@@ -70,7 +70,7 @@ def gather(flags: Mapping[str, str], environment: Mapping[str, str], warn: Warn)
 
 
 def named_file(flags: Mapping[str, str], environment: Mapping[str, str]) -> str:
-    """The configuration file, or ""."""
+    """The path of the configuration file that the flags or the environment name, or ""."""
     return flags.get("config-file") or environment.get("KVORUM_CONFIG_FILE") or environment.get("ETCD_CONFIG_FILE", "")
 
 

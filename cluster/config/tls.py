@@ -44,14 +44,14 @@ _OPENSSL = {
     "TLS_RSA_WITH_AES_256_CBC_SHA": "AES256-SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA256": "AES128-SHA256",
 }
-"""The names of TLS 1.2 cipher suites: etcd's (Go's) and OpenSSL's."""
+"""OpenSSL's name for each TLS 1.2 cipher suite, by etcd's (Go's) name."""
 _TLS_1_3_SUITES = {"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"}
 """The suites of TLS 1.3. They are not configurable: all of them are allowed, as in etcd."""
 _BROKEN_SUITES = {
     *(f"TLS_{keys}_WITH_RC4_128_SHA" for keys in ("RSA", "ECDHE_RSA", "ECDHE_ECDSA")),
     *(f"TLS_{keys}_WITH_3DES_EDE_CBC_SHA" for keys in ("RSA", "ECDHE_RSA")),
 }
-"""etcd accepts these names, but OpenSSL is built without the ciphers."""
+"""The insecure suites whose names etcd accepts, but whose ciphers OpenSSL is built without."""
 _VERSIONS = {"TLS1.2": 12, "TLS1.3": 13}
 _SYSTEM_CA_FILES = (
     "/etc/ssl/certs/ca-certificates.crt",
@@ -62,13 +62,16 @@ _SYSTEM_CA_FILES = (
 """Where Debian, Red Hat, SUSE and Alpine keep the system's CAs."""
 _FILES = ("cert-file", "key-file", "trusted-ca-file", "client-crl-file")
 _RESTRICTIONS = ("client-crl-file", "client-cert-allowed-hostname", "client-cert-allowed-cn")
-"""They apply only if clients must present a certificate."""
+"""The settings that restrict client certificates. They apply only if clients must present a certificate."""
 _JSON_FILES = ("client-cert-file", "client-key-file")
 YEARS_MAX = 100
 
 
 class Tls(NamedTuple):
-    """Files are absolute paths, "" for none. Most fields are arguments of native.edge.Edge.tls."""
+    """The validated TLS settings of the client port and the metrics port.
+
+    Files are absolute paths, "" for none. Most fields are arguments of native.edge.Edge.tls.
+    """
 
     certificate: str
     key: str
@@ -86,15 +89,15 @@ class Tls(NamedTuple):
 
     @property
     def arguments(self) -> dict[str, str | int]:
-        """The argument of native.tls_socket.TlsServer."""
+        """These settings as the dict that native.tls_socket.TlsServer takes."""
         others = ("make_years", "client_certificate", "client_key")
         return {name: value for name, value in self._asdict().items() if name not in others}
 
 
 def resolve(get: Get, *, wanted: str, data_dir: str, warn: Warn) -> Tls | None:
-    """Check the settings. `wanted` names a setting with a TLS URL. If it is "", the result is None.
+    """Validate the client TLS settings, and return them. Raises ConfigError.
 
-    Raises ConfigError.
+    `wanted` names a setting with a TLS URL. If it is "", no port has TLS, and the result is None.
     """
     certificate, key, ca, crl = (os.path.abspath(get(name)) if get(name) else "" for name in _FILES)
     automatic = boolean("auto-tls", get)
@@ -157,7 +160,10 @@ def system_ca_file(setting: str, missing: str, warn: Warn) -> str:
 
 
 def versions(get: Get, *, used: bool) -> tuple[str, int, int]:
-    """Ciphers, and the lowest and the highest version. `used`: the port has TLS. Raises ConfigError."""
+    """The allowed cipher suites, and the lowest and the highest TLS version. Raises ConfigError.
+
+    `used` says whether the port has TLS.
+    """
     ciphers = _ciphers(get)
     version_min, version_max = _version("tls-min-version", get), _version("tls-max-version", get)
     if 0 < version_max < version_min:

@@ -31,7 +31,7 @@ class Jwt(NamedTuple):
 
 
 NO_TOKENS = Jwt("", "", "", 0)
-"""Without a key, no token is issued and none is valid."""
+"""The settings for an empty --auth-token. They have no key, so no token is issued and none is valid."""
 
 
 def parse(text: str, warn: Warn = lambda text: None) -> Jwt | None:

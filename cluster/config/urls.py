@@ -52,7 +52,7 @@ def parse_url(setting: str, text: str, more: tuple[str, ...] = ()) -> Url:
 
 
 def _socket_path(setting: str, text: str, given: str) -> str:
-    """The absolute path, or the given one if only that is short enough."""
+    """The absolute path of a Unix socket, or the `given` one if only that is short enough. Raises ConfigError."""
     if given and not given.endswith("/"):
         for path in (os.path.abspath(given), given):
             if len(os.fsencode(path)) <= listeners.PATH_BYTES_MAX:
@@ -72,12 +72,12 @@ def parse_one(setting: str, text: str) -> Url:
 
 
 def peer_address(url: str) -> str:
-    """tcp://HOST:PORT or tls://HOST:PORT of a peer URL. Raises ConfigError if it is not a valid peer URL."""
+    """Normalize a peer URL to tcp://HOST:PORT or tls://HOST:PORT. Raises ConfigError if it is not valid."""
     return parse_url("initial-cluster", url, PEER_SCHEMES).text()
 
 
 def without_scheme(url: str) -> str:
-    """Host and port, for comparing peer URLs. The scheme changes when a cluster gets encrypted."""
+    """The HOST:PORT of a peer URL, for comparisons. The scheme changes when a cluster gets encrypted."""
     return url.partition("://")[2].removesuffix("/").lower()
 
 

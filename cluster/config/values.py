@@ -12,13 +12,13 @@ from cluster.config.settings import ConfigError
 from kvorum._shared.durations import nanoseconds
 
 Get = Callable[[str], str]
-"""Returns the unparsed value of a setting."""
+"""A function that returns the unparsed value of a setting, given its name."""
 Warn = Callable[[str], object]
-"""Receives a warning to be logged."""
+"""A function that receives a warning to be logged."""
 
 
 def number(setting: str, get: Get) -> int:
-    """An integer. As in Go, it may have underscores and a base: 0x10, 0o20, 020, 0b10000."""
+    """Parse a setting as an integer. As in Go, it may have underscores and a base: 0x10, 0o20, 020, 0b10000."""
     text = get(setting).strip()
     if _OCTAL.fullmatch(text):
         base = 8
@@ -33,7 +33,7 @@ def number(setting: str, get: Get) -> int:
 
 
 def unsigned(setting: str, get: Get, most: int) -> int:
-    """A non-negative integer, clamped to `most`, which must be large enough to mean "unlimited" in practice."""
+    """Parse a setting as a non-negative integer, clamped to `most`, which must mean "unlimited" in practice."""
     found = number(setting, get)
     if found < 0:
         raise ConfigError(f"--{setting} {found}: expected 0 or more")
@@ -69,13 +69,13 @@ def texts(text: str) -> tuple[str, ...]:
 
 
 def seconds(setting: str, get: Get, expected: str = "a duration like 30m or 1h30m") -> int:
-    """A duration, in whole seconds. A positive duration is at least 1, and a negative one is 0."""
+    """Parse a setting as a duration in whole seconds. A positive duration is at least 1, and a negative one is 0."""
     found = milliseconds(setting, get, expected)
     return max(1, found // 1000) if found else 0
 
 
 def milliseconds(setting: str, get: Get, expected: str = "a duration like 5s, 30m or 1h30m") -> int:
-    """A duration, in milliseconds. A positive duration is at least 1, and a negative one is 0."""
+    """Parse a setting as a duration in milliseconds. A positive duration is at least 1, and a negative one is 0."""
     text = get(setting).strip()
     magnitude = text[1:] if text.startswith(("+", "-")) else text
     found = 0 if magnitude == "0" else nanoseconds(magnitude)
@@ -87,7 +87,7 @@ def milliseconds(setting: str, get: Get, expected: str = "a duration like 5s, 30
 
 
 DURATION_NS_MAX = 1 << 63
-"""Go's limit."""
+"""The longest duration that Go can represent, about 292 years."""
 
 _OCTAL = re.compile(r"[-+]?0[0-7_]+")
 _PREFIXED = re.compile(r"[-+]?0[box]", re.IGNORECASE)

@@ -19,7 +19,7 @@ from cluster.runtime.exits import Exit, exit_for_setting
 
 OWN_VERSION = f"kvorum {version.KVORUM}"
 _ETCD_VERSION = f"etcd Version: {version.ETCD}"
-"""Installers look for this line, and many read only the first one."""
+"""The line of --version that imitates etcd's. Installers look for it, and many read only the first line."""
 
 
 def add(commands: Any, *, as_etcd: bool) -> None:

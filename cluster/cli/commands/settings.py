@@ -12,7 +12,7 @@ from cluster.config.values import Warn
 from cluster.runtime import log
 
 Gather = Callable[[Mapping[str, str], Mapping[str, str], Warn], dict[str, str]]
-"""Returns the settings for these flags and this environment, like cluster.config.sources.gather."""
+"""A function that returns the settings for given flags and environment, like cluster.config.sources.gather."""
 
 
 def add_settings(parser: argparse._ActionsContainer, settings: Iterable[Setting]) -> None:
