@@ -24,8 +24,12 @@ from cluster.datadir.observation import observe
 from cluster.runtime.secret_file import SecretFile
 from cluster.supervisor.monitoring.node_caller import NodeCaller
 
-UNIT_CONFIG, UNIT_DIRECTORY, UNIT_NODES = "/etc/kvorum/kvorum.toml", "/var/lib/kvorum", "/run/kvorum/kvorum-*/node.json"
-"""The settings, the working directory and the run directory of ops/systemd/kvorum.service."""
+UNIT_CONFIG = "/etc/kvorum/kvorum.toml"
+"""The configuration file of the systemd unit, ops/systemd/kvorum.service."""
+UNIT_DIRECTORY = "/var/lib/kvorum"
+"""The working directory of the systemd unit."""
+UNIT_NODES = "/run/kvorum/kvorum-*/node.json"
+"""The glob pattern for node.json in the run directory of the systemd unit's node."""
 
 
 def has_unit() -> bool:

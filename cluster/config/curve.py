@@ -24,8 +24,10 @@ from cluster.config.settings import ConfigError
 from cluster.config.values import Get
 from cluster.runtime.exits import errno_of
 
-PUBLIC, SECRET = ".key", ".key_secret"
-"""The extensions of key files."""
+PUBLIC = ".key"
+"""The extension of a public key file."""
+SECRET = ".key_secret"
+"""The extension of a secret key file."""
 NEXT = ".next"
 """The suffix that is appended to the path of the cluster's key file to name the new key during a rotation."""
 _LINE = re.compile(r"""\s*([\w-]+)\s*=\s*("[^"]*"|'[^']*'|[^#\s]+)""")

@@ -57,7 +57,8 @@ class Node:
     def header(self, revision: int, term: int) -> bytes:
         """The encoded ResponseHeader, which is field 1 of every response. It precedes the other fields."""
         if term != self._term:
-            self._term, self._tail = term, tags.RESPONSE_HEADER_RAFT_TERM + varint(term) if term else b""
+            self._term = term
+            self._tail = tags.RESPONSE_HEADER_RAFT_TERM + varint(term) if term else b""
         body = (
             self._fixed + tags.RESPONSE_HEADER_REVISION + varint(revision) + self._tail
             if revision

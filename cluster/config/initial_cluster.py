@@ -130,7 +130,8 @@ def same_addresses(ours: Sequence[str], theirs: Sequence[str]) -> bool:
 
 
 def _same_address(one: str, other: str) -> bool:
-    (scheme, host, port), (other_scheme, other_host, other_port) = _split(one), _split(other)
+    scheme, host, port = _split(one)
+    other_scheme, other_host, other_port = _split(other)
     if (scheme, port) != (other_scheme, other_port):
         return False
     return host == other_host or not _ips(host).isdisjoint(_ips(other_host))

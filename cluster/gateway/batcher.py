@@ -24,9 +24,10 @@ SHARE = 0.25
 A larger share saves more CPU time, but makes traffic so bursty that CPUs sit idle. At 0.5, a single node served 10 %
 fewer gets.
 """
-HOLD_SECONDS_EACH, HOLD_SECONDS_MAX = 0.0001, 0.008
-"""The hold time per pending call, and its upper limit. A client needs about 50 us to read a response and send its next
-call."""
+HOLD_SECONDS_EACH = 0.0001
+"""The hold time per pending call. A client needs about 50 us to read a response and send its next call."""
+HOLD_SECONDS_MAX = 0.008
+"""The upper limit of the hold time."""
 HOLD_CALLS_MIN = 16
 SLOW_SECONDS_EACH = 0.002
 """The time per pending call from which a round counts as slow. It corresponds to 500 calls a second."""
@@ -49,7 +50,8 @@ class Batcher:
         self.held = 0
         self._first_at = 0.0
         self.sent = 0  # calls sent since the process started
-        self._peak = self._previous_peak = 0  # peak pending calls in this round and the previous one
+        self._peak = 0  # the most pending calls in this round
+        self._previous_peak = 0  # the most pending calls in the previous round
         self._round_end = 0  # number of completed calls that ends the round; 0 outside a round
         self._round_began = 0.0
         self._slow = False  # whether the previous round was slow

@@ -50,7 +50,8 @@ class GatewayLink:
         self._hold_calls_min = hold_calls_min
         self._shared_status = SharedStatus(node.run_dir)
         self._edge = own.add(front.fileno())
-        self._apply, self._watch = self._connect("calls"), self._connect("streams")
+        self._apply = self._connect("calls")
+        self._watch = self._connect("streams")
         self._relay = self._new_relay()
 
     def _connect(self, name: str) -> int:

@@ -153,7 +153,8 @@ class Gateway:
         self._outgoing = Outgoing(link, clock)
         self._scheduler = Scheduler(cpu_clock)
         self._jobs = Jobs(self._scheduler, metrics.queue_seconds.observe)
-        self._dropped = self._refused = 0  # the edge's counts, as last added to the metrics
+        self._dropped = 0  # the edge's count of dropped clients, as last added to the metrics
+        self._refused = 0  # the edge's count of refusals, as last added to the metrics
         self.dispatcher = Dispatcher(self._outgoing, self._jobs, metrics, clock, node_token)
         self._port = ClientPort(election_ticks, link.crashing)
         self._election_ticks = election_ticks

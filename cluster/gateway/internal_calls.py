@@ -150,7 +150,8 @@ class InternalCalls:
         id = record.id
         part = record.payload
         if record.status:
-            self._parts[id], part = _Parts(int.from_bytes(part[:4], "little")), part[4:]
+            self._parts[id] = _Parts(int.from_bytes(part[:4], "little"))
+            part = part[4:]
             if id in self._on_size:
                 self._on_size.pop(id)(self._parts[id].missing)
         response = self._parts.get(id)

@@ -48,7 +48,8 @@ class KeepAliveStreams:
         if direct:
             self._direct[id] = None
         else:
-            self._handled[id], self._tokens[id] = 0, token
+            self._handled[id] = 0
+            self._tokens[id] = token
 
     def message(self, id: int, payload: bytes) -> None:
         if id in self._direct:

@@ -78,5 +78,6 @@ class LimitLog:
         for name, text in self._texts.items():
             count = stats[name] - self._logged[name]
             if count and now >= self._quiet_until[name]:
-                self._logged[name], self._quiet_until[name] = stats[name], now + LOG_SECONDS
+                self._logged[name] = stats[name]
+                self._quiet_until[name] = now + LOG_SECONDS
                 log.warn(f"client port: {text}" + (f" ({count} times)" if count > 1 else ""))

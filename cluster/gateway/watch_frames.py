@@ -54,7 +54,8 @@ class _Shared:
         watchers = frame[at:header]
         if watchers != self._watchers or self._size + end - events > JOINED_BYTES:
             self.send()
-        self._watchers, self._header = watchers, frame[header:events]
+        self._watchers = watchers
+        self._header = frame[header:events]
         self._events.append(frame[events:end])
         self._size += end - events
 

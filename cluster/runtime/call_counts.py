@@ -28,8 +28,12 @@ Counts = dict[tuple[str, ...], list[int]]
     ("bytes",)                                   message bytes received and sent, uncompressed and without framing
 """
 
-STARTED, RECEIVED, SENT = 0, 1, 2
-"""Indexes in a method's row: calls started, messages received, messages sent."""
+STARTED = 0
+"""The column of a method's row that counts started calls."""
+RECEIVED = 1
+"""The column of a method's row that counts received messages."""
+SENT = 2
+"""The column of a method's row that counts sent messages."""
 ENDED = slice(3, 20)
 """The columns of a method's row that count completed calls, by gRPC status."""
 LASTED = slice(20, 32)

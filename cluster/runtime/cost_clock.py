@@ -32,7 +32,8 @@ class CostClock:
         worked = time.thread_time()
         switches = usage.ru_nvcsw + usage.ru_nivcsw
         if switches != self._switches:  # otherwise the thread has not waited for anything
-            self._switches, self._cpu_wait_seconds = switches, self._cpu_wait.seconds()
+            self._switches = switches
+            self._cpu_wait_seconds = self._cpu_wait.seconds()
         asleep = time.monotonic() - worked - self._cpu_wait_seconds
         if usage.ru_inblock != self._blocks:
             self._disk_seconds += max(0.0, asleep - self._asleep)

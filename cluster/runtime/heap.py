@@ -14,7 +14,8 @@ from storage.sizes.memory import SIZES
 PIECE_BYTES_MAX = 4 << 20
 """The largest block that comes from the heap. A larger one is allocated with mmap, and returned once it is freed."""
 KEPT_SECONDS = 5.0
-_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3  # malloc.h
+_M_TRIM_THRESHOLD = -1  # malloc.h
+_M_MMAP_THRESHOLD = -3  # malloc.h
 
 
 class Heap:

@@ -218,7 +218,8 @@ class Slots:
         """Free the slots of all members that are not in `members`."""
         for member in set(self._assigned) - set(members):
             slot = self._assigned.pop(member)
-            self._cells[self._at + 2 * slot] = self._cells[self._at + 2 * slot + 1] = 0.0
+            self._cells[self._at + 2 * slot] = 0.0
+            self._cells[self._at + 2 * slot + 1] = 0.0
 
 
 def id_at(cells: Cells, at: int, slot: int) -> int:

@@ -12,11 +12,10 @@ from collections.abc import Sequence
 from cluster.runtime.cells import Cells
 from cluster.runtime.metric_set import MetricSet, exponential_buckets
 
-METHODS, ROW = 64, 38
-"""The number of rows in a file, one for each method, and of columns in a row.
-
-Row 0 counts unknown methods and malformed batches.
-"""
+METHODS = 64
+"""The number of rows in a file, one for each method. Row 0 counts unknown methods and malformed batches."""
+ROW = 38
+"""The number of columns in a method's row."""
 STARTED = 0
 ENDED = slice(1, 18)
 """The columns that count completed calls, by gRPC status."""

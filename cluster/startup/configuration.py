@@ -14,11 +14,12 @@ from cluster.config.node import NodeConfig
 from cluster.config.settings import ConfigError
 from cluster.datadir import data_dir, files, places
 
-RESOLVE_SECONDS, RESOLVE_RETRY_SECONDS = 30.0, 1.0
-"""How long a start waits for peer names to appear in DNS, and the pause between attempts.
+RESOLVE_SECONDS = 30.0
+"""How long a start waits for peer names to appear in DNS.
 
 etcd waits too: the name of a new pod appears in DNS some seconds after its start.
 """
+RESOLVE_RETRY_SECONDS = 1.0
 
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:

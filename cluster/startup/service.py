@@ -7,8 +7,11 @@ import pwd
 from pathlib import Path
 
 USER = "kvorum"
-SETTINGS, STATE, RUNTIME = "/etc/kvorum", "/var/lib/kvorum", "/run/kvorum"
-"""The service's directories. systemd creates STATE and RUNTIME before each start, and gives them to USER."""
+SETTINGS = "/etc/kvorum"
+STATE = "/var/lib/kvorum"
+"""The service's directory for data. systemd creates it before each start, and gives it to USER."""
+RUNTIME = "/run/kvorum"
+"""The parent of the service's run directory. systemd creates it before each start, and gives it to USER."""
 
 
 def is_within(path: str, directory: str) -> bool:

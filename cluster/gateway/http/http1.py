@@ -35,8 +35,10 @@ from storage.sizes.memory import SIZES
 HEAD_BYTES_MAX = 1 << 20
 PIPELINED_BYTES_MAX = 64 << 10
 """The most bytes of a connection that may wait for the parser. Above this, the connection is not read."""
-SLICE_BYTES, BODY_SLICE_BYTES = 512, 16 << 10
-"""How many bytes the parser is given at once: in general, and of a body that its handler only buffers."""
+SLICE_BYTES = 512
+"""How many bytes of input the parser is given at once."""
+BODY_SLICE_BYTES = 16 << 10
+"""How many bytes the parser is given at once of a body that its handler only buffers."""
 STEP_EVENTS = 6
 """The most input slices and parser events that one step handles. This is enough for a small request."""
 HEAD_SECONDS = 5.0
@@ -141,9 +143,11 @@ class _Connection:
         self.closing = False
         self.upgraded = False  # the connection carries another protocol
         self.is_http_1_1 = False  # whether the current request uses HTTP/1.1
-        self.received = self.idle_at = 0  # the number of BYTES events: now, and at the last IDLE
+        self.received = 0  # the number of BYTES events
+        self.idle_at = 0  # the value of `received` when IDLE was last sent to the edge
         self.input: deque[bytes] = deque()  # not given to the parser yet; b"" is the end
-        self.unparsed = self._taken = 0  # the bytes in `input`; the bytes already taken of its first item
+        self.unparsed = 0  # the bytes left in `input`
+        self._taken = 0  # the bytes already taken of the first item of `input`
         self.job = connections.jobs.new(id, self._step)
 
     # ---- input

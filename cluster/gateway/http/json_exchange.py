@@ -245,7 +245,8 @@ class Unary(_Exchange):
         except BadJson as error:
             self._fail(Code.INVALID_ARGUMENT, str(error))
             return False
-        self._decoding, payload = None, request.SerializeToString()
+        self._decoding = None
+        payload = request.SerializeToString()
         if len(payload) > self._context.message_max:
             self._fail(Code.RESOURCE_EXHAUSTED, _too_large(len(payload), self._context.message_max))
         else:

@@ -124,7 +124,8 @@ class Output:
         self._queue: deque[Text] = deque()
         self._queued = 0  # the memory of the queue, shared or not
         self._at = 0  # the next piece of the first text
-        self._poll = self._written = 0  # Jobs.polls at the last step, and the bytes written since that poll
+        self._poll = 0  # Jobs.polls at the last step
+        self._written = 0  # the bytes written since that poll
         self._blocked = False
         self._paused = False
         self._then: Callable[[], None] | None = None
