@@ -83,7 +83,7 @@ def _renew(given: argparse.Namespace) -> None:
     for path in dict.fromkeys(map(_certificate_path, given.file)):
         chain = _read(path)
         key = _key_path(path)
-        with _about(path):
+        with _naming_file(path):
             old = reading.certificates(chain)[0]
             if old.is_ca and old.subject == old.issuer:
                 raise CertificateError("it is a CA; a CA is replaced by a rotation")
@@ -116,7 +116,7 @@ def _without_certificates(pem: bytes) -> bytes:
 
 
 def _belongs(certificate: Certificate, key: str) -> bool:
-    with _about(key):
+    with _naming_file(key):
         return certificate.has_key(reading.private_key(_read(key)))
 
 
@@ -207,7 +207,7 @@ def _ca(given: argparse.Namespace) -> Pair:
     key = given.ca_key or _key_path(certificate)
     _certificates(certificate)
     ca = Pair(_read(certificate), _read(key))
-    with _about(f"{certificate} with {key}"):
+    with _naming_file(f"{certificate} with {key}"):
         issuing.signers(ca)
     return ca
 
@@ -238,7 +238,7 @@ def _key_path(certificate: str) -> str:
 
 
 def _certificates(path: str) -> list[Certificate]:
-    with _about(path):
+    with _naming_file(path):
         return reading.certificates(_read(path))
 
 
@@ -251,7 +251,7 @@ def _read(path: str) -> bytes:
 
 
 @contextlib.contextmanager
-def _about(path: str) -> Iterator[None]:
+def _naming_file(path: str) -> Iterator[None]:
     """Prefix `path` to the message of a CertificateError that the block raises."""
     try:
         yield

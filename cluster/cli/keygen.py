@@ -25,17 +25,17 @@ def main(name: str, user: str, owner: str = "") -> int:
         print(f"kvorum: --owner {owner!r}: this machine has no such account", file=sys.stderr)
         return Exit.USAGE
     public, secret = curve.generate(user)
-    made: list[str] = []
+    created_paths: list[str] = []
     try:
         for path, mode, text in ((name + curve.SECRET, 0o600, secret), (name + curve.PUBLIC, 0o644, public)):
             with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode), "w") as file:
-                made.append(path)
+                created_paths.append(path)
                 os.fchmod(file.fileno(), mode)  # whatever the umask, a member must be able to read a public key
                 if account and text is secret:
                     os.fchown(file.fileno(), account.pw_uid, account.pw_gid)
                 file.write(text)
     except OSError as error:
-        for path in made:
+        for path in created_paths:
             os.unlink(path)
         print(f"kvorum: {error.filename or name}: {error.strerror}", file=sys.stderr)
         return Exit.USAGE

@@ -81,16 +81,16 @@ def _with_bare_switches(words: Sequence[str], switches: Sequence[str]) -> list[s
 
     Raises ConfigError for another value.
     """
-    found: list[str] = []
+    rewritten: list[str] = []
     for word in words:
         flag, equals, text = word.partition("=")
-        if not equals or flag not in switches or "--" in found:
-            found.append(word)
+        if not equals or flag not in switches or "--" in rewritten:
+            rewritten.append(word)
         elif boolean(flag[2:], {flag[2:]: text}.__getitem__):
-            found.append(flag)
+            rewritten.append(flag)
         else:
-            found = [earlier for earlier in found if earlier != flag]
-    return found
+            rewritten = [earlier for earlier in rewritten if earlier != flag]
+    return rewritten
 
 
 def _parser(as_etcd: bool = False) -> argparse.ArgumentParser:

@@ -34,13 +34,13 @@ def main(act: str, directory: str) -> int:
         print(f"kvorum: {obstacle}", file=sys.stderr)
         return Exit.USAGE
     sound = True
-    nothing = True
+    is_empty = True
     try:
         lines = _verify(path) if act == "verify" else _dump(path)
         for line, ok in lines:
             print(line)
             sound = sound and ok
-            nothing = False
+            is_empty = False
         sys.stdout.flush()
     except BrokenPipeError:  # the reader, for example `head`, has closed the pipe
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -48,7 +48,7 @@ def main(act: str, directory: str) -> int:
     except OSError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return Exit.USAGE
-    if nothing:
+    if is_empty:
         print(f"kvorum: {path} contains no log", file=sys.stderr)
         if mistake := wrong_path.explain(directory):
             print(f"kvorum: {mistake}", file=sys.stderr)
@@ -61,20 +61,20 @@ def format_obstacle(data_dir: Path, wal_dir: Path) -> str:
     try:
         if detection.is_interrupted(data_dir):
             return f"the migration of {data_dir} was interrupted: start the node, which finishes it, and stop it again"
-        found = other_format(wal_dir)
+        wal_format = other_format(wal_dir)
     except OSError as error:
         return str(error)
-    if found is None:
+    if wal_format is None:
         return ""
-    text = formats.mismatch(f"the WAL in {wal_dir}", found, formats.WAL)
-    if found > formats.WAL:
+    text = formats.mismatch(f"the WAL in {wal_dir}", wal_format, formats.WAL)
+    if wal_format > formats.WAL:
         return text
     return f"{text}. Start the node once and repeat this command, or run the command of the older version"
 
 
 def _verify(directory: Path) -> Iterator[tuple[str, bool]]:
-    for found in wal.verify(directory):
-        yield f"{found.file}:{found.offset}: {'ok' if found.ok else 'DAMAGED'}: {found.text}", found.ok
+    for finding in wal.verify(directory):
+        yield f"{finding.file}:{finding.offset}: {'ok' if finding.ok else 'DAMAGED'}: {finding.text}", finding.ok
 
 
 def _dump(directory: Path) -> Iterator[tuple[str, bool]]:

@@ -67,20 +67,20 @@ def resolve(get: Get) -> Curve | None:
 
 def read(path: str) -> KeyFile:
     """Parse a key file. Raises OSError, naming the file, if it is missing or has no valid key."""
-    found: dict[str, str] = {}
+    fields: dict[str, str] = {}
     try:
         with open(path, encoding="utf-8-sig") as file:
             for line in file:
                 if match := _LINE.match(line):
-                    found[match[1]] = match[2].strip("\"'")
+                    fields[match[1]] = match[2].strip("\"'")
     except (OSError, UnicodeDecodeError) as error:
         raise OSError(f"{path}: {getattr(error, 'strerror', None) or 'not a text file'}") from error
-    keys = [_decoded(found.get(name, "")) for name in ("public-key", "secret-key")]
-    if len(keys[0]) != 32 or ("secret-key" in found and len(keys[1]) != 32):
+    keys = [_decoded(fields.get(name, "")) for name in ("public-key", "secret-key")]
+    if len(keys[0]) != 32 or ("secret-key" in fields and len(keys[1]) != 32):
         raise OSError(f"{path}: it has no valid key; generate key files with `kvorum keygen`")
-    if not found.get("user", "").isprintable():
+    if not fields.get("user", "").isprintable():
         raise OSError(f"{path}: the user name contains unprintable characters")
-    return KeyFile(keys[0], keys[1], found.get("user", ""))
+    return KeyFile(keys[0], keys[1], fields.get("user", ""))
 
 
 def read_pair(path: str) -> KeyFile:

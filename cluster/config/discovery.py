@@ -45,10 +45,10 @@ def find_members(values: Mapping[str, str], lookup: Lookup | None = None) -> dic
         return dict(values)
     lookup = lookup or _srv
     services = {scheme: f"_{name}{suffix and '-'}{suffix}._tcp.{domain}" for scheme, name in _SERVICES.items()}
-    found = {record: scheme for scheme, service in services.items() for record in lookup(service)}
-    if not found:
+    record_schemes = {record: scheme for scheme, service in services.items() for record in lookup(service)}
+    if not record_schemes:
         raise Unresolved(f"--discovery-srv {domain}: DNS has no SRV records {' or '.join(services.values())}")
-    return {**values, **_cluster(found, values, domain)}
+    return {**values, **_cluster(record_schemes, values, domain)}
 
 
 _SERVICES = {"http": "etcd-server", "https": "etcd-server-ssl"}

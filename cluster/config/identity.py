@@ -31,7 +31,7 @@ class Node:
         self.instance_id = secrets.token_hex(8)
         self.version = version.KVORUM
         self.etcd_version = version.ETCD
-        self._fixed = (
+        self._encoded_ids = (
             tags.RESPONSE_HEADER_CLUSTER_ID
             + varint(config.cluster_id)
             + tags.RESPONSE_HEADER_MEMBER_ID
@@ -60,9 +60,9 @@ class Node:
             self._term = term
             self._tail = tags.RESPONSE_HEADER_RAFT_TERM + varint(term) if term else b""
         body = (
-            self._fixed + tags.RESPONSE_HEADER_REVISION + varint(revision) + self._tail
+            self._encoded_ids + tags.RESPONSE_HEADER_REVISION + varint(revision) + self._tail
             if revision
-            else self._fixed + self._tail
+            else self._encoded_ids + self._tail
         )
         return tags.HEADER + varint(len(body)) + body
 

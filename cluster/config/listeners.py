@@ -63,33 +63,33 @@ def bound(url: str, *, reuse_port: bool = False) -> socket.socket:
     everywhere = not isinstance(where, str) and where[0] in (WILDCARD, "::", "*")
     if everywhere:
         family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
-    made = socket.socket(family, socket.SOCK_STREAM)
+    new_socket = socket.socket(family, socket.SOCK_STREAM)
     try:
         if isinstance(where, str):
             _remove_stale(where)
-            made.bind(where)
-            return made
-        made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            new_socket.bind(where)
+            return new_socket
+        new_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if reuse_port:
-            made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            new_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
-            made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        made.bind(("", where[1]) if everywhere else where)
+            new_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        new_socket.bind(("", where[1]) if everywhere else where)
     except OSError:
-        made.close()
+        new_socket.close()
         raise
-    return made
+    return new_socket
 
 
 def listening(url: str, backlog: int, *, reuse_port: bool = False) -> socket.socket:
     """A socket that listens on `url`. Raises OSError."""
-    made = bound(url, reuse_port=reuse_port)
+    listener = bound(url, reuse_port=reuse_port)
     try:
-        made.listen(backlog)
+        listener.listen(backlog)
     except OSError:
-        made.close()
+        listener.close()
         raise
-    return made
+    return listener
 
 
 def check_free(url: str, *, reuse_port: bool = False) -> None:

@@ -57,18 +57,18 @@ def rotation(get: Get, outputs: tuple[str, ...], warn: Warn) -> Rotation | None:
         raise ConfigError(f"--log-rotation-config-json: not JSON: {error}") from error
     if not isinstance(given, dict | None):
         raise ConfigError(f'--log-rotation-config-json {text!r}: expected an object like {{"maxsize": 100}}')
-    found = dict(_ROTATION)
+    options = dict(_ROTATION)
     for key, value in (given or {}).items():
         name = key.lower()
         if name not in _ROTATION:
             warn(f"--log-rotation-config-json: {key!r} is ignored: it is not one of {', '.join(_ROTATION)}")
         elif type(value) is type(_ROTATION[name]):
-            found[name] = max(value, _ROTATION[name])
+            options[name] = max(value, _ROTATION[name])
         elif value is not None:
             expected = "true or false" if isinstance(_ROTATION[name], bool) else "a whole number"
             raise ConfigError(f"--log-rotation-config-json: {key!r} is {value!r}: expected {expected}")
     if all(output in log.STANDARD for output in outputs):
         warn("--enable-log-rotation has no effect: --log-outputs names no file")
         return None
-    megabytes, days, backups, local_time, compress = found.values()
+    megabytes, days, backups, local_time, compress = options.values()
     return Rotation((megabytes or 100) << 20, days, backups, bool(local_time), bool(compress))

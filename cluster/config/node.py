@@ -250,8 +250,8 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
     data_dir = os.path.abspath(get("data-dir") or data_names.default_names(name)[0])
     wal_dir = os.path.abspath(get("wal-dir")) if get("wal-dir") else os.path.join(data_dir, "wal")
 
-    found = addresses.resolve(get)
-    first = initial_cluster.resolve(name, found.peers, data_dir, values)
+    urls = addresses.resolve(get)
+    cluster = initial_cluster.resolve(name, urls.peers, data_dir, values)
     auto_compaction_mode = choice("auto-compaction-mode", get, ("periodic", "revision"))
     keepalive_ms, keepalive_timeout_ms, keepalive_min_ms = (
         min(milliseconds(f"grpc-keepalive-{part}", get), UINT32_MAX) for part in ("interval", "timeout", "min-time")
@@ -265,12 +265,12 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         data_dir=data_dir,
         wal_dir=wal_dir,
         run_dir=run_dir,
-        cluster_id=first.cluster_id,
-        member_id=first.member_id,
-        members=first.members,
+        cluster_id=cluster.cluster_id,
+        member_id=cluster.member_id,
+        members=cluster.members,
         initial_cluster_text=initial_cluster.given_list(name, get("initial-cluster")),
         initial_peer_urls_text=get("initial-advertise-peer-urls"),
-        initial_cluster_error=first.error,
+        initial_cluster_error=cluster.error,
         initial_cluster_state=choice("initial-cluster-state", get, ("new", "existing")),
         initial_cluster_token=get("initial-cluster-token"),
         initial_backup=get("initial-backup"),
@@ -285,20 +285,20 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         strict_reconfig_check=boolean("strict-reconfig-check", get),
         max_learners=max(0, number("max-learners", get)),
         compatible_with=compatibility.parse(get("compatible-with")),
-        listen_peers=found.listen_peers if has_peer_port else (),
+        listen_peers=urls.listen_peers if has_peer_port else (),
         reuse_port=boolean("socket-reuse-port", get),
         movable_ports=addresses.movable(values),
-        listen_native=found.listen_native,
-        listen_watch=found.listen_watch,
-        listen_broadcast=found.listen_broadcast,
-        listen_client=found.listen_client,
-        listen_http=found.listen_http,
+        listen_native=urls.listen_native,
+        listen_watch=urls.listen_watch,
+        listen_broadcast=urls.listen_broadcast,
+        listen_client=urls.listen_client,
+        listen_http=urls.listen_http,
         insecure=boolean("insecure", get),
-        listen_metrics=found.listen_metrics,
-        advertise_client_urls=found.advertise_client_urls,
-        advertise_native=found.advertise_native,
-        advertise_watch=found.advertise_watch,
-        advertise_broadcast=found.advertise_broadcast,
+        listen_metrics=urls.listen_metrics,
+        advertise_client_urls=urls.advertise_client_urls,
+        advertise_native=urls.advertise_native,
+        advertise_watch=urls.advertise_watch,
+        advertise_broadcast=urls.advertise_broadcast,
         heartbeat_ms=heartbeat_ms,
         election_ms=election_ms,
         quota_backend_bytes=_quota(number("quota-backend-bytes", get)),
@@ -330,11 +330,11 @@ def resolve(values: Mapping[str, str], run_dir: str = "") -> NodeConfig:
         keepalive_timeout_ms=keepalive_timeout_ms or 1,
         cors=texts(get("cors")),
         host_whitelist=texts(get("host-whitelist")),
-        tls=tls_settings.resolve(get, wanted=found.wants_tls, data_dir=data_dir, warn=warn),
+        tls=tls_settings.resolve(get, wanted=urls.wants_tls, data_dir=data_dir, warn=warn),
         peer_tls=peer_tls.resolve(
-            get, listens=any(map(listeners.encrypted, found.listen_peers)), data_dir=data_dir, warn=warn
+            get, listens=any(map(listeners.encrypted, urls.listen_peers)), data_dir=data_dir, warn=warn
         ),
-        peer_source=peer_network.source_address(get, found.peers, warn),
+        peer_source=peer_network.source_address(get, urls.peers, warn),
         curve=curve.resolve(get),
         log_level=logging.level(get),
         log_format=logging.format(get),
@@ -397,13 +397,13 @@ def _retention(get: Get, mode: str, warn: Warn) -> int:
     text = get(setting).strip()
     if re.fullmatch(r"\+?[0-9]{1,19}", text):
         return int(text) * (3600 if mode == "periodic" else 1)
-    found = seconds(setting, get, "a number of hours or revisions, or a duration like 30m or 1h30m")
-    if found and mode == "revision":  # etcd keeps as many revisions as the duration has nanoseconds
+    duration = seconds(setting, get, "a number of hours or revisions, or a duration like 30m or 1h30m")
+    if duration and mode == "revision":  # etcd keeps as many revisions as the duration has nanoseconds
         warn(f"--{setting} {text} is a duration, but the mode is revision: as with etcd, nothing is compacted")
         return 0
     if text.startswith("-"):
         warn(f"--{setting} {text} is negative: nothing is compacted")
-    return found
+    return duration
 
 
 def _min_age_ms(get: Get) -> int:

@@ -34,17 +34,17 @@ def number(setting: str, get: Get) -> int:
 
 def unsigned(setting: str, get: Get, most: int) -> int:
     """Parse a setting as a non-negative integer, clamped to `most`, which must mean "unlimited" in practice."""
-    found = number(setting, get)
-    if found < 0:
-        raise ConfigError(f"--{setting} {found}: expected 0 or more")
-    return min(found, most)
+    value = number(setting, get)
+    if value < 0:
+        raise ConfigError(f"--{setting} {value}: expected 0 or more")
+    return min(value, most)
 
 
 def between(setting: str, get: Get, least: int, most: int) -> int:
-    found = number(setting, get)
-    if not least <= found <= most:
-        raise ConfigError(f"--{setting} {found}: expected {least} to {most}")
-    return found
+    value = number(setting, get)
+    if not least <= value <= most:
+        raise ConfigError(f"--{setting} {value}: expected {least} to {most}")
+    return value
 
 
 def boolean(setting: str, get: Get) -> bool:
@@ -70,20 +70,20 @@ def texts(text: str) -> tuple[str, ...]:
 
 def seconds(setting: str, get: Get, expected: str = "a duration like 30m or 1h30m") -> int:
     """Parse a setting as a duration in whole seconds. A positive duration is at least 1, and a negative one is 0."""
-    found = milliseconds(setting, get, expected)
-    return max(1, found // 1000) if found else 0
+    duration_ms = milliseconds(setting, get, expected)
+    return max(1, duration_ms // 1000) if duration_ms else 0
 
 
 def milliseconds(setting: str, get: Get, expected: str = "a duration like 5s, 30m or 1h30m") -> int:
     """Parse a setting as a duration in milliseconds. A positive duration is at least 1, and a negative one is 0."""
     text = get(setting).strip()
     magnitude = text[1:] if text.startswith(("+", "-")) else text
-    found = 0 if magnitude == "0" else nanoseconds(magnitude)
-    if found is None or any(char.isdigit() and not char.isascii() for char in text):
+    duration_ns = 0 if magnitude == "0" else nanoseconds(magnitude)
+    if duration_ns is None or any(char.isdigit() and not char.isascii() for char in text):
         raise ConfigError(f"--{setting} {text!r}: expected {expected}")
-    if found > DURATION_NS_MAX:
+    if duration_ns > DURATION_NS_MAX:
         raise ConfigError(f"--{setting} {text!r}: expected at most 292 years")
-    return max(1, round(found / 1e6)) if found and not text.startswith("-") else 0
+    return max(1, round(duration_ns / 1e6)) if duration_ns and not text.startswith("-") else 0
 
 
 DURATION_NS_MAX = 1 << 63

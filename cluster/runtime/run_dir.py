@@ -71,13 +71,13 @@ class RunDir:
         failures = []
         for base in _bases(environment, data_dir):
             try:
-                made = cls._create_in(base)
+                run_dir = cls._create_in(base)
             except OSError as error:
                 failures.append(f"{base}: {error.strerror}")
                 continue
-            if os.path.isdir(made.path):
-                return made
-            made.remove()
+            if os.path.isdir(run_dir.path):
+                return run_dir
+            run_dir.remove()
             failures.append(f"{base}: the path is too long, and /proc is not mounted")
         raise OSError(f"no directory for local sockets; set $RUNTIME_DIRECTORY to one ({'; '.join(failures)})")
 
@@ -148,8 +148,8 @@ def _remove_stale(base: str) -> None:
         if not entry.name.startswith(PREFIX) or not os.path.exists(os.path.join(entry.path, MARK)):
             continue
         with contextlib.suppress(OSError):  # in use, of another user, or removed meanwhile
-            found = entry.stat(follow_symlinks=False)
-            if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.geteuid():
+            status = entry.stat(follow_symlinks=False)
+            if not stat.S_ISDIR(status.st_mode) or status.st_uid != os.geteuid():
                 continue
             fd = os.open(entry.path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
             try:

@@ -25,7 +25,9 @@ def verify(config: NodeConfig, *, read_only: bool = False) -> OSError | None:
     """
     if detection.is_interrupted(Path(config.data_dir)):  # the files are a mix until the migration has finished
         return None
-    found = driver.inspect(member(config), read_only=read_only)
-    if found.store_format and (conflict := compatibility.conflict(config.compatible_with, found.store_format)):
+    inspection = driver.inspect(member(config), read_only=read_only)
+    if inspection.store_format and (
+        conflict := compatibility.conflict(config.compatible_with, inspection.store_format)
+    ):
         raise ConfigError(conflict)
-    return found.store_error
+    return inspection.store_error

@@ -16,12 +16,12 @@ def start(config: NodeConfig, warnings: Sequence[str]) -> NodeConfig:
     directory of its log, and serves even if it can't write the file: then it logs to stderr. Without rotation a file
     that can't be opened raises OSError.
     """
-    found = list(warnings)
+    all_warnings = list(warnings)
     if config.log_rotation is not None:
-        outputs = dict.fromkeys(_usable(output, found) for output in config.log_outputs)
+        outputs = dict.fromkeys(_usable(output, all_warnings) for output in config.log_outputs)
         config = config._replace(log_outputs=tuple(outputs))
     log.setup(config.name, config.log_level, config.log_format, config.log_outputs)
-    for warning in found:
+    for warning in all_warnings:
         log.warn(warning)
     files = [output for output in config.log_outputs if output not in log.STANDARD]
     if config.log_rotation is not None and files:

@@ -328,15 +328,15 @@ class _Connection:
         self.response = None
         self.upgraded = True
         self.connections.clear_deadlines(self.id)
-        found = handler(self)
+        new_handler = handler(self)
         if self.closing:
-            found.on_disconnect()
+            new_handler.on_disconnect()
             return
-        self.handler = found
+        self.handler = new_handler
         if pipelined:
-            found.data(pipelined)
+            new_handler.data(pipelined)
         if self.connections.draining:
-            found.on_stop()
+            new_handler.on_stop()
         self.job.wake()
 
     def finished(self) -> None:

@@ -128,7 +128,7 @@ class Output:
         self._written = 0  # the bytes written since that poll
         self._blocked = False
         self._paused = False
-        self._then: Callable[[], None] | None = None
+        self._on_end: Callable[[], None] | None = None
         self._hold: Callable[[int], None] | None = None
         self.streaming = False
         """Whether a streaming response has started."""
@@ -163,7 +163,7 @@ class Output:
     def end(self, then: Callable[[], None]) -> None:
         """Call `then` when all messages have been written."""
         if self._queue:
-            self._then = then
+            self._on_end = then
         else:
             then()
 
@@ -180,7 +180,7 @@ class Output:
             self._on_pause(paused)
 
     def drop(self) -> None:
-        self._then = None
+        self._on_end = None
         self._hold = None
         while self._queue:
             self._lines.release(self._queue.popleft(), self._connection)
@@ -229,8 +229,8 @@ class Output:
         self._at = 0
         self._queued = self._queued - text.memory
         if not self._queue:
-            then = self._then
-            self._then = None
+            then = self._on_end
+            self._on_end = None
             if then is not None:
                 then()
             else:

@@ -79,10 +79,10 @@ class NodeCaller:
         hello = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
         failure, body = self._call(url, [None], b"", Method.HELLO, hello, deadline)
         referral = Referral.find(body) if failure else None
-        found = read_node_key(referral.key_file) if referral else None
-        if found is None or found[1] != os.geteuid():
+        key_and_owner = read_node_key(referral.key_file) if referral else None
+        if key_and_owner is None or key_and_owner[1] != os.geteuid():
             return None
-        return KeyFile(z85.decode(found[0].public), z85.decode(found[0].secret), "")
+        return KeyFile(z85.decode(key_and_owner[0].public), z85.decode(key_and_owner[0].secret), "")
 
     def _call(
         self, url: str, keys: Sequence[KeyFile | None], token: bytes, method: Method, request: bytes, deadline: float

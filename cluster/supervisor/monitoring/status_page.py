@@ -67,7 +67,7 @@ class StatusPage:
         self._caller = caller
         self._lock = threading.Lock()
         self._before: Survey | None = None
-        self._made_at = float("-inf")
+        self._rendered_at = float("-inf")
         self._page = b""
 
     def _call(self, endpoint: str, method: Method, request: bytes) -> bytes:
@@ -78,9 +78,9 @@ class StatusPage:
 
     def render(self) -> Page:
         with self._lock:
-            if time.monotonic() - self._made_at > PAGE_SECONDS_MIN:
+            if time.monotonic() - self._rendered_at > PAGE_SECONDS_MIN:
                 self._page = self._make().encode()
-                self._made_at = time.monotonic()
+                self._rendered_at = time.monotonic()
             return 200, HTML, self._page
 
     def _make(self) -> str:
@@ -88,7 +88,7 @@ class StatusPage:
             now = self._surveyor.survey()
         except errors.KvorumError as error:
             return document("kvorum", f'<p class="notice problem">No member answers: {escape(error.text)}')
-        before = self._before if self._before and time.monotonic() - self._made_at < BASELINE_SECONDS_MAX else now
+        before = self._before if self._before and time.monotonic() - self._rendered_at < BASELINE_SECONDS_MAX else now
         self._before = now
         summary = view(before, now)
         return document(summary.title, "\n".join(content(now, summary)))
