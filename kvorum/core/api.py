@@ -135,7 +135,7 @@ def get(key: Key, **options: Unpack[Options]) -> Request[tuple[bytes | None, KVM
 
 
 def get_response(key: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like get(), but returns the whole RangeResponse."""
+    """The whole RangeResponse for one key. The arguments are those of get()."""
     return _range(key, None, options, pb.RangeResponse.FromString)
 
 
@@ -145,7 +145,7 @@ def get_prefix(prefix: Key, **options: Unpack[Options]) -> Request[list[tuple[by
 
 
 def get_prefix_response(prefix: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like get_prefix(), but returns the whole RangeResponse."""
+    """The whole RangeResponse for the keys that start with `prefix`. The arguments are those of get_prefix()."""
     return _range(*txn.prefix_range(prefix), options, pb.RangeResponse.FromString)
 
 
@@ -155,7 +155,7 @@ def get_range(start: Key, end: Key, **options: Unpack[Options]) -> Request[list[
 
 
 def get_range_response(start: Key, end: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like get_range(), but returns the whole RangeResponse."""
+    """The whole RangeResponse for the keys in [start, end). The arguments are those of get_range()."""
     return _range(start, end, options, pb.RangeResponse.FromString)
 
 
@@ -165,7 +165,7 @@ def get_all(**options: Unpack[Options]) -> Request[list[tuple[bytes, KVMetadata]
 
 
 def get_all_response(**options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like get_all(), but returns the whole RangeResponse."""
+    """The whole RangeResponse for all keys in the store. The arguments are those of get_all()."""
     return _range(b"\0", b"\0", options, pb.RangeResponse.FromString)
 
 
@@ -200,12 +200,12 @@ def stream_range(start: Key, end: Key, **options: Unpack[Options]) -> Request[pb
 
 
 def stream_prefix(prefix: Key, **options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like stream_range(), for every key that starts with `prefix`."""
+    """Iterate over (value, KVMetadata) of every key that starts with `prefix`. See stream_range()."""
     return _streamed(*txn.prefix_range(prefix), options)
 
 
 def stream_all(**options: Unpack[Options]) -> Request[pb.RangeResponse]:
-    """Like stream_range(), for every key in the store."""
+    """Iterate over (value, KVMetadata) of every key in the store. See stream_range()."""
     return _streamed(b"\0", b"\0", options)
 
 
@@ -268,7 +268,10 @@ def delete(
 
 
 class DeleteMethod(Protocol[Existed_co, Response_co]):
-    """The type of a client's delete(), whose result depends on `return_response`. A ParamSpec drops overloads."""
+    """The type of a client's delete(), whose result depends on `return_response`.
+
+    It is spelled out because the ParamSpec that types the other methods would drop the overloads.
+    """
 
     @overload
     def __call__(
@@ -380,7 +383,7 @@ def leases(*, timeout: float | None = None) -> Request[list[int]]:
 
 
 def leases_response(*, timeout: float | None = None) -> Request[pb.LeaseLeasesResponse]:
-    """Like leases(), but returns the whole LeaseLeasesResponse."""
+    """The whole LeaseLeasesResponse, from which leases() takes the ids of all leases."""
     return Request(Method.LEASE_LEASES, b"", pb.LeaseLeasesResponse.FromString, True, timeout)
 
 
@@ -421,7 +424,7 @@ def _status(reply: bytes) -> Status:
 
 
 def status_response(*, timeout: float | None = None) -> Request[pb.StatusResponse]:
-    """Like status(), but returns the whole StatusResponse."""
+    """The status of the connected node as etcd's StatusResponse. status() returns it as a Status."""
     return Request(Method.STATUS, b"", pb.StatusResponse.FromString, True, timeout)
 
 
@@ -432,7 +435,7 @@ def member_list(*, linearizable: bool = True, timeout: float | None = None) -> R
 
 
 def members(*, linearizable: bool = True, timeout: float | None = None) -> Request[list[Member]]:
-    """Like member_list(), but returns a list of Member."""
+    """The members of the cluster, as a list of Member. For `linearizable`, see member_list()."""
     request = pb.MemberListRequest(linearizable=linearizable).SerializeToString()
     return Request(Method.MEMBER_LIST, request, _members, True, timeout)
 
@@ -448,7 +451,7 @@ def _member(member: pb.Member) -> Member:
 def add_member_response(
     urls: Iterable[str], learner: bool = False, *, timeout: float | None = None
 ) -> Request[pb.MemberAddResponse]:
-    """Like add_member(), but returns the whole MemberAddResponse."""
+    """Add a member as add_member() does, and return the whole MemberAddResponse."""
     request = pb.MemberAddRequest(peerURLs=urls, isLearner=learner)
     return Request(Method.MEMBER_ADD, request.SerializeToString(), pb.MemberAddResponse.FromString, False, timeout)
 
@@ -523,6 +526,8 @@ def alarm_response(
 
 
 def _alarms(request: Request[pb.AlarmResponse], member_id: int = 0) -> Request[list[Alarm]]:
+    """Make an alarm request return a list of Alarm: the alarms of `member_id`, or of all members if it is 0."""
+
     def read(reply: bytes) -> list[Alarm]:
         entries = pb.AlarmResponse.FromString(reply).alarms
         names = dict(zip(pb.AlarmType.values(), pb.AlarmType.keys(), strict=True))
@@ -540,8 +545,10 @@ def list_alarms(member_id: int = 0, alarm_type: str = "none", *, timeout: float 
 def create_alarm(
     member_id: int = 0, alarm_type: str = "nospace", *, timeout: float | None = None
 ) -> Request[list[Alarm]]:
-    """Raise an alarm for a member. Members raise their own alarms, so this is for tests. Raising it twice is no
-    error."""
+    """Raise an alarm for a member. Raising it twice is no error.
+
+    Members raise their own alarms, so this is for tests.
+    """
     return _alarms(alarm_response("activate", member_id, alarm_type, timeout=timeout))
 
 

@@ -112,7 +112,7 @@ def _roles_of_user(reply: bytes) -> list[str]:
 
 
 def get_user_response(name: str, *, timeout: float | None = None) -> Request[pb.AuthUserGetResponse]:
-    """Like get_user(), but returns the whole AuthUserGetResponse."""
+    """The whole AuthUserGetResponse, from which get_user() takes the names of a user's roles."""
     return _read(Method.USER_GET, pb.AuthUserGetRequest(name=name), pb.AuthUserGetResponse.FromString, timeout)
 
 
@@ -126,7 +126,7 @@ def _users(reply: bytes) -> list[str]:
 
 
 def list_users_response(*, timeout: float | None = None) -> Request[pb.AuthUserListResponse]:
-    """Like list_users(), but returns the whole AuthUserListResponse."""
+    """The whole AuthUserListResponse, from which list_users() takes the names of all users."""
     return _read(Method.USER_LIST, pb.AuthUserListRequest(), pb.AuthUserListResponse.FromString, timeout)
 
 
@@ -171,7 +171,7 @@ def _permissions(reply: bytes) -> list[Permission]:
 
 
 def get_role_response(name: str, *, timeout: float | None = None) -> Request[pb.AuthRoleGetResponse]:
-    """Like get_role(), but returns the whole AuthRoleGetResponse."""
+    """The whole AuthRoleGetResponse, from which get_role() takes the permissions of a role."""
     return _read(Method.ROLE_GET, pb.AuthRoleGetRequest(role=name), pb.AuthRoleGetResponse.FromString, timeout)
 
 
@@ -185,7 +185,7 @@ def _roles(reply: bytes) -> list[str]:
 
 
 def list_roles_response(*, timeout: float | None = None) -> Request[pb.AuthRoleListResponse]:
-    """Like list_roles(), but returns the whole AuthRoleListResponse."""
+    """The whole AuthRoleListResponse, from which list_roles() takes the names of all roles."""
     return _read(Method.ROLE_LIST, pb.AuthRoleListRequest(), pb.AuthRoleListResponse.FromString, timeout)
 
 

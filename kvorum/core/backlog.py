@@ -13,11 +13,15 @@ from kvorum.core.session import ambiguous
 from kvorum.errors import KvorumError
 
 RETRY_MIN, RETRY_MAX = 0.025, 0.5
-"""Seconds before a call is retried because the node could not serve it: doubled each time, with jitter."""
+"""The first and the maximum delay, in seconds, before a call is retried because the node could not serve it. The delay
+doubles each time, with jitter."""
 
 
 class Backlog:
-    """A call is in at most one of the four collections."""
+    """The calls that wait to be sent, and the finished calls that the client has yet to collect.
+
+    A call is in at most one of `outbox`, `retries`, `held` and `finished`.
+    """
 
     __slots__ = ("_rng", "finished", "held", "outbox", "retries", "retry_at")
 
@@ -28,7 +32,7 @@ class Backlog:
         self.retry_at = NEVER
         """The earliest time in `retries`."""
         self.held: list[Call] = []
-        """Writes that wait for the response to SessionOpen. Other calls pass them."""
+        """Writes that wait for the response to SessionOpen. Other calls may overtake them."""
         self.finished: deque[Call] = deque()
 
     def __len__(self) -> int:
@@ -36,7 +40,7 @@ class Backlog:
         return len(self.outbox) + len(self.retries) + len(self.held)
 
     def finish(self, call: Call, error: KvorumError) -> None:
-        """End a call with an error. For a write in doubt, that is always an Ambiguous one."""
+        """End a call with an error. If an earlier attempt of a write may have been applied, the error is Ambiguous."""
         if not call.finished:
             call.error = ambiguous(error) if call.in_doubt else error
             call.finished = True
@@ -50,7 +54,7 @@ class Backlog:
         self._set_retries([])
 
     def fail_unsent(self, error: KvorumError, submitted_by: float) -> None:
-        """End the calls in the outbox that were submitted by this time."""
+        """End with `error` the calls in the outbox that were submitted at or before the time `submitted_by`."""
         for _ in range(len(self.outbox)):
             call = self.outbox.popleft()
             if call.submitted_at <= submitted_by:

@@ -24,7 +24,7 @@ Page = TypeVar("Page", pb.ListResponse, pb.UsageResponse)
 Plan = Generator[Request[Any] | T, Any, None]
 
 VERSIONS, CHILDREN, LARGEST = 100, 1000, 10
-"""The default limits."""
+"""The default limits: of the versions in history(), and of the children and the largest keys in du()."""
 LARGEST_MAX = 1000
 
 
@@ -33,7 +33,7 @@ class Version(NamedTuple):
 
     revision: int
     time: float | None
-    """Approximate, in seconds since the epoch. None if the cluster does not know it."""
+    """The approximate time of the change, in seconds since the epoch. None if the cluster does not know it."""
     value: bytes | None
     version: int
     create_revision: int
@@ -44,11 +44,12 @@ class History(NamedTuple):
     """The result of Client.history(): the versions of one key."""
 
     versions: list[Version]
-    """Newest first."""
+    """The versions of the key, newest first."""
     more: bool
-    """The limit has cut off older versions."""
+    """Whether the limit has cut off older versions."""
     compact_revision: int
-    """Versions that were replaced or deleted by this revision are gone. 0 if the store was never compacted."""
+    """The revision of the last compaction, or 0 if the store was never compacted. Versions that were replaced or
+    deleted by this revision are gone."""
 
 
 class Usage(NamedTuple):
@@ -56,7 +57,7 @@ class Usage(NamedTuple):
 
     name: bytes
     keys: int = 0
-    """Deleted keys are not counted, but their `history_bytes` are."""
+    """The number of keys. Deleted keys are not counted, but their `history_bytes` are."""
     live_bytes: int = 0
     history_bytes: int = 0
 
@@ -71,13 +72,13 @@ class DiskUsage(NamedTuple):
 
     total: Usage
     children: list[Usage]
-    """Largest first."""
+    """The keys and folders directly under the prefix, largest first."""
     omitted: int
     """The number of smaller children beyond the limit. `total` includes them."""
     largest: list[Usage]
-    """Single keys at any depth, largest first."""
+    """The largest single keys at any depth, largest first."""
     partial: bool
-    """The user may read only some keys with this prefix, and only those are counted."""
+    """Whether the user may read only some keys with this prefix. Then only those are counted."""
     size_in_use: int
     """The member's `db_size_in_use` if all keys were counted, otherwise 0."""
     other_bytes: int
@@ -139,7 +140,11 @@ def _level(
     has_names: Callable[[Page], bool],
     timeout: float | None,
 ) -> Plan[Page]:
-    """A prefix without the trailing separator names a key and a folder. If neither exists, it begins a name."""
+    """Page through one level of the key hierarchy, for ls() or du().
+
+    A prefix without the trailing separator is first taken as the name of a key and a folder. If neither exists, or the
+    user may not read them, it is taken as the beginning of a name.
+    """
     request.folder = bool(request.prefix) and not request.prefix.endswith(request.separator)
     found = False
     while True:
@@ -184,6 +189,7 @@ class _Ranking:
         return [usage for _, _, usage in sorted(self._heap, reverse=True)]
 
     def _complete(self) -> None:
+        """Rank the Usage that was being added up, and pass it to `on_complete`."""
         last = self._last
         self._last = None
         if last is None:
@@ -202,8 +208,10 @@ def added(usage: Usage, other: Usage) -> Usage:
 
 
 class UsageTotals:
-    """Adds up the pages of `usage_pages`, in memory that does not depend on their number. For the arguments see
-    du()."""
+    """Adds up the pages of `usage_pages`, in memory that does not depend on their number.
+
+    For the arguments, see Client.du().
+    """
 
     def __init__(
         self,

@@ -19,8 +19,10 @@ TIMEOUT_SECONDS = 10.0
 
 
 def with_grace(timeout: float) -> float:
-    """How long a method may take in all if it waits `timeout` seconds for another client or an event. Its own requests
-    need time too, and even a short wait should outlast a change of leader."""
+    """The total time limit of a method that waits up to `timeout` seconds for another client or an event.
+
+    The method's own requests need time too, and even a short wait should outlast a change of leader.
+    """
     return max(timeout + 1.0, 3.0)
 
 
@@ -32,8 +34,10 @@ def positive(seconds: float) -> float:
 
 
 class Call:
-    """One request and its outcome. Once `finished` is true, either `error` is set or `reply` has the encoded
-    response."""
+    """One request and its outcome.
+
+    Once `finished` is true, either `error` is set or `reply` has the encoded response.
+    """
 
     __slots__ = (
         "attempts",
@@ -72,7 +76,8 @@ class Call:
         idempotent: bool = False,
         stream: Stream | None = None,
     ) -> None:
-        """
+        """Create a call that fails at the monotonic time `deadline`.
+
         Args:
           callback: called by the client when the call is finished.
           idempotent: the request may be sent twice.
@@ -89,7 +94,7 @@ class Call:
         self.submitted_at = 0.0
         self.attempts = 0
         self.token = b""  # the auth token of its last attempt
-        self.renewed = False  # sent again because its token was refused
+        self.renewed = False  # whether it was sent again because its token was refused
         self.session = b""  # the session of a write that has been sent in one (kvorum.core.session)
         self.in_doubt = False  # an earlier attempt of this write may have been applied
         self.finished = False

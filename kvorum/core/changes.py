@@ -58,7 +58,7 @@ def revision_at(time: float, *, timeout: float | None = None) -> Request[int | N
 
 
 def locate_time(time: float, *, timeout: float | None = None) -> Request[pb.RevisionTimeResponse]:
-    """Like `revision_at`, but returns the whole response, which says how certain the revision is."""
+    """The whole response to the request of `revision_at`, which also says how certain the revision is."""
     return Request(Method.REVISION_TIME, _time_request(time), pb.RevisionTimeResponse.FromString, True, timeout)
 
 

@@ -71,14 +71,16 @@ DIAL_SECONDS = 2.0
 """The default time limit for each step of connecting, such as the handshake or Hello (etcdctl's --dial-timeout). When
 it expires, the next endpoint is tried."""
 SUSPECT_SECONDS = 1.0
-"""A node is suspected when a call has waited this long for its response."""
+"""How long a call must have waited for its response before its node is suspected of not serving."""
 CONNECTING_SECONDS = 0.1
-"""Only this much of its wait for the connection counts, or a distant client would leave each connection at once."""
+"""How much of a call's wait for the connection counts towards SUSPECT_SECONDS. If all of it did, a distant client would
+leave each connection at once."""
 SUSPECT_CALLS = 3
-"""A node is also suspected when this many calls in a row have timed out. Cancelled reads count only if there were this
-many in a row, over SUSPECT_SECONDS."""
+"""The number of calls in a row that must time out before their node is suspected, however short their timeouts are.
+Cancelled reads count only if there were this many in a row, over SUSPECT_SECONDS."""
 NEW_KEY_SECONDS = 2.0
-"""How long a call outlasts the refusal of its CURVE key. A node takes a second to notice a key that has been added."""
+"""How long a call is retried while nodes refuse the client's CURVE key. A node takes a second to notice a key that has
+been added."""
 
 _REPLY = int(Kind.REPLY)
 _RECORDED_ERROR = int(Kind.RECORDED_ERROR)
@@ -130,8 +132,8 @@ class Channel:
         """When tick() is due."""
         self._sweep_at = NEVER  # the earliest deadline of any call, or earlier
         self._draining: list[Connection] = []
-        self._remainders: dict[Connection, Remainder] = {}  # of those that drain after GOAWAY
-        self._cancelled: deque[Call] = deque()  # reads, since the last cancelling()
+        self._remainders: dict[Connection, Remainder] = {}  # for the connections that drain after GOAWAY
+        self._cancelled: deque[Call] = deque()  # the reads cancelled since the last cancelling()
         self._streams = Streams()
         self._parts = StreamCalls(self._streams, backlog)
         self._policy = RetryPolicy(backlog, self._session, self.login)
@@ -156,7 +158,7 @@ class Channel:
         self._sweep_at = now
 
     def reseed(self, seed: bytes) -> None:
-        """Make other random choices than the process from which this unused channel was inherited."""
+        """Reseed an unused channel after a fork, so that the child makes other random choices than its parent."""
         self._rng.seed(seed)
         self.endpoints.draw()
 
@@ -227,12 +229,12 @@ class Channel:
             self.wake_at = min(self.wake_at, max(now, self.login.due_at))
 
     def note_deadline(self, call: Call) -> None:
-        """The deadline of a submitted call may have become earlier."""
+        """Bring the next tick forward, because the deadline of a submitted call may have become earlier."""
         self._sweep_at = min(self._sweep_at, call.deadline)
         self.wake_at = min(self.wake_at, call.deadline)
 
     def _continues_snapshot(self, call: Call) -> bool:
-        """If so, the call has gone to the snapshot's connection."""
+        """Send a call that continues a snapshot over that snapshot's draining connection. Returns whether it did."""
         remainders = self._remainders.values()
         return call.method == Method.SNAPSHOT and any(remainder.send_if_own(call) for remainder in remainders)
 
@@ -246,14 +248,17 @@ class Channel:
 
     @property
     def address(self) -> str:
-        """Like `via`, but the node's request port if the endpoint is another of its ports."""
+        """The address of the connected node's request port, if a lookup has found it. Otherwise `via`."""
         current = self.current
         if current is None:
             return self.via
         return current.found or current.endpoint
 
     def avoid(self, member_id: int) -> None:
-        """This member has failed a watch or a snapshot: leave it before the next call. Any thread may call this."""
+        """Leave this member before the next call, because it has failed a watch or a snapshot.
+
+        Any thread may call this.
+        """
         self._avoided = member_id or self._avoided
 
     def cancel(self, call: Call, error: KvorumError | None = None) -> None:
@@ -332,7 +337,8 @@ class Channel:
         self.wake_at = wake
 
     def _probe(self, connection: Connection, now: float) -> None:
-        """Ask for the node's Status if the oldest call that could move has waited too long."""
+        """Request the node's Status, to see if it has a leader, once a call that could be resent has waited too
+        long."""
         oldest = next(filter(movable, connection.pending.values()), None)
         waiting = (oldest, *self._backlog.held[:1])
         waiting_since = min((call.submitted_at for call in waiting if call), default=NEVER)
@@ -395,7 +401,7 @@ class Channel:
         self._set_wake()
 
     def connected(self, connection: Connection, now: float) -> None:
-        """ZeroMQ's handshake is done. next_batch() returns Hello now."""
+        """Record that ZeroMQ's handshake is done. next_batch() returns Hello from now on."""
         if connection.phase is Phase.DIALING:
             connection.phase = Phase.CONNECTED
             connection.await_hello(now, self.dial_seconds)
@@ -441,7 +447,7 @@ class Channel:
         return batch
 
     def requeue(self, batch: bytes) -> None:
-        """ZeroMQ did not accept the last batch, so its calls were not sent."""
+        """Take back the last batch, which ZeroMQ did not accept. Its calls were not sent."""
         assert self.current is not None
         self._sender.requeue(self.current, batch)
 
@@ -507,7 +513,10 @@ class Channel:
     def _stream_record(
         self, connection: Connection, head: tuple[int, int, int, int], payload: bytes, now: float
     ) -> None:
-        """Raises struct.error."""
+        """Pass a record of a streamed range to its stream, and handle the error of a call that it fails.
+
+        `head` is the record's method, kind, status and ID. Raises struct.error if the record is malformed.
+        """
         if remainder := self._remainders.get(connection):
             failed = remainder.parts.received(connection, head, payload)
         else:
@@ -544,8 +553,11 @@ class Channel:
     # ---- GOAWAY
 
     def _going_away(self, connection: Connection, snapshots: bytes, now: float) -> None:
-        """The server may be stopping, so another endpoint is preferred. But it may as well be a proxy that limits the
-        age of its connections, so the only endpoint gets no backoff. Raises struct.error."""
+        """Handle GOAWAY: drain the connection, and let its streams and `snapshots` go on. Raises struct.error.
+
+        The server may be stopping, so another endpoint is preferred. But it may as well be a proxy that limits the age
+        of its connections, so the only endpoint gets no backoff.
+        """
         if connection is self.current and connection.phase is Phase.READY:
             if self.endpoints.others(connection.endpoint, now):
                 self._failed(connection, now, "is stopping")
@@ -558,6 +570,7 @@ class Channel:
         self._set_wake()
 
     def _unprocessed(self, connection: Connection, call: Call, text: bytes, now: float) -> None:
+        """Resend a call that the server has not seen, after a backoff if the connection is still the current one."""
         if connection is self.current:
             error = errors.Unavailable(text.decode("utf-8", "replace"))
             if call.attempts:
@@ -597,7 +610,7 @@ class Channel:
         self._learn(connection, hello, now)
 
     def _learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
-        """Follow the members in a response to Hello."""
+        """Update the endpoints from the members that a response to Hello lists."""
         connection.member_id = connection.member_id or hello.header.member_id  # etcd tells it only to a user
         if self._discover and connection is self.current:
             self.discovery.learn(connection, hello, now)
@@ -627,7 +640,10 @@ class Channel:
         self._set_wake()
 
     def _accept_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
-        """With authentication, etcd first tells its ID in the response to a login. Drops a connection to another."""
+        """Adopt the IDs in the response to a login. If the cluster is another, drop the connection and return False.
+
+        With authentication, this is the first response in which etcd tells its IDs.
+        """
         try:
             require_cluster(self.cluster, header)
         except errors.Refused as refusal:
@@ -668,7 +684,10 @@ class Channel:
         self._after_error(connection, error, now)
 
     def _leave_learner(self, connection: Connection, error: KvorumError, now: float) -> bool:
-        """Returns whether the refused request should go to another member."""
+        """Leave the node if `error` shows that it is an etcd learner, and a voter may be reachable.
+
+        Returns whether the refused request should go to another member.
+        """
         if not (connection.may_be_etcd and self.endpoints.passes_over(connection.endpoint, error)):
             return False
         self._suspect(connection, now, error, move=False)
@@ -680,8 +699,10 @@ class Channel:
         self._set_wake()
 
     def _suspect(self, connection: Connection, now: float, cause: str | KvorumError, *, move: bool = True) -> None:
-        """The node is connected but does not serve. Send new calls to another node, if there may be one. With `move`,
-        also the pending calls that are safe to repeat."""
+        """Record that a connected node does not serve, and send new calls to another node, if there may be one.
+
+        With `move`, the pending calls that are safe to repeat go there too.
+        """
         if connection is not self.current or connection.phase is not Phase.READY:
             return
         reason = cause if isinstance(cause, str) else cause.text
@@ -740,6 +761,7 @@ class Channel:
             self.closing.append(connection)
 
     def _drop(self, connection: Connection, now: float, reason: str, refusal: KvorumError | None = None) -> None:
+        """Close a connection at once. Its pending calls are sent again if that is safe, and otherwise fail."""
         if connection.phase is Phase.DRAINING:
             self._draining.remove(connection)
             if remainder := self._remainders.pop(connection, None):

@@ -12,11 +12,11 @@ _LENGTH_BYTES = 4
 
 
 class BrokenChunks(Exception):
-    """The node has violated the protocol, or its batch is too large. The text is the reason to end the connection."""
+    """Raised if a node sends malformed chunks or too large a batch. The text is the reason to end the connection."""
 
 
 class Chunks:
-    """The unfinished batch of one connection. A batch may have up to `bytes_max`."""
+    """Joins the chunks that arrive on one connection into batches of up to `bytes_max` bytes."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -50,14 +50,18 @@ class Chunks:
 
 
 class Parts:
-    """The unfinished replies of one connection. Each may have up to `bytes_max`."""
+    """Joins the parts that arrive on one connection into replies of up to `bytes_max` bytes each."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self._replies: dict[int, tuple[int, list[bytes | memoryview]]] = {}  # by ID: the missing bytes, and the pieces
 
     def join(self, batch: bytes) -> bytes:
-        """The batch itself or, for a part, the reply that it completes. Otherwise like `Chunks.join`."""
+        """The batch itself or, if it is a part, the reply that it completes. Empty while more parts follow.
+
+        Raises:
+          BrokenChunks: the part is malformed, or its reply is too large.
+        """
         if len(batch) < HEADER.size or batch[_KIND_AT] != _PART:
             return batch
         length, method, _, first, id = HEADER.unpack_from(batch)

@@ -28,17 +28,17 @@ class GrpcOptions(NamedTuple):
     keepalive_seconds: float = 2.0
     keepalive_timeout_seconds: float = 6.0
     request_bytes_max: int = 0
-    """0 leaves the limit to the server."""
+    """The size limit of a request. 0 leaves the limit to the server."""
     response_bytes_max: int = 0
-    """0 is protobuf's limit of 2 GiB."""
+    """The size limit of a response. 0 means protobuf's limit of 2 GiB."""
     needs_kvorum: bool = False
-    """Refuse a server that lacks kvorum's own methods."""
+    """Whether to refuse a server that lacks kvorum's own methods."""
     member_id: int = 0
-    """If not 0, the URL is a load balancer's: connect again until it leads to this member."""
+    """The member to reach through a load balancer, or 0 for any. The client redials until the URL leads to it."""
     is_default: bool = False
-    """The user has not named the URL."""
+    """Whether the URL is the default one, which the user has not named."""
     is_library: bool = False
-    """The client is a program's, which may live long, and not a command's."""
+    """Whether the client belongs to an application, which may run for long, and not to one of kvorum's commands."""
     loaded_tls: object = None
     """An ssl.SSLContext for every connection, so that the files of `tls` are not read again. Opaque to the core."""
 
@@ -48,7 +48,7 @@ class Chosen(str):
 
 
 class NativeOnly(Chosen):
-    """An endpoint of kvorum.core.endpoints.parse() that must not turn to gRPC."""
+    """A native endpoint, as kvorum.core.endpoints.parse() returns it, that must not fall back to gRPC."""
 
 
 class ClientUrl(Chosen):
@@ -58,7 +58,7 @@ class ClientUrl(Chosen):
     reached: str
     """The IP address of the latest connection. Watches and renewals start there, at the member of the calls."""
     is_shared: bool
-    """At the latest dial, the name had the addresses of several hosts."""
+    """Whether the host name resolved to the addresses of several hosts at the latest dial."""
 
     def __new__(cls, url: str, options: GrpcOptions) -> Self:
         self = super().__new__(cls, url)
@@ -76,9 +76,10 @@ class NativeFirst(Chosen):
 
     url: ClientUrl
     may_look_up: bool
-    """If it is a client port, the native port that it names may be used."""
+    """Whether the client may move to the native port that the endpoint names, if it is a client port."""
     is_native: bool | None
-    """None until one of the two has worked. All clients that share this object then stay with that one."""
+    """Whether the native protocol (True) or gRPC (False) has worked, or None while neither has. All clients that share
+    this object stay with that protocol."""
 
     def __new__(cls, endpoint: str, url: ClientUrl, may_look_up: bool = True) -> Self:
         self = super().__new__(cls, endpoint)

@@ -32,12 +32,12 @@ class Phase(IntEnum):
 
 
 class Identity(NamedTuple):
-    """The node that a lookup or a referral has named. None is unknown."""
+    """The IDs of the node that a lookup or a referral has named. A field is None if it is unknown."""
 
     member_id: int
     cluster_id: int | None = None
     instance_id: str | None = None
-    """Empty for a node of 0.5.0 or earlier."""
+    """The random ID that the node has chosen at its start. Empty for a node of 0.5.0 or earlier."""
 
 
 class Connection(Dial):
@@ -78,7 +78,7 @@ class Connection(Dial):
         self.expected: Identity | None = None  # the node that must respond there
         self.direct = True  # another connection to the endpoint would lead to the same member
         self.advertised: list[str] = []  # that member's own address, if it is usable
-        self.ready_at = now  # the latest response that calls have had to wait for: Hello, a login or SessionOpen
+        self.ready_at = now  # the time of the latest response to Hello, a login or SessionOpen, which calls wait for
         self.phase = Phase.DIALING
         self.pending: dict[int, Call] = {}
         self.hello_id = 0
@@ -88,7 +88,7 @@ class Connection(Dial):
         self.member_id = 0
         self.may_be_etcd = False  # the server does not know Hello
         self.sessions = False  # the node supports sessions
-        self.unfit = False  # it does not, and a write in doubt waits for a node that does
+        self.unfit = False  # the node lacks sessions, and a write in doubt waits for one that has them
         self.open_id = 0  # the ID of the SessionOpen in flight
         self.open_sent_at = 0.0
         self.probe_at = float("inf")  # when to look for calls that have waited too long (kvorum.core.probe)

@@ -13,7 +13,7 @@ from kvorum.core.client_urls import ClientUrl
 
 
 class Dial:
-    """The base class of both channels' connections."""
+    """An endpoint and the time limit for connecting to it: the base class of the connections for calls and watches."""
 
     __slots__ = ("_is_grpc", "dialed_at", "endpoint", "give_up_at", "is_key_refused", "limit_seconds", "timed_out")
 
@@ -30,8 +30,10 @@ class Dial:
         self._allow(now, limit_seconds)
 
     def await_hello(self, now: float, dial_seconds: float) -> None:
-        """Give Hello the whole dial timeout, because the node has completed a handshake. A gRPC socket has not: it
-        takes Hello at once, so its step goes on."""
+        """Restart the time limit after the handshake, so that Hello gets the whole dial timeout.
+
+        A gRPC socket accepts Hello before its handshake is complete, so it keeps its current limit.
+        """
         if not self._is_grpc:
             self._allow(now, dial_seconds)
 

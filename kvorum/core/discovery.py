@@ -29,22 +29,25 @@ class Members(NamedTuple):
 
 
 class Discovery:
-    """The methods take the channel's current connection."""
+    """Refreshes the list of members periodically, and updates the endpoints from it.
+
+    The `connection` argument of each method is the channel's current connection.
+    """
 
     def __init__(self, endpoints: Endpoints, login: Login | None) -> None:
         self._endpoints = endpoints
         self._login = login
         self.members: Members | None = None
-        """The latest complete list. Any thread may read it."""
+        """The latest complete list of members. Any thread may read it."""
         self.refresh_at = NEVER
         self.wants_login = False
-        """The channel has to log in, even if no call waits."""
+        """Whether the channel has to log in, even if no call waits."""
         self._is_refreshing = False  # the next response to Hello is that of a refresh
-        self._has_logged_in = False  # for the present refresh
+        self._has_logged_in = False  # whether the present refresh has already caused a login
         self._unconfirmed: pb.HelloResponse | None = None  # a list of one member, while MemberList is in flight
 
     def refresh(self, connection: Connection | None, now: float) -> None:
-        """Have Hello repeated. Without a connection, the channel dials, which sends Hello too."""
+        """Schedule a Hello to get the members. Without a connection, the channel dials, which sends Hello too."""
         self.refresh_at = now + REFRESH_SECONDS
         self._is_refreshing = True
         self._has_logged_in = False
@@ -52,7 +55,7 @@ class Discovery:
             connection.hello_due = True
 
     def learn(self, connection: Connection, hello: pb.HelloResponse, now: float) -> None:
-        """Handle a response to Hello. One over gRPC names no native port, and is ignored."""
+        """Add the members in a response to Hello. A response over gRPC names no native port, and is ignored."""
         if not any(member.native for member in hello.members):
             return
         self.refresh_at = min(self.refresh_at, now + REFRESH_SECONDS)
@@ -65,11 +68,14 @@ class Discovery:
         self._is_refreshing = False
 
     def _has_discovered(self, connection: Connection) -> bool:
-        """Whether there is an endpoint that could be forgotten."""
+        """Whether a discovered endpoint of another member is known, which a list of one member would remove."""
         return bool(set(self._endpoints) - {*self._endpoints.given(), connection.endpoint, *connection.advertised})
 
     def confirm(self, connection: Connection, status: int, payload: bytes) -> None:
-        """Handle the response to MemberList. After any other error, the list stays. Raises DecodeError."""
+        """Handle the response to MemberList: accept the list of one member, or log in if the token was refused.
+
+        After any other error, the endpoints stay as they are. Raises DecodeError.
+        """
         hello = self._unconfirmed
         self._unconfirmed = None
         if not status:

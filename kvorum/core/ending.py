@@ -10,17 +10,17 @@ from typing import ClassVar
 
 
 class ClientClosed(RuntimeError):
-    """A call on a closed client. A cleanup ignores it, because the client's leases expire."""
+    """Raised by a call on a closed client. A cleanup ignores it, because the client's leases expire."""
 
     def __init__(self, message: str = "this client is closed") -> None:
         super().__init__(message)
 
 
 class Ending:
-    """Something is either lost or given up, whichever is reported first."""
+    """The end of a lease or a lock, which is either lost or given up. The first report decides which."""
 
     process: ClassVar[object] = object()
-    """Stands for the running process. kvorum/_waiting.py replaces it in a forked child."""
+    """A sentinel that identifies the running process. kvorum/_waiting.py replaces it in a forked child."""
 
     def __init__(self) -> None:
         self._reports: list[bool] = []
@@ -29,11 +29,11 @@ class Ending:
 
     @property
     def is_inherited(self) -> bool:
-        """Whether this process is a forked child of the one that made it."""
+        """Whether this process is a forked child of the one that created this object."""
         return self._process is not Ending.process
 
     def check_process(self) -> None:
-        """Raises RuntimeError in a forked child, where no thread reports the end."""
+        """Raise RuntimeError in a forked child, where no thread reports the end."""
         if self.is_inherited:
             raise RuntimeError("this lease or lock was taken before the process forked, so the child does not hold it")
 

@@ -38,11 +38,11 @@ BACKOFF_MIN = 0.05
 BACKOFF_MAX = 1.0
 """The maximum backoff in seconds."""
 REDIAL_SECONDS = 0.3
-"""The least time for a step of a dial."""
+"""The shortest time limit for a step of a dial."""
 DIAL_MARGIN = 1.25
-"""A step also gets at least this many times as long as the quickest dial has taken."""
+"""The factor by which the time limit of a dial's step at least exceeds the duration of the quickest dial so far."""
 LEARNER = "rpc not supported for learner"
-"""How an etcd learner's refusal ends. Its code and its prefix depend on the release."""
+"""The end of the error text with which an etcd learner refuses a call. Its code and prefix depend on the release."""
 
 
 def parse(endpoints: str | Iterable[str]) -> list[str]:
@@ -144,9 +144,9 @@ class Endpoints:
         self._list = [_Endpoint(address, proven=True) for address in addresses]
         self._turn = 0
         self._given = len(self._list)
-        self._quickest_seconds = math.inf  # of any dial, from the start of its handshake to the first response
-        self.lost_seconds = 0.0  # in dials that have run out of time since recovered()
-        self._has_timed_out = False  # the last connection that has worked
+        self._quickest_seconds = math.inf  # the quickest dial, from the start of its handshake to the first response
+        self.lost_seconds = 0.0  # the time spent in dials that have timed out since recovered()
+        self._has_timed_out = False  # whether the last connection that worked has ended by a timeout
         self.spread = spread
         self.draw()
 
@@ -195,13 +195,13 @@ class Endpoints:
         return None
 
     def step_seconds(self, address: str, longest: float) -> float:
-        """The time for a step of a dial at `address` (kvorum.core.dial). `longest` is the dial timeout."""
+        """The time limit for a step of a dial at `address` (kvorum.core.dial). `longest` is the dial timeout."""
         if len(self._list) == 1 or (isinstance(address, ClientUrl) and not self._has_timed_out):
             return longest
         return min(longest, max(REDIAL_SECONDS, DIAL_MARGIN * self._quickest_seconds, self.lost_seconds / 2))
 
     def next(self) -> str:
-        """The endpoint at the position, even if it is backing off."""
+        """The endpoint whose turn it is, even if it is backing off."""
         return self._list[self._turn].address
 
     def usable_at(self) -> float:
@@ -236,12 +236,15 @@ class Endpoints:
         self._has_timed_out = False
 
     def recovered(self) -> None:
-        """Record that the reconnect is over. A response to Hello does not show that: a near member without a leader
-        would keep the dials of the distant ones short for ever."""
+        """Record that the reconnect is over, which resets the time limits of dials.
+
+        A response to Hello is not enough for that: a near member without a leader would keep the dials of the distant
+        ones short for ever.
+        """
         self.lost_seconds = 0.0
 
     def ran_out(self, limit_seconds: float) -> None:
-        """Record that a step of a dial has reached this limit."""
+        """Record that a step of a dial has timed out after `limit_seconds`, which lengthens the later limits."""
         self.lost_seconds += limit_seconds
 
     def failed(
@@ -275,14 +278,15 @@ class Endpoints:
         self._turn = self._list.index(e if again else self._successor(e, now))
 
     def note(self, address: str, text: str) -> None:
-        """Why the endpoint's first protocol has failed, while the second is tried. reasons() includes it."""
+        """Record why the native protocol has failed at this endpoint, while gRPC is tried. reasons() includes it."""
         self._find(address).note = text
 
     def observe(self, address: str, symptom: str) -> None:
-        """What is wrong with a dial that goes on. reasons() includes it as long as nothing else is known."""
+        """Record what is wrong with a dial in progress. reasons() includes it as long as nothing else is known."""
         self._find(address).symptom = symptom
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
+        """The endpoint to try after `failed`, by the rules in the module's docstring."""
         proven = [] if failed.proven else [one for one in self._list if one.proven and one.retry_at <= now]
         candidates = proven or self._list
         fresh = [one for one in candidates if not one.failures]
@@ -291,6 +295,7 @@ class Endpoints:
         return self._rng.choice(fresh) if self.spread else self._following(failed, fresh)
 
     def _following(self, failed: _Endpoint, candidates: list[_Endpoint]) -> _Endpoint:
+        """The first of the candidates from the position of `failed` on, wrapping around at the end of the list."""
         at = self._list.index(failed)
         return next(one for one in self._list[at:] + self._list[:at] if one in candidates)
 

@@ -9,7 +9,10 @@ from kvorum.wire import PROTOCOL
 
 
 class HandshakeFailed(Exception):
-    """The cause of a Refused that no member has sent. During a rotation of certificates or keys, it passes."""
+    """The `__cause__` of a Refused that comes from a failed handshake, not from a member's response.
+
+    During a rotation of certificates or keys, such a failure is temporary.
+    """
 
 
 class KeyRefused(errors.Refused, errors.Unreachable):
@@ -17,7 +20,7 @@ class KeyRefused(errors.Refused, errors.Unreachable):
 
 
 def key_refused(endpoint: str, reason: str) -> KeyRefused:
-    """The error for a connection that has ended with this reason."""
+    """The error for a connection that has ended because the node refused the client's CURVE key."""
     refusal = KeyRefused(f"{errors.Unreachable.text}: {endpoint}: {reason}")
     refusal.__cause__ = HandshakeFailed("the node's directory of allowed keys lacks the client's key")
     return refusal
@@ -32,19 +35,22 @@ def hello_request(client: str) -> bytes:
 
 
 def is_direct(address: str, hello: pb.HelloResponse) -> bool:
-    """Whether `address` leads only to the member that has responded. One that this member does not advertise, or not
-    alone, may be a load balancer or a name with several addresses."""
+    """Whether `address` leads only to the member that has responded.
+
+    An address that this member does not advertise, or that others advertise too, may be a load balancer or a name with
+    several addresses.
+    """
     owners = [member.member_id for member in hello.members if member.native == address]
     return address.startswith("ipc://") or not hello.members or owners == [hello.header.member_id]
 
 
 def is_other_cluster(cluster: int, header: pb.ResponseHeader) -> bool:
-    """An ID of 0 is unknown: etcd tells its own only after a login."""
+    """Whether the header is from another cluster. An ID of 0 is unknown: etcd tells its own only after a login."""
     return bool(cluster) and header.cluster_id not in (0, cluster)
 
 
 def require_cluster(cluster: int, header: pb.ResponseHeader) -> None:
-    """Raises Refused if the header is from another cluster."""
+    """Raise Refused if the header is from another cluster."""
     if is_other_cluster(cluster, header):
         raise errors.Refused(f"kvorum: the node belongs to cluster {header.cluster_id:x}, not {cluster:x}")
 
@@ -54,7 +60,10 @@ def identity_of(hello: pb.HelloResponse) -> Identity:
 
 
 def is_other_node(expected: Identity | None, hello: pb.HelloResponse) -> bool:
-    """The instance ID matters because two clusters with equal settings have equal cluster and member IDs."""
+    """Whether the response to Hello is from another node than the expected one.
+
+    The instance ID is compared too, because two clusters with equal settings have equal cluster and member IDs.
+    """
     if expected is None:
         return False
     return (

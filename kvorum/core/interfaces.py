@@ -40,7 +40,7 @@ class Keeper(Protocol):
     """The part of either client's LeaseKeeper that recipes use. No method waits. See kvorum.sync.renewer."""
 
     prefix: bytes
-    """That of the client's namespace. The other methods take whole keys."""
+    """The prefix of the client's namespace. The methods take whole keys, which include it."""
 
     def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None: ...
     def finish(self, cleanup: Cleanup) -> None: ...
@@ -48,14 +48,14 @@ class Keeper(Protocol):
 
 
 class SyncResponses(Protocol):
-    """Implemented by kvorum.sync.watch.Responses."""
+    """The responses of one watch. Implemented by kvorum.sync.watch.Responses."""
 
     def get(self, timeout: float | None = None) -> WatchResponse: ...
     def cancel(self) -> None: ...
 
 
 class SyncClient(Protocol):
-    """Implemented by kvorum.Client."""
+    """The part of kvorum.Client that recipes, undo plans, leases and pipelines use."""
 
     timeout: float
 
@@ -83,7 +83,7 @@ class SyncClient(Protocol):
 
 
 class RenewerClient(SyncClient, Protocol):
-    """Implemented by kvorum.Client."""
+    """The part of kvorum.Client that the thread for lease renewals uses."""
 
     def add_watch_callback(
         self, key: Key, callback: Callable[[WatchResponse | KvorumError], None], **options: Unpack[WatchOptions]
@@ -93,7 +93,7 @@ class RenewerClient(SyncClient, Protocol):
 
 
 class AsyncWatch(Protocol):
-    """Implemented by kvorum.aio.Responses."""
+    """The responses of one watch of the asyncio client. Implemented by kvorum.aio.Responses."""
 
     async def start(self) -> None: ...
     def __aiter__(self) -> AsyncIterator[WatchResponse]: ...
@@ -103,7 +103,7 @@ class AsyncWatch(Protocol):
 
 
 class AsyncClient(Protocol):
-    """Implemented by kvorum.aio.Client."""
+    """The part of kvorum.aio.Client that recipes, undo plans, leases and watches use."""
 
     timeout: float
     _closed: bool

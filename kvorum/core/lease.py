@@ -63,7 +63,7 @@ def grant(
 
 
 class Cleanup(NamedTuple):
-    """A request that is repeated as long as it is `needed()`, until its response or error is `done()`."""
+    """A request that is repeated while `needed()` is true, until `done()` accepts its response or error."""
 
     request: Request[Any]
     done: Callable[[Any], bool]
@@ -128,7 +128,7 @@ class KeepAlives:
         lease.renew_at = now + min(RETRY_SECONDS_MAX, lease.ttl / 20)
 
     def expired(self, now: float) -> list[HeldLease]:
-        """The leases that were lost since the last call."""
+        """Remove and return the leases whose deadline has passed, and mark them as lost."""
         gone = [lease for lease in self._held.values() if lease.deadline <= now]
         for lease in gone:
             lease.lost = True
@@ -171,5 +171,5 @@ class LeaseHandle:
         self._ending.give_up()
 
     def end(self) -> None:
-        """Internal: the lease is lost."""
+        """Internal: report that the lease is lost."""
         self._ending.lose()

@@ -29,7 +29,7 @@ LOGIN_SECONDS, LOGIN_SECONDS_MAX = 5.0, 60.0
 """The first and the maximum login timeout, after which the node is suspected. A node checks passwords sequentially, at
 about 0.1 s each. The timeout doubles until a login succeeds, because all nodes may be much slower."""
 RETRY_SECONDS = 0.25
-"""The delay before the next attempt if the cluster was unavailable."""
+"""The delay before the next login attempt if the cluster was unavailable."""
 PAUSE_SECONDS, PAUSE_SECONDS_MAX = 1.0, 60.0
 """The first and the maximum delay after a login was rate-limited. The delay doubles each time."""
 
@@ -56,7 +56,7 @@ class Login:
         self._request = pb.AuthenticateRequest(name=user, password=password).SerializeToString()
         self.state = State.IDLE
         self.token = b""
-        """Empty as long as the cluster has no authentication."""
+        """The auth token. It is empty as long as the cluster has no authentication."""
         self.id = 0  # the ID of the last login request
         self._pause = self._paused_until = 0.0  # rate-limit backoff, for all nodes
         self._timeout = LOGIN_SECONDS
@@ -108,11 +108,11 @@ class Login:
         return encode(Method.AUTHENTICATE, Kind.CALL, 0, id, self._request)
 
     def unsent(self) -> None:
-        """ZeroMQ did not accept the request."""
+        """Make the login due again, because ZeroMQ did not accept its request."""
         self.state = State.WANTED
 
     def lost(self) -> None:
-        """The connection has ended, or is no longer used."""
+        """Abandon a login in progress, because its connection has ended or is no longer used."""
         if self.state is not State.DONE:
             self.state = State.IDLE
             self.due_at = self._paused_until
@@ -163,7 +163,7 @@ def renews(error: KvorumError, token: bytes) -> bool:
 
 
 def needs_login(error: KvorumError, token: bytes) -> bool:
-    """Whether `token` is of no more use after an error for which renews() holds.
+    """Whether a new login is needed after an error for which renews() holds. Otherwise `token` can be used again.
 
     Unlike a JWT, a simple token contains no revision of the users, so the request has only coincided with a change. A
     login could even hang: etcd repeats the password check until no user changes during it.

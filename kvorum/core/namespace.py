@@ -54,7 +54,7 @@ class Namespace:
         return start or self.prefix, {**options, "range_end": end}
 
     def watch_response(self, response: WatchResponse) -> WatchResponse:
-        """A copy, because several watches can share the events."""
+        """The response without the prefix in its keys. It is a copy, because several watches can share the events."""
         copy = pb.WatchResponse(events=response._wire)
         for event in copy.events:
             self._remove(event)
@@ -65,8 +65,11 @@ class Namespace:
             raise ValueError("an undo with an archive, a snapshot or a state file needs a client without a namespace")
 
     def range(self, key: bytes, end: bytes) -> tuple[bytes, bytes]:
-        """A single empty key stays empty, so that it is refused as without a namespace. A range from one zero byte
-        starts at the namespace's first key, which is the empty one, unless it is the range of that byte as a prefix."""
+        """Translate a key and a range end of the namespace into those of the whole keyspace.
+
+        A single empty key stays empty, so that it is refused as without a namespace. A range from one zero byte starts
+        at the namespace's first key, which is the empty one, unless it is the range of that byte as a prefix.
+        """
         if not end:
             return key and self.prefix + key, b""
         start = self.prefix if key == b"\0" and end != b"\1" and self.prefix else self.prefix + key
@@ -87,7 +90,7 @@ class Namespace:
                 self._add(getattr(message, which))
 
     def _remove(self, message: Any) -> None:
-        """Removes the prefix in a message and in all messages within it."""
+        """Remove the prefix from the keys in a message and in all messages within it."""
         match message:
             case pb.KeyValue():
                 message.key = message.key.removeprefix(self.prefix)

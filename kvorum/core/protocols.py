@@ -38,17 +38,17 @@ def is_native(text: str) -> bool:
 
 @dataclass
 class ProtocolRule:
-    """What the user has asked for."""
+    """Chooses the protocols for an endpoint from the user's settings."""
 
     options: GrpcOptions = field(default_factory=GrpcOptions)
     has_tls: bool = False
-    """There are TLS settings. They may come from etcdctl's variables, which any shell can have, so they take no native
-    port away."""
+    """Whether there are TLS settings. They may come from etcdctl's environment variables, which any shell can have, so
+    they do not rule out a native port."""
     requires_tls: bool = False
-    """A flag or an argument asks for TLS."""
+    """Whether a flag or an argument asks for TLS."""
     has_curve: bool = False
     is_default: bool = False
-    """The user has named no endpoint."""
+    """Whether the default endpoint is used, because the user has named none."""
 
     def choose(self, text: str, member_id: int = 0) -> str:
         """The endpoint for a channel. With a `member_id`, `text` is a load balancer in front of that member.

@@ -10,12 +10,12 @@ import struct
 from collections.abc import Iterable, Iterator
 
 HEAD = struct.Struct("<16sQQ")
-"""The topic, and the first and the last revision that are covered."""
+"""The head of a publication: the topic, and the first and the last revision that it covers."""
 JOINED_BYTES = 64 << 10
 
 
 def joined(frames: Iterable[bytes]) -> Iterator[bytes]:
-    """The frames in order. Adjacent ones of a topic become one, if they have events and leave no gap."""
+    """Yield the frames in order, merging adjacent ones of a topic if they have events and leave no gap."""
     run: list[bytes] = []
     run_topic = b""
     run_first = 0

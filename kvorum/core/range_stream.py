@@ -22,10 +22,14 @@ from kvorum.errors import KvorumError
 from kvorum.wire import HEADER, Kind, Method
 
 WINDOW_PARTS = 8
-"""A part is half a MiB, so this is 4 MiB; more if a single key is larger than a part."""
+"""The number of parts that a node may send ahead of the reader. A part is half a MiB, so this is 4 MiB; more if a
+single key is larger than a part."""
 SUSPENDED = b"\0"
-"""No part begins with this byte. kvorum._connections.grpc sends it, followed by Stream.bookmark, if an etcd without
-RangeStream refuses the token between two pages. The call for the next part then opens the stream again."""
+"""The first byte of a message that suspends a stream. No part begins with it.
+
+kvorum._connections.grpc sends it, followed by Stream.bookmark, if an etcd without RangeStream refuses the token between
+two pages. The call for the next part then opens the stream again.
+"""
 _PARTS = struct.Struct("<I")
 
 
@@ -37,14 +41,14 @@ class Stream:
     def __init__(self) -> None:
         self.id = 0  # 0 unless it is open
         self.parts: deque[bytes] = deque()
-        self.read_parts = 0  # since the last grant
+        self.read_parts = 0  # the parts read since the last grant
         self.over = False
-        """No more parts will arrive. After those in `parts` comes `error`, or the end if that is None."""
+        """Whether no more parts will arrive. After those in `parts` comes `error`, or the end if that is None."""
         self.error: KvorumError | None = None
         self.ended = False
-        """The last Call has read the end, so it has no part."""
+        """Whether the reader has reached the end. The Call that found the end has no part."""
         self.bookmark: pb.RangeResponse | None = None
-        """After a suspension: the header and the count of the whole range, and the key at which to continue."""
+        """Where a suspended stream continues: the next key, with the header and the count of the whole range."""
 
     def suspend(self, message: bytes) -> None:
         bookmark = pb.RangeResponse.FromString(message.removeprefix(SUSPENDED))
@@ -80,7 +84,7 @@ class Streams:
 
     def __init__(self) -> None:
         self.controls: list[bytes] = []
-        """Records to be sent before any call."""
+        """The records for flow control and for closing streams. They are sent before any call."""
         self._open: dict[int, Stream] = {}
 
     def __getitem__(self, id: int) -> Stream | None:
@@ -115,14 +119,14 @@ class Streams:
         return stream.parts.popleft()
 
     def closed(self, stream: Stream, error: KvorumError | None) -> None:
-        """The node has closed the stream."""
+        """Unregister a stream that has ended, and record its error, if it has one."""
         del self._open[stream.id]
         stream.id = 0
         stream.over = True
         stream.error = error
 
     def close(self, stream: Stream) -> None:
-        """The reader has stopped: drop the unread parts and send stream-close."""
+        """Close a stream whose reader has stopped: drop the unread parts and send stream-close."""
         stream.parts.clear()
         if stream.id:
             self.controls.append(_record(stream.id, Kind.STREAM_CLOSE, b""))

@@ -28,17 +28,20 @@ from kvorum.core.snapshot import SnapshotReader
 from kvorum.errors import Code, Unavailable
 
 WINDOW_MAX = 128
-"""Limits the client's memory to 32 MiB, whatever the node announces."""
+"""The most chunks that are requested ahead, whatever the node announces. It limits the client's memory to 32 MiB."""
 
 
 class _Sent(NamedTuple):
     at: float
     window: int
-    """0 for a request that only holds the snapshot."""
+    """The size of the window when the request was sent. 0 for a request that only keeps the snapshot open."""
 
 
 class ReadAhead:
-    """Feeds `reader`. While no request is in flight, the client calls `reader.next_request()` instead."""
+    """Keeps a window of requests for snapshot chunks in flight, and passes the responses to `reader` in order.
+
+    While no request is in flight, the client calls `reader.next_request()` instead.
+    """
 
     def __init__(self, reader: SnapshotReader, *, is_shared: bool = False) -> None:
         self._reader = reader
@@ -71,8 +74,10 @@ class ReadAhead:
         self._requested_at = now
 
     def received(self, response: pb.SnapshotResponse, since: float, now: float) -> Iterator[bytes]:
-        """Process the response to the oldest request, for which the client has waited `since` then. Yields the next
-        chunks, which can be empty. Raises what SnapshotReader.read() raises."""
+        """Process the response to the oldest request, and yield the chunks that are next in order. They can be empty.
+
+        `since` is when the client began to wait for it. Raises what SnapshotReader.read() raises.
+        """
         sent = self._in_flight.popleft() if self._in_flight else None
         if self._window is None and response.window > 1 and not self._is_shared:
             self._window = Window(min(response.window, WINDOW_MAX), now - since)

@@ -22,7 +22,10 @@ _FIRST_ID = 1 << 63  # above all IDs of kvorum.core.sender
 
 
 class Remainder:
-    """Takes over all of the open `streams`."""
+    """The streamed ranges and snapshots that go on at a connection after GOAWAY.
+
+    The constructor moves all open streams out of `streams`.
+    """
 
     def __init__(self, connection: Connection, streams: Streams, backlog: Backlog) -> None:
         self.connection = connection
@@ -46,7 +49,7 @@ class Remainder:
         return self.streams[stream.id] is stream
 
     def set_snapshots(self, payload: bytes) -> None:
-        """Process a GOING_AWAY record. Raises struct.error."""
+        """Take the open snapshots from a GOING_AWAY record, and send their queued calls. Raises struct.error."""
         self._snapshots = {id for (id,) in SNAPSHOT_ID.iter_unpack(payload)}
         outbox = self._backlog.outbox
         for call in [call for call in outbox if call.method == Method.SNAPSHOT]:

@@ -18,7 +18,7 @@ _GRPC_LIMIT = re.compile(r"\(\d+ vs\. (\d{1,19})\)")
 
 
 class RetryPolicy:
-    """Each method puts the failed calls back into the backlog, as waiting or as finished."""
+    """Decides what becomes of failed calls, and puts them back into the backlog, as waiting or as finished."""
 
     def __init__(self, backlog: Backlog, session: Session, login: Login | None) -> None:
         self._backlog = backlog
@@ -26,7 +26,10 @@ class RetryPolicy:
         self._login = login
 
     def call_failed(self, connection: Connection, call: Call, error: KvorumError, now: float, recorded: bool) -> None:
-        """`recorded`: the session has recorded the error, so it is the outcome of all attempts of this write."""
+        """Retry or finish a call that has failed with `error`.
+
+        `recorded` means that the session has recorded the error, so it is the outcome of all attempts of this write.
+        """
         if recorded:
             call.in_doubt = False
         if self._may_renew(call.token, error):
@@ -45,7 +48,10 @@ class RetryPolicy:
             self._backlog.finish(call, error)
 
     def open_failed(self, connection: Connection, error: KvorumError, now: float) -> None:
-        """SessionOpen has failed. The writes that wait for it have not been applied, whatever the error."""
+        """Retry, release or fail the writes that wait for a SessionOpen that has failed.
+
+        They have not been applied, whatever the error.
+        """
         backlog = self._backlog
         token = connection.token or b""
         renew = self._may_renew(token, error)

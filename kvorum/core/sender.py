@@ -14,9 +14,9 @@ from kvorum.core.session import SESSION_BYTES_MAX, Session
 from kvorum.wire import BATCH_BYTES_MAX, DEFINITIONS, HEADER, Kind, Method, encode
 
 BATCH_RECORDS_MAX = 4096
-"""A larger batch is no faster, and its first calls wait for its last."""
+"""The most calls in one batch. A larger batch is no faster, and its first calls wait for its last."""
 OPEN_SECONDS = 10.0
-"""SessionOpen is repeated if it has no response after this time. A node times it out sooner."""
+"""How long to wait for the response to SessionOpen before it is repeated. A node times it out sooner."""
 
 _SESSION = int(Kind.SESSION)
 _PLAIN = b""
@@ -83,6 +83,7 @@ class Sender:
         return b"".join(parts)
 
     def _add_calls(self, parts: list[bytes], connection: Connection, slot: int, now: float) -> None:
+        """Move calls from the outbox into the batch `parts` until it is full, and register them as pending."""
         outbox = self._backlog.outbox
         pending = connection.pending
         pack = HEADER.pack
@@ -136,8 +137,10 @@ class Sender:
         self._next_id = id
 
     def _may_send(self, call: Call, session: Session, connection: Connection, now: float) -> bool:
-        """For a write whose session has ended, or that cannot have one on this connection. Returns whether it is to
-        be sent now with a new ID. Otherwise this has put it where it belongs."""
+        """Whether to send now, with a new ID, a write whose session has ended or that has none on this connection.
+
+        If not, the write has been held for SessionOpen, scheduled for a retry or finished.
+        """
         if call.in_doubt:
             if call.session == session.id:  # this node is of an older release
                 self._backlog.retry(call, errors.ConnectionLost(), now)
@@ -158,7 +161,7 @@ class Sender:
         return True
 
     def requeue(self, connection: Connection, batch: bytes) -> None:
-        """ZeroMQ did not accept the last batch, so its calls were not sent. They return to the front of the outbox."""
+        """Take back the last batch, which ZeroMQ did not accept. Its calls return to the front of the outbox."""
         if connection.phase is Phase.HELLO_SENT:
             connection.phase = Phase.CONNECTED
             return
@@ -188,7 +191,10 @@ class Sender:
         self._backlog.outbox.extendleft(reversed(calls))
 
     def last_batch(self, connection: Connection) -> bytes:
-        """SessionClose, or b"". A session with unfinished writes is left to expire, so that they can be applied."""
+        """The batch with SessionClose that a closing client sends, or b"".
+
+        A session with unfinished writes is left to expire, so that they can be applied.
+        """
         session = self._session
         if session is None or not session.id or session.acknowledgement():
             return b""
@@ -199,7 +205,8 @@ class Sender:
         return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self._new_id(), request)
 
     def follow(self, earlier: Sender) -> None:
-        """Continue after a sender that an exception may have interrupted in a batch, without repeating an ID."""
+        """Take over from the sender of a restarted channel, skipping the IDs that its interrupted batch may have
+        used."""
         self.request_bytes_max = earlier.request_bytes_max
         self._next_id = earlier._next_id + 4 * BATCH_RECORDS_MAX
 

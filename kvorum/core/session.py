@@ -21,7 +21,8 @@ SESSION_BYTES_MAX = 64
 UNSUPPORTED_SECONDS = 10.0
 """How long writes go without a session after a cluster with older members has refused one."""
 REFUSED_SECONDS = 1.0
-"""The same after another refusal, such as an alarm or a missing login. The write itself then gets the proper error."""
+"""How long writes go without a session after one was refused for a reason such as an alarm or a missing login. The
+write itself then gets the proper error."""
 
 
 class Session:
@@ -31,10 +32,10 @@ class Session:
 
     def __init__(self) -> None:
         self.id = b""
-        """Empty while there is no session."""
+        """The ID of the session. Empty while there is none."""
         self.paused_until = 0.0
         self.writes: deque[Call] = deque()
-        """In the order of their IDs. Finished writes are removed when they reach the front."""
+        """The session's writes, in the order of their IDs. Finished writes are removed when they reach the front."""
 
     def acknowledgement(self) -> int:
         """The lowest ID of an unfinished write, or 0. Amortized O(1): each write is removed once."""
@@ -54,19 +55,19 @@ class Session:
         call.in_doubt = False
 
     def ended(self, id: bytes) -> None:
-        """The cluster no longer knows the session `id`."""
+        """Forget the session `id`, which the cluster no longer knows, if it is the current one."""
         if id == self.id:
             self.id = b""
             self.writes.clear()
 
     def refused(self, error: KvorumError, now: float) -> None:
-        """SessionOpen was refused."""
+        """Send writes without a session for a while, because SessionOpen was refused with `error`."""
         unsupported = isinstance(error, errors.SessionsUnsupported) or error.code is errors.Code.UNIMPLEMENTED
         self.paused_until = now + (UNSUPPORTED_SECONDS if unsupported else REFUSED_SECONDS)
 
 
 def ambiguous(error: KvorumError) -> KvorumError:
-    """The error to report if `error` ends a write in doubt. It says nothing about the earlier attempts."""
+    """The Ambiguous error for a write in doubt that ends with `error`, which is only about the last attempt."""
     if isinstance(error, errors.Ambiguous):
         return error
     if isinstance(error, errors.SessionNotFound):

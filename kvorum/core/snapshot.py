@@ -22,13 +22,15 @@ PREPARE_SECONDS = 600.0
 
 
 class SnapshotReader:
-    """The state of one snapshot download. `timeout` limits the wait for each chunk, and `prepare_timeout` for the
-    first."""
+    """The state of one snapshot download.
+
+    `prepare_timeout` limits the wait for the first chunk, and `timeout` the wait for each later one.
+    """
 
     def __init__(self, timeout: float = TIMEOUT_SECONDS, prepare_timeout: float = PREPARE_SECONDS) -> None:
         self._timeout = timeout
         self._prepare_timeout = prepare_timeout
-        self._waited = 0.0  # since the last chunk
+        self._waited = 0.0  # seconds since the last chunk
         self.bytes = 0
         """How many bytes have been read."""
         self.done = False

@@ -72,7 +72,7 @@ class StreamCalls:
         self._backlog.finished.append(call)
 
     def interrupt(self, connection: Connection, reason: str) -> None:
-        """The connection is no longer current: reopen the streams that have received nothing, and fail the others."""
+        """Leave a connection: reopen its streams that have received nothing, and fail the others."""
         connection.cancellations += self._streams.abandon()
         for stream in self._streams.all_open():
             call = connection.pending.pop(stream.id, None)

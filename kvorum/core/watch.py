@@ -20,8 +20,8 @@ BACKLOG_BYTES_MAX = 32 << 20
 RESPONSE_BYTES = 512
 """What a response counts towards the backlog besides its encoded size: the memory of its objects."""
 REFUSED_TOKENS_MAX = 30
-"""Each change of any user outdates a JWT, so several in a row can be refused. But a watch has no deadline, and must not
-stay silent for ever at a member that accepts none."""
+"""The number of tokens in a row that may be refused before a watch fails. Each change of any user outdates a JWT, so
+several can be refused. But a watch has no deadline, and must not stay silent for ever at a member that accepts none."""
 _FILTERS = {"noput": pb.WatchCreateRequest.NOPUT, "nodelete": pb.WatchCreateRequest.NODELETE}
 
 
@@ -122,8 +122,8 @@ class Watch:
         self.topic = b""
         self.progress_requested = False
         self.renewed = False  # its last request was refused because of the token
-        self.token = b""  # that of its last request
-        self._refused_tokens: tuple[bytes, ...] = ()  # in a row, while `renewed` holds
+        self.token = b""  # the token of its last request
+        self._refused_tokens: tuple[bytes, ...] = ()  # the tokens refused in a row, while `renewed` holds
         self.delivered_bytes = 0
         self.read_bytes = 0
         """How much of `delivered_bytes` the reader has read. The reader updates it."""
@@ -136,7 +136,10 @@ class Watch:
         return self.delivered_bytes - self.read_bytes > BACKLOG_BYTES_MAX
 
     def create(self, *, broadcast: bool) -> bytes:
-        """The request that creates the watch from `next`. `broadcast`: the node's broadcasts may be reachable."""
+        """The encoded request that creates the watch from the revision `next`.
+
+        With `broadcast`, it asks for a topic, because the node's broadcasts may be reachable.
+        """
         self.drop_fragments()
         self.request.broadcast = broadcast and not self.request.progress_notify
         self.request.start_revision = self.next
@@ -186,7 +189,7 @@ class Watch:
         return WatchResponse(header, ()), size
 
     def progress(self, revision: int) -> None:
-        """Everything up to `revision` has been delivered."""
+        """Record that everything up to `revision` has been delivered."""
         self.next = max(self.next, revision + 1)
         self.seen = max(self.seen, revision)
 
@@ -201,8 +204,11 @@ class Delivery(NamedTuple):
 
 
 def without_fragments(create: bytes) -> bytes:
-    """The form of Watch.create()'s request for etcd, whose sendFragments() takes quadratic time in the number of
-    events. Meanwhile etcd serves no other watch of the stream."""
+    """Turn off fragments in an encoded request of Watch.create(), for etcd.
+
+    etcd's sendFragments() takes quadratic time in the number of events, and meanwhile etcd serves no other watch of the
+    stream.
+    """
     request = pb.WatchRequest.FromString(create)
     request.create_request.fragment = False
     return request.SerializeToString()

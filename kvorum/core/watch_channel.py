@@ -67,7 +67,8 @@ from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 PROBE_AFTER_SECONDS = 5.0
 PROBE_TIMEOUT_SECONDS = 10.0
 SILENCE_SECONDS = 10.0
-"""A node publishes on every topic at least every 3 s, even without events."""
+"""How long a topic may be silent before its watches return to streams. A node publishes on every topic at least every 3
+s, even without events."""
 IDLE_SECONDS = 30.0
 """How long a connection without a watch is kept."""
 PROGRESS_SECONDS = 2.0
@@ -100,13 +101,14 @@ class WatchChannel:
         self._refusals = Refusals()
         self.endpoints = self._routes.endpoints
         self.needs_endpoints = True
-        """No known endpoint works: the client must send Hello and call learn()."""
+        """Whether no known endpoint works, so that the client must send Hello and call learn()."""
         self.refused_token: bytes | None = None
-        """If it isn't None, a node has refused this token: the client must log in again and call learn()."""
+        """The token that a node has refused, or None. If it is set, the client must log in again and call learn()."""
         self._has_user = has_user
         self._on_leaderless = on_leaderless
         self.doubts: dict[Watch, int] = {}
-        """While it is not empty, the client must send the read of a check() and call checked()."""
+        """The watches that a member has created at a revision below one that they had seen, each with that revision.
+        While there are any, the client must send the read of a check() and call checked()."""
         self._token = b""
         self.opening: list[Connection] = []
         self.closing: list[Connection] = []
@@ -130,7 +132,7 @@ class WatchChannel:
 
     @property
     def needs_hello(self) -> bool:
-        """Whether the client must call learn()."""
+        """Whether the client must send Hello and call learn(), to provide endpoints or a new token."""
         return self.needs_endpoints or self.refused_token is not None
 
     def learn(
@@ -159,8 +161,11 @@ class WatchChannel:
         self.wake_at = 0.0
 
     def refuse(self, error: KvorumError) -> None:
-        """Hello is refused for good, because of the login or another cluster: end the watches that wait. A running
-        watch that has only waited for another one's login resumes, because its node may not need a valid token."""
+        """End the waiting watches, because Hello is refused for good: the login fails, or the cluster is another.
+
+        A running watch that has only waited for another one's login resumes, because its node may not need a valid
+        token.
+        """
         self.refused_token = None
         is_connected = self.current is not None and self.current.phase is Phase.READY
         for watch in [watch for watch in self._watches if watch.state is State.WAITING]:
@@ -171,7 +176,11 @@ class WatchChannel:
                 self._fail(watch, error)
 
     def hello_refused(self, error: KvorumError, now: float) -> None:
-        """Like refuse(), but running watches outlast a rotation of certificates or keys."""
+        """End the waiting watches after a refused Hello.
+
+        If the handshake was refused, those that have been running wait on, to outlast a rotation of certificates or
+        keys.
+        """
         self._refusals.add(now)
         if self._refusals.are_permanent or not is_from_handshake(error):
             self.refuse(error)
@@ -199,7 +208,7 @@ class WatchChannel:
         self.closing.clear()
 
     def reseed(self, seed: bytes) -> None:
-        """Make other random choices than the process from which this unused channel was inherited."""
+        """Reseed an unused channel after a fork, so that the child makes other random choices than its parent."""
         self._rng.seed(seed)
 
     def add(self, watch: Watch, now: float) -> None:
@@ -217,7 +226,7 @@ class WatchChannel:
             self.wake_at = min(self.wake_at, now)
 
     def caught_up(self, watch: Watch, now: float) -> None:
-        """The reader has read everything: resume the watch if it was paused."""
+        """Resume a paused watch, because its reader has read everything."""
         if watch.state is State.PAUSED:
             watch.state = State.WAITING
             if self.current is not None and self.current.phase is Phase.READY:
@@ -319,7 +328,10 @@ class WatchChannel:
             self._ready(connection, now)
 
     def _hello_answered(self, connection: Connection, batch: bytes, now: float) -> None:
-        """Raises struct.error or DecodeError if the response is malformed."""
+        """Make a connection to a request port ready, or leave it, according to its response to Hello.
+
+        Raises struct.error or DecodeError if the response is malformed.
+        """
         _, _, _, status, _ = HEADER.unpack_from(batch)
         if status:
             text = batch[HEADER.size :].decode("utf-8", "replace")
@@ -345,7 +357,10 @@ class WatchChannel:
                 self.refuse(error)
 
     def _is_of_cluster(self, connection: Connection, header: pb.ResponseHeader, now: float) -> bool:
-        """Leaves the connection if not. Otherwise its endpoint works."""
+        """Whether the header is from the client's cluster.
+
+        If so, the connection's endpoint is recorded as working. If not, the connection is closed.
+        """
         if is_other_cluster(self._cluster, header):
             self.lost(connection, now, f"belongs to another cluster: {header.cluster_id:x}")
             return False
@@ -441,7 +456,10 @@ class WatchChannel:
                 self._advance(watch, whole, last, len(frame))
 
     def _advance(self, watch: Watch, whole: WatchResponse | None, last: int, size: int) -> None:
-        """A publication up to the revision `last` connects: deliver the events from `next` on."""
+        """Deliver a publication's events from `watch.next` on, and switch the watch from its stream to the topic.
+
+        The publication must leave no gap. It ends at the revision `last`, and `whole` is None if it has no events.
+        """
         if watch.state is State.LIVE:
             self._close(watch)
             watch.drop_fragments()
@@ -478,15 +496,18 @@ class WatchChannel:
         watch.topic = b""
 
     def broadcast_lost(self, connection: Connection) -> None:
-        """The connection for broadcasts has ended. The subscribed watches return to streams, which name the topics
-        again. Watches that still have a stream keep it, so an unreachable port is not tried forever."""
+        """Return the subscribed watches to streams, because the connection for broadcasts has ended.
+
+        The streams name the topics again. Watches that still have a stream keep it, so an unreachable port is not tried
+        forever.
+        """
         if connection is self.current:
             self._leave_topics(list(self._topics.values()))
             self.subscriptions.clear()
             self._set_wake()
 
     def _leave_silent_topics(self, now: float) -> None:
-        """The watches of silent topics return to streams, which name the topics again."""
+        """Return the watches of silent topics to streams, which name the topics again."""
         self._leave_topics([topic for topic in self._topics.values() if now >= topic.published_at + SILENCE_SECONDS])
 
     def _leave_topics(self, topics: Iterable[Topic]) -> None:
@@ -499,6 +520,7 @@ class WatchChannel:
     # ---- watch responses
 
     def _message(self, connection: Connection, stream: int, payload: bytes, now: float) -> None:
+        """Process a WatchResponse on a stream: the creation or cancellation of its watch, events, or progress."""
         watch = self._streams.get(stream)
         if watch is None:  # the stream was closed here, or it is the response to a probe
             if stream == connection.probe_stream:
@@ -547,6 +569,7 @@ class WatchChannel:
                 self._pause_if_slow(watch)
 
     def _probe_answered(self, connection: Connection, response: pb.WatchResponse, now: float) -> None:
+        """Advance the watches that a progress response covers, and request progress for each of the others."""
         if not (self._is_of_cluster(connection, response.header, now) and connection.probes):
             return
         streams = connection.probes.popleft()
@@ -562,6 +585,7 @@ class WatchChannel:
                 watch.progress(revision)
 
     def _closed(self, connection: Connection, stream: int, status: int, payload: bytes, now: float) -> None:
+        """Handle a stream that the node has closed: end its watch if it was refused, and otherwise leave the node."""
         error = errors.from_wire(status, payload.decode("utf-8", "replace"))
         watch = self._streams.pop(stream, None)
         is_final = isinstance(error, errors.Refused) and not self.endpoints.passes_over(connection.endpoint, error)

@@ -21,8 +21,8 @@ class Topic:
 
 
 class Connection(Dial):
-    """One connection for streams, to a node's watch port or request port, and one to its broadcasts. Once it is
-    ready, `give_up_at` is the limit of a probe."""
+    """The state of a watch channel's link to one node: a socket for streams, to the node's watch port or request port,
+    and one for its broadcasts. Once it is ready, `give_up_at` is the deadline of a probe."""
 
     __slots__ = (
         "answered",

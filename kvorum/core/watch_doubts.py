@@ -19,12 +19,15 @@ from kvorum.errors import Code, KvorumError
 
 
 class Check(NamedTuple):
-    """One read for the watches in doubt. `seen` has the revision that each had seen before the read."""
+    """One read that tests whether the cluster's revision has gone back.
+
+    `seen` maps each watch in doubt to the highest revision that it had seen before the read.
+    """
 
     seen: dict[Watch, int]
 
     def request(self, timeout: float) -> Request[pb.RangeResponse]:
-        """Reads a key of the first watch, so it needs no other permission than that watch."""
+        """The linearizable read. It is for a key of the first watch, so it needs no further permission."""
         key = next(iter(self.seen)).request.key or b"\0"
         return api.get_response(key, count_only=True, timeout=timeout)
 
@@ -37,7 +40,7 @@ class Check(NamedTuple):
 
 
 def is_verdict(error: KvorumError) -> TypeGuard[errors.Refused]:
-    """Whether this failure of the read is its outcome. Otherwise the read is repeated."""
+    """Whether this error of a Check's read is final. Otherwise the read is repeated."""
     return isinstance(error, errors.Refused) and not is_from_handshake(error)
 
 

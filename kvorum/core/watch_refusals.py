@@ -10,7 +10,7 @@ import math
 
 PATIENCE_SECONDS = 60.0
 GAP_SECONDS = 15.0
-"""A client that is refused asks again about once a second. After this time, a refusal begins a new series."""
+"""The pause after which a refusal begins a new series. A client that is refused asks again about once a second."""
 
 
 class Refusals:
@@ -20,7 +20,7 @@ class Refusals:
         self._first_at = -math.inf
         self._last_at = -math.inf
         self.endpoints: set[str] = set()
-        """Those that have refused the latest handshake of the watches' own connection."""
+        """The endpoints that have refused the latest handshake of the watches' own connection."""
 
     def add(self, now: float) -> None:
         if now > self._last_at + GAP_SECONDS:

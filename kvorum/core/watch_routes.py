@@ -32,7 +32,7 @@ HELLO = encode(
     1,
     pb.HelloRequest(protocol=PROTOCOL, client="kvorum-python", watches=True).SerializeToString(),
 )
-"""The first batch to a request port."""
+"""The encoded Hello, which is the first batch that a watch channel sends to a request port."""
 
 
 class Routes:
@@ -44,14 +44,17 @@ class Routes:
         self.request_ports: set[str] = set()
         self.member_ids: dict[str, int] = {}  # by endpoint
         self.has_new = False
-        """Endpoints were added since the last pass_over_leaderless()."""
+        """Whether endpoints were added since the last pass_over_leaderless()."""
         self._watch_ports: list[str] = []  # from the latest Hello, starting with that of the responding member
-        self._fallback: dict[str, str] = {}  # that member's watch port, until it has worked, and its request port
+        self._fallback: dict[str, str] = {}  # from that member's watch port, until it has worked, to its request port
         self._knows_all = True  # Hello's other members are used too
         self._leaderless: dict[str, float] = {}  # endpoints, and until when each counts as failing
 
     def learn(self, hello: pb.HelloResponse, via: str, others: bool) -> None:
-        """See WatchChannel.learn()."""
+        """Add the endpoints for watches from a response to Hello, which came over `via`.
+
+        With `others`, the watch ports of the members that the user has not listed are added too.
+        """
         this = _responder(hello)
         own = _own_watch_port(hello, via)
         self._watch_ports = self._ports_of(hello, via, others)
@@ -69,7 +72,7 @@ class Routes:
         self.has_new |= len(self.endpoints) > known
 
     def follow(self, members: Members) -> None:
-        """Replace the members' ports by those of this list. There must be no connection."""
+        """Replace the known watch ports by those of `members`. The channel must have no connection."""
         hello, via = members
         watch_ports = self._ports_of(hello, via, others=True)
         if set(self.endpoints) - self.request_ports:
@@ -107,12 +110,12 @@ class Routes:
         self.endpoints.prefer(address)
 
     def step_seconds(self, endpoint: str, longest: float) -> float:
-        """The time for a step of a dial of this endpoint."""
+        """The time limit for a step of a dial of this endpoint. `longest` is the dial timeout."""
         longest = self.endpoints.step_seconds(endpoint, longest)
         return min(longest, FALLBACK_SECONDS) if endpoint in self._fallback else longest
 
     def worked(self, connection: Dial, now: float) -> bool:
-        """A node of this cluster has responded. Returns whether its endpoint counts as working now."""
+        """Record that a node of this cluster has responded. Returns whether its endpoint counts as working now."""
         endpoint = connection.endpoint
         self._fallback.pop(endpoint, None)
         if self.is_leaderless(endpoint, now):
@@ -137,13 +140,16 @@ class Routes:
         return now < self._leaderless.get(endpoint, 0.0)
 
     def found_leaderless(self, endpoint: str, now: float) -> bool:
-        """Returns whether to ask for more endpoints. Not if the next is likely to work: that would delay the move."""
+        """Record that the endpoint's member has no leader. Returns whether to ask for more endpoints.
+
+        If the next endpoint is likely to work, asking would only delay the move.
+        """
         is_first = not any(self.is_leaderless(one, now) for one in self._leaderless)
         self._leaderless[endpoint] = now + LEADERLESS_SECONDS
         return not (is_first and self._knows_all)
 
     def pass_over_leaderless(self, now: float) -> None:
-        """Members without a leader were tried again only for lack of others."""
+        """Mark the endpoints of members without a leader as failed, so that newly added ones are tried first."""
         self.has_new = False
         for endpoint in self.endpoints:
             if self.is_leaderless(endpoint, now):
