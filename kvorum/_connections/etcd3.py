@@ -21,7 +21,7 @@ _GRPC_SCHEMES = ("https://", "unix://", "unixs://")
 def rule_of(
     ca_cert: File | None, cert_cert: File | None, cert_key: File | None, grpc_options: object, *, has_curve: bool
 ) -> ProtocolRule:
-    """Raises ValueError if a path is empty."""
+    """The ProtocolRule for a client's TLS and CURVE arguments. Raises ValueError if a path is empty."""
     if grpc_options:
         _deprecation.ignored("grpc_options", "because kvorum's client does not use grpcio")
     tls = Tls(_path("ca_cert", ca_cert), _path("cert_cert", cert_cert), _path("cert_key", cert_key))
@@ -66,7 +66,10 @@ def with_hint(error: KvorumError, hint: str) -> KvorumError:
 
 
 def _path(argument: str, file: File | None) -> str:
-    """Absolute, because each connection reads the file, and the program may change its directory."""
+    """The absolute path of a TLS file, or "" for None.
+
+    It is absolute because each connection reads the file, and the program may change its directory.
+    """
     if file is None:
         return ""
     if not os.fspath(file):  # an unset variable must not turn TLS off
@@ -86,7 +89,10 @@ def _host_and_port(endpoints: str | Iterable[str], host: str | None, port: int |
 
 
 def _endpoint(text: str, rule: ProtocolRule) -> str:
-    """Unlike etcdctl, this refuses an endpoint that would leave the user's certificates or keys unused."""
+    """The endpoint for `text`, with the protocols that the rule allows.
+
+    Unlike etcdctl, this raises ValueError for an endpoint that would leave the user's certificates or keys unused.
+    """
     if isinstance(text, Chosen) and not (rule.has_tls or rule.has_curve):
         return text
     text = text.strip()

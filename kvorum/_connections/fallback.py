@@ -35,11 +35,13 @@ from kvorum.wire import HEADER, Kind, Method, encode
 SILENCE_SECONDS = 0.3
 """How long a port may take for ZeroMQ's handshake before the endpoint is suspected to be for gRPC only."""
 LIBRARY_SILENCE_SECONDS = 1.0
-"""A program waits longer for the native port that a node has named, because only that has exactly-once writes."""
+"""How long an application's client waits for the handshake of the native port that a node has named. It waits longer
+than a command, because only that port has exactly-once writes."""
 SILENCE_LOOKUPS = 3
-"""On a slow link, the named native port also gets the time of this many lookups."""
+"""The extra time for the handshake of a named native port on a slow link, as a multiple of the lookup's duration."""
 BALANCER_DIALS_MAX = 32
-"""How often a balancer is dialed for one member. Choosing among five at random, it fails once in 1,000 times."""
+"""The most dials of a load balancer to reach one member. If it picks among five at random, 1 in 1,000 searches
+fails."""
 
 
 @dataclass
@@ -51,17 +53,19 @@ class _Attempt:
     began_at: float
     silent_at: float
     may_turn: bool
-    """The URL is known to be something else than the native port that is being dialed."""
+    """Whether the dial may switch to gRPC, because the URL is known not to be the native port that is being dialed."""
     has_native_port: bool = False
-    """A lookup has named one."""
+    """Whether a lookup has named a native port."""
     silence_seconds: float = 0.0
-    """The time that this port has for its handshake."""
+    """The time that the named native port has for its handshake."""
     is_outage: bool = False
-    """A lookup has failed because the server behind a proxy is down."""
+    """Whether a lookup has failed because the server behind a proxy is down."""
     probe: Lookup[object] | None = None
 
 
 class FallbackTransport(CallTransport):
+    """The transport for calls, which switches a dial to gRPC if the endpoint leads to no usable native port."""
+
     def __init__(
         self, channel: Channel, watch: Callable[[int], None], unwatch: Callable[[int], None], keys: Keyring
     ) -> None:
@@ -69,8 +73,8 @@ class FallbackTransport(CallTransport):
         self._attempt: _Attempt | None = None  # a channel dials one connection at a time
         self._misses = 0  # consecutive dials through a balancer that have led to another member
         self._refused: set[str] = set()  # undecided endpoints whose URL has refused this client
-        self._left_native: Connection | None = None  # the last one that has turned away from a named native port
-        self._turned_in_outage: Connection | None = None  # the last one that has turned after a ProxyOutage
+        self._left_native: Connection | None = None  # the last connection that has left a named native port for gRPC
+        self._turned_in_outage: Connection | None = None  # the last one that has switched to gRPC after a ProxyOutage
 
     def pump(self, now: float) -> None:
         super().pump(now)
@@ -88,7 +92,11 @@ class FallbackTransport(CallTransport):
         super().close()
 
     def _is_silent(self, attempt: _Attempt, now: float) -> bool:
-        """etcd waits for more than ZeroMQ's greeting. An HTTP request tells it from a native port that is slow."""
+        """Whether the dial should switch to gRPC because ZeroMQ's handshake gets no response.
+
+        etcd is silent because it waits for more than ZeroMQ's greeting. To tell it from a native port that is slow,
+        this starts an HTTP request, and a later call evaluates the result.
+        """
         is_dialing = attempt.connection.phase is Phase.DIALING
         if now >= attempt.silent_at:
             attempt.silent_at = NEVER
@@ -128,7 +136,7 @@ class FallbackTransport(CallTransport):
         super()._open(connection, address, now)
 
     def _connect(self, connection: Connection, address: str, curve: Curve | None, now: float) -> None:
-        """Also restarts the wait for a named native port, whose host name may have been resolved long ago."""
+        """Open the socket, and restart the wait for a named native port, whose name may have been resolved long ago."""
         attempt = self._attempt_of(connection)
         if attempt is not None and attempt.has_native_port:
             attempt.silent_at = now + attempt.silence_seconds
@@ -181,7 +189,11 @@ class FallbackTransport(CallTransport):
         super()._hello_received(connection, socket, batch, now)
 
     def _decide(self, connection: Connection, endpoint: NativeFirst) -> None:
-        """A program tries the native port again for its next connection, if that may only have been slow or down."""
+        """Record on the endpoint which protocol has worked, for its later connections.
+
+        An application's client leaves it open if the native port may only have been slow or down, and so tries that
+        again for its next connection.
+        """
         self._refused.discard(endpoint)
         if not isinstance(connection.found, ClientUrl):
             endpoint.is_native = True
@@ -189,11 +201,11 @@ class FallbackTransport(CallTransport):
             endpoint.is_native = False
 
     def _reason_to_go_on(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
-        """Empty if this failure of Hello is the endpoint's result.
+        """The reason to keep dialing after this failure of Hello, or "" if the failure is the endpoint's result.
 
-        The first refusal by a URL is not: behind a forwarded port, a native port may have come up between the two
-        dials. An etcd at the default client port never is, because kvorum may be restarting beside it. Nor is a
-        refusal during an outage, because a proxy for HTTP/1.1 never speaks gRPC.
+        The first refusal by a URL is not final: behind a forwarded port, a native port may have come up between the two
+        dials. An etcd at the default client port never is, because kvorum may be restarting beside it. Nor is a refusal
+        during an outage, because a proxy for HTTP/1.1 never speaks gRPC.
         """
         if not isinstance(connection.found, ClientUrl):
             attempt = self._attempt_of(connection)
@@ -210,6 +222,7 @@ class FallbackTransport(CallTransport):
         return text
 
     def _turn(self, attempt: _Attempt, now: float, reason: str) -> None:
+        """Give up the native protocol for this connection, and dial the endpoint's URL by gRPC."""
         connection = attempt.connection
         self._left_native = connection if attempt.has_native_port else None
         self._turned_in_outage = connection if attempt.is_outage else None
@@ -239,7 +252,7 @@ class FallbackTransport(CallTransport):
 
 
 def _member_id(connection: Connection, hello: bytes) -> int | None:
-    """From the batch with the response to Hello. None if the channel would not accept that response."""
+    """The member ID in the batch with the response to Hello. None if the channel would not accept that response."""
     try:
         return read_hello(connection, HEADER.unpack_from(hello)[3], hello[HEADER.size :], 0).header.member_id
     except (KvorumError, DecodeError):
@@ -247,12 +260,12 @@ def _member_id(connection: Connection, hello: bytes) -> int | None:
 
 
 def _error_text(hello: bytes) -> str:
-    """From the batch with the response to Hello. Empty if that is no error."""
+    """The error text in the batch with the response to Hello. Empty if the response is no error."""
     return hello[HEADER.size :].decode(errors="replace") if HEADER.unpack_from(hello)[3] else ""
 
 
 def _explained(hello: bytes, url: ClientUrl) -> bytes:
-    """The batch with the response to Hello, in which an error has the remedy for this user."""
+    """The batch with the response to Hello. For an application, an error names Python arguments instead of flags."""
     text = _error_text(hello)
     if not (text and url.options.is_library):
         return hello

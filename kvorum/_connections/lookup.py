@@ -57,7 +57,10 @@ class ProxyOutage(NoNativePort):
 
 
 def look_up_any(resolver: Resolver, endpoint: str) -> tuple[str, Identity]:
-    """Like look_up(), but the addresses of a host name take turns, and one that is silent is passed over."""
+    """Return the native address and the identity of a node at `endpoint`, whose host name may have several addresses.
+
+    The addresses take turns, and one that is silent is passed over. Blocking. Raises NotFound.
+    """
     authority = endpoint.partition("://")[2]
     if not has_name(f"tcp://{authority}"):
         return look_up(endpoint)
@@ -139,6 +142,7 @@ def _greeting(host: str, port: int) -> bytes:
 
 
 def _without_http1(endpoint: str, greeting: bytes) -> NotFound:
+    """The error for an endpoint that does not speak HTTP/1.1, by its response to HTTP/2's connection preface."""
     if greeting[3:] == _EMPTY_SETTINGS[3:]:  # SETTINGS of any length, as from a gRPC proxy without TLS
         return NoNativePort(f"an HTTP/2 server that names no port for kvorum clients; {_ADVICE}")
     if greeting.startswith(_ZEROMQ_SIGNATURE) and endpoint.startswith("tcp://"):
@@ -189,7 +193,10 @@ class CallTransport(Transport[Connection]):
         super().pump(now)
 
     def send_cancellations(self, now: float) -> bool:
-        """Records that ZeroMQ does not accept wait for a later pump."""
+        """Send the `cancellations` of all connections. Returns whether any were sent.
+
+        Records that ZeroMQ does not accept wait for a later pump.
+        """
         sent = False
         for connection in self._channel.cancelling(now):
             open_socket = self._sockets[connection]
@@ -201,8 +208,10 @@ class CallTransport(Transport[Connection]):
         return sent
 
     def close(self) -> None:
-        """Also sends SessionClose, without waiting: ZeroMQ's I/O thread writes it before it learns of the close. If it
-        is lost, the session expires."""
+        """Send SessionClose without waiting for its response, and close the sockets and the lookups.
+
+        ZeroMQ's I/O thread writes the request before it learns of the close. If it is lost, the session expires.
+        """
         for connection, open_socket in self._sockets.items():
             if connection.farewell:
                 farewell = connection.farewell

@@ -18,9 +18,10 @@ from typing import Generic, TypeVar
 T = TypeVar("T")
 
 NEXT_ADDRESS_SECONDS = 0.25
-"""After this time without a response, gRPC and HTTP dial the next address too (RFC 8305)."""
+"""How long gRPC and HTTP wait for a response before they dial the next address too (RFC 8305)."""
 LAST_RESORT_SECONDS = 1.0
-"""The same for the address that the client has just left. A near member without a leader must not outrun the others."""
+"""How long gRPC and HTTP wait for the other addresses before they also dial the one that the client has just left. A
+near member without a leader must not outrun the others."""
 
 
 class NotFound(Exception):
@@ -80,7 +81,7 @@ def resolve(endpoint: str) -> list[str]:
 
 
 def are_several_hosts(addresses: list[str]) -> bool:
-    """One host often has an address of each family."""
+    """Whether the addresses belong to several hosts. One IPv4 and one IPv6 address count as a single host."""
     return len(addresses) > len(set(map(_is_ipv6, addresses)))
 
 
@@ -94,13 +95,16 @@ class Rotation:
 
     def __init__(self, spread: bool = False, preferred: str = "") -> None:
         self.preferred = preferred
-        """The next dial starts at this address, if the name has it."""
+        """The address at which the next dial starts, if the name has it."""
         self._spread = spread
         self._tried: list[str] = []  # in the order of their last dials
         self._reached = ""
 
     def order(self, found: list[str]) -> list[str]:
-        """New addresses first, starting with the family of `found[0]`, and then those that were dialed longest ago."""
+        """Sort the addresses for the next dial: new ones first, and then those that were dialed longest ago.
+
+        Among the new ones, the family of `found[0]` comes first. `preferred` precedes all, once.
+        """
         tried = self._tried = [one for one in self._tried if one in found]
         new = [one for one in found if one not in tried]
         if self._spread:
@@ -114,7 +118,7 @@ class Rotation:
         self._tried = [one for one in self._tried if one != address] + [address]
 
     def reached(self, address: str) -> None:
-        """This address has won a race."""
+        """Record that this address has won a race, so that the next race dials it last."""
         self.dialed(address)
         self._reached = address
 
@@ -153,7 +157,10 @@ def race(rotation: Rotation, found: list[str], ask: Callable[[str], T]) -> tuple
 
 
 def is_closed_port(failure: BaseException) -> bool:
-    """That says least about a name, because many servers listen on only one of its addresses."""
+    """Whether a dial has failed with "connection refused".
+
+    Of a name's failures, this is the least informative, because many servers listen on only one of its addresses.
+    """
     return isinstance(failure, ConnectionRefusedError) or isinstance(failure.__context__, ConnectionRefusedError)
 
 
@@ -167,7 +174,7 @@ class Resolver:
         self._rotations: dict[str, Rotation] = {}
 
     def rotation(self, name: str, first: str = "") -> Rotation:
-        """If the name has not been dialed yet, its rotation starts at the address `first`."""
+        """The Rotation of a name. If the name has not been dialed yet, it starts at the address `first`."""
         return self._rotations.setdefault(name, Rotation(self._spread, first))
 
     def start(self, name: str) -> Lookup[list[str]]:

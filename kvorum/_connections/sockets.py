@@ -30,12 +30,13 @@ from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.keys import Curve
 
 HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS, HEARTBEAT_TTL_MS = 500, 2000, 10_000
-"""The client notices after 2.5 s that a node is gone. A node drops a client that has stopped for 10 s."""
+"""ZeroMQ's heartbeat interval, timeout and TTL. With these, the client notices after 2.5 s that a node is gone, and a
+node drops a client that has stopped for 10 s."""
 BROADCAST_TIMEOUT_MS = 30_000
 """The heartbeat timeout for broadcasts, which have no chunks: one of 1 MiB takes 8 s at 1 Mbit/s. A node that is gone
 is noticed on the watch port."""
 RECEIVE_BYTES_MAX = 1 << 30
-"""A larger batch of responses ends the connection, before more than this is allocated for it."""
+"""The size limit of a batch of responses. A larger one ends the connection, before more than this is allocated."""
 
 _ZAP_DENIED = 400  # 300 and 500 are failures of the check itself
 _EVENTS = int(zmq.EVENTS)
@@ -92,9 +93,9 @@ class Socket:
         self.reason = ""
         """Why the connection has ended. Empty while it is up or may come up."""
         self.foreign = False
-        """The other end has closed the connection in the handshake: it may speak another protocol."""
+        """Whether the other end has closed the connection in the handshake, so that it may speak another protocol."""
         self.is_key_refused = False
-        """The node has ended the handshake, because it does not allow the client's CURVE key."""
+        """Whether the node has ended the handshake because it does not allow the client's CURVE key."""
         self.timed_out = False
         """Whether silence is known to have ended the connection. ZeroMQ does not report that."""
         self.socket = context.socket(self._kind)
@@ -130,7 +131,7 @@ class Socket:
             raise
 
     def send(self, batch: bytes) -> bool:
-        """False if ZeroMQ did not accept the batch, so it was not sent. Try again when the socket is readable."""
+        """Send a batch without blocking. Returns False if ZeroMQ refuses it: retry when the socket is readable."""
         try:
             self.socket.send(batch, _NOBLOCK)
         except zmq.Again:
@@ -192,7 +193,7 @@ class Socket:
 
 
 class SubSocket(Socket):
-    """A SUB for a node's broadcasts. It may miss publications without notice."""
+    """A SUB socket for a node's broadcasts. It may miss publications without notice."""
 
     _kind = zmq.SUB
     _options = ((zmq.HEARTBEAT_TIMEOUT, BROADCAST_TIMEOUT_MS),)

@@ -21,7 +21,7 @@ _ISSUER, _SUBJECT = 2, 4  # positions after the version (RFC 5280, section 4.1)
 
 
 def explain(error: ssl.SSLCertVerificationError, ca_file: str, context: ssl.SSLContext, server: bytes = b"") -> str:
-    """The cause and the remedy. `server` is the refused certificate in DER, if it is known."""
+    """The cause and the remedy of a failed verification. `server` is the refused certificate in DER, if it is known."""
     code = error.verify_code
     if code in _WRONG_NAME:
         return "use a name or address that it lists as a subject alternative name"
@@ -69,7 +69,7 @@ def _field(certificate: bytes, position: int) -> bytes:
 
 
 def _split(der: bytes) -> tuple[bytes, bytes]:
-    """The content of the first element, and what follows it."""
+    """The content of the first DER element, and the bytes that follow it."""
     start = 2
     size = der[1]
     if size & 0x80:

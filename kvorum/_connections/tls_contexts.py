@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 _CIPHERS = "@SECLEVEL=1:ECDHE+AESGCM:ECDHE+CHACHA20:ECDHE+AES"
-"""For TLS 1.2. All have forward secrecy, like those that Go offers."""
+"""The cipher suites for TLS 1.2. All have forward secrecy, like those that Go offers."""
 _piped: dict[str, str] = {}
 _reading_pipe = threading.Lock()
 
@@ -63,7 +63,7 @@ def from_files(
 
 
 def _read_pipe(path: str) -> str:
-    """A pipe, as in `--cacert <(command)`, can be read only once, so its content is kept for later connections."""
+    """The content of a pipe, as in `--cacert <(command)`. It can be read only once, so it is kept for later calls."""
     with _reading_pipe:
         if path not in _piped:
             _piped[path] = Path(path).read_text("ascii", errors="ignore")  # text between PEM blocks has no meaning
@@ -80,6 +80,7 @@ def _trusting(path: str, flag: str) -> ssl.SSLContext:
 
 
 def _identify(context: ssl.SSLContext, cert: str, key: str, passphrase: Callable[[], str] | None) -> None:
+    """Load the client's certificate and key into `context`. Raises ValueError, which names the cause."""
     is_encrypted = False
 
     def decrypt() -> str:

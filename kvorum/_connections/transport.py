@@ -27,8 +27,10 @@ NO_GREEN_GRPC = "gRPC does not work after the monkey patch of gevent or eventlet
 
 
 class AnySocket(Protocol):
-    """A Socket, or the GrpcSocket of kvorum._connections.grpc. The first of `fds` signals data, and the last one
-    events."""
+    """A Socket, or the GrpcSocket of kvorum._connections.grpc.
+
+    The first of `fds` signals data, and the last one signals events for read_monitor().
+    """
 
     curve: Curve | None
     fds: tuple[int, ...]
@@ -49,7 +51,10 @@ class AnySocket(Protocol):
 
 
 def has_green_threads() -> bool:
-    """Each gRPC connection runs an asyncio loop, which needs a thread of the operating system to itself."""
+    """Whether gevent or eventlet has monkey-patched `threading`.
+
+    That rules out gRPC: each connection runs an asyncio loop, which needs a thread of the operating system to itself.
+    """
     return not isinstance(threading.get_ident, BuiltinFunctionType)
 
 
@@ -62,7 +67,10 @@ def _socket(address: str, curve: Curve | None, resolver: Resolver) -> AnySocket:
 
 
 def _close_dropped(sockets: dict[int, AnySocket], pid: int) -> None:
-    """For a client that was dropped without close(). A gRPC socket is never collected, because its thread has it."""
+    """Close the sockets of a client that was dropped without close().
+
+    A gRPC socket is never collected by itself, because its thread refers to it.
+    """
     if os.getpid() == pid:
         for socket in set(sockets.values()):
             socket.close()
@@ -135,7 +143,7 @@ class Transport(Generic[C]):
         self._finalizer: object = None
 
     def readable(self, fd: int) -> None:
-        """`fd` polled readable: the next pump() reads it."""
+        """Record that `fd` has polled readable, so that the next pump() reads it."""
         socket = self._by_fd.get(fd)
         if socket is not None:
             if fd == socket.fds[0]:
@@ -170,18 +178,18 @@ class Transport(Generic[C]):
                 again |= self._receive_broadcasts(channel.current, now)
 
     def send_cancellations(self, now: float) -> bool:
-        """For CallTransport. Returns whether something was sent."""
+        """Send the cancellations of calls, and return whether any were sent. Only CallTransport has them."""
         return False
 
     def _receive_broadcasts(self, connection: C, now: float) -> bool:
-        """For WatchTransport. Returns whether the channel has received anything."""
+        """Pass publications to the channel, and return whether it got anything. Only WatchTransport has them."""
         return False
 
     def _received(self, connection: C, socket: AnySocket, batch: bytes, now: float) -> None:
         self._channel.received(connection, batch, now)
 
     def _forget(self, connection: C) -> None:
-        """For subclasses: the connection is closed."""
+        """Release what a subclass keeps for a connection that is closed."""
 
     def _ended(self, connection: C, now: float, reason: str, *, foreign: bool) -> None:
         """Handle the end of the connection's socket. For `foreign`, see Socket.foreign."""
@@ -204,7 +212,10 @@ class Transport(Generic[C]):
         self._resolver.close()
 
     def _send(self, socket: AnySocket) -> bool:
-        """Returns whether something was sent: then there may be something to receive."""
+        """Send the channel's batches until the socket refuses one.
+
+        Returns True if something was sent and nothing refused: then there may be something to receive.
+        """
         channel = self._channel
         self._blocked = False
         tried = False
@@ -217,7 +228,11 @@ class Transport(Generic[C]):
         return tried and not self._blocked
 
     def _receive(self, connection: C, socket: AnySocket, now: float) -> bool:
-        """Returns whether the channel has received anything: then there may be more to send."""
+        """Pass a socket's batches and events to the channel. If it has ended, dial the name's next address or report
+        that.
+
+        Returns whether the channel has received anything: then there may be more to send.
+        """
         received = False
         socket.unread = False
         while (batch := socket.receive()) is not None:

@@ -46,7 +46,7 @@ _DEPTH_MAX = 64
 
 Entry = tuple[bytes, bytes]
 Read = Callable[[int, int], bytes]
-"""read(offset, size) returns bytes of the file. It returns fewer than `size` only at the end of the file."""
+"""The type of a function read(offset, size), which returns bytes of the file: fewer than `size` only at its end."""
 
 
 class Damaged(ValueError):
@@ -117,7 +117,7 @@ class Database:
             yield entries
 
     def entries(self, bucket: bytes) -> Iterator[Entry]:
-        """Like `leaves`, but yields single entries."""
+        """Yield a bucket's entries one by one, in key order. Yields nothing if there is no such bucket."""
         for leaf in self.leaves(bucket):
             yield from leaf
 

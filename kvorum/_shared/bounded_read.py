@@ -9,7 +9,7 @@ _CHUNK_BYTES = 1 << 16
 
 
 def read_at_most(stream: BinaryIO, size_max: int) -> bytes:
-    """Like `stream.read(size_max)`, which allocates all of `size_max` however little there is to read."""
+    """Read up to `size_max` bytes. `stream.read(size_max)` would allocate that much however little there is to read."""
     content = io.BytesIO()
     while chunk := stream.read(min(_CHUNK_BYTES, size_max - content.tell())):
         content.write(chunk)

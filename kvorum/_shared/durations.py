@@ -73,7 +73,7 @@ def seconds(text: str) -> float:
 
 
 def show(length: float) -> str:
-    """The two largest units of a length in seconds, such as 2d12h or 45s."""
+    """Format a length in seconds with its two largest units, such as 2d12h or 45s."""
     minutes, second = divmod(round(length), 60)
     hours, minute = divmod(minutes, 60)
     parts = [(hours // 24, "d"), (hours % 24, "h"), (minute, "m"), (second, "s")]

@@ -9,7 +9,7 @@ import stat
 
 
 def exists(path: str | os.PathLike[str]) -> bool:
-    """Raises OSError if that is unknown, as after EACCES or EIO.
+    """Whether `path` exists. Raises OSError if that is unknown, as after EACCES or EIO.
 
     From Python 3.14 on, pathlib returns False instead, so data that cannot be read would count as missing.
     """
@@ -17,12 +17,12 @@ def exists(path: str | os.PathLike[str]) -> bool:
 
 
 def is_dir(path: str | os.PathLike[str]) -> bool:
-    """Raises OSError like `exists`."""
+    """Whether `path` is a directory. Raises OSError if that is unknown, as `exists` does."""
     return stat.S_ISDIR(_mode(path) or 0)
 
 
 def is_file(path: str | os.PathLike[str]) -> bool:
-    """Raises OSError like `exists`."""
+    """Whether `path` is a regular file. Raises OSError if that is unknown, as `exists` does."""
     return stat.S_ISREG(_mode(path) or 0)
 
 

@@ -22,11 +22,11 @@ SEND_SECONDS_MAX = 5.0
 """The timeout for sending a response to a client that does not read."""
 
 Response = tuple[int, list[tuple[str, str]], bytes]
-"""Status, headers other than Content-Length, body."""
+"""An HTTP response: the status, the headers other than Content-Length, and the body."""
 
 
 class LimitedServer(ThreadingHTTPServer, ABC):
-    """Serves on a listening socket. `head_seconds` limits the handshake and the request head together."""
+    """An HTTP server on the socket `listener`. `head_seconds` limits the handshake and the request head together."""
 
     def __init__(self, listener: socket.socket, connections_max: int, head_seconds: float) -> None:
         super().__init__(("", 0), _Handler, bind_and_activate=False)
@@ -41,7 +41,7 @@ class LimitedServer(ThreadingHTTPServer, ABC):
     def respond(self, method: str, path: str) -> Response: ...
 
     def handshake(self, connection: Any, host: str) -> bool:
-        """Prepare a connection, in its own thread. False closes it."""
+        """Prepare a connection, in its own thread. Returns False to close it."""
         return True
 
     def log_debug(self, text: str) -> None:

@@ -20,17 +20,22 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 BACK_MS: Final = 1000
-"""A smaller step back is a delay between members, and counts as time standing still."""
+"""The smallest step back in the marks that shows a wrong clock. A smaller one is a delay between members, and counts as
+time standing still."""
 ERROR_FACTOR: Final = 10
-"""A step back shows a clock's error less the idle time around it. The error is taken to be at most this many steps."""
+"""The assumed bound on a clock's error, as a multiple of the step back that it has caused. The step shows only the
+error less the idle time around it."""
 
 Place = TypeVar("Place")
 
 
 @dataclass(frozen=True)
 class Cut(Generic[Place]):
-    """The changes before `first` were made at or before the time, and those from `last` on after it. If the two differ,
-    the marks cannot tell for the changes between them."""
+    """The place of a time in a sequence of changes.
+
+    The changes before `first` were made at or before the time, and those from `last` on after it. If the two differ,
+    the marks cannot tell for the changes between them.
+    """
 
     first: Place
     last: Place
@@ -47,10 +52,12 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
     kept = _turning_points(marks, time_ms)
     places = [end, *(place for place, _ in kept), end]
     times = [-math.inf, *(time for _, time in kept), math.inf]
+    # The crossings: indexes at which the marks pass `time_ms`, upwards and downwards.
     ups = [at for at in range(1, len(times)) if times[at - 1] <= time_ms < times[at]]
     downs = [at for at in range(1, len(times)) if times[at] <= time_ms < times[at - 1]]  # one between two ups
     best = min(ups, key=lambda at: times[at] - times[at - 1])
     before, after = times[best - 1], times[best]
+    # The narrowest crossing wins only if it explains every other one as a wrong clock's excursion.
     first = best
     last = best
     for number, rival in enumerate(ups):
@@ -62,6 +69,7 @@ def cut(marks: Iterable[tuple[Place, int]], end: Place, time_ms: int) -> Cut[Pla
             first, last = ups[0], ups[-1]
 
     is_decided = first == last
+    # Widen the result over the marks that a later step back contradicts: they may be on either side of `time_ms`.
     before, after = min(times[at - 1] for at in ups if first <= at <= last), times[last]
     for at in range(1, first - 1):
         if times[at] <= time_ms < times[at] + ERROR_FACTOR * (times[at] - before):

@@ -11,13 +11,14 @@ from __future__ import annotations
 import math
 
 QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
-"""Pieces may wait in queues for one more round trip, within these limits."""
+"""The bounds on the time that pieces may wait in queues. Within them, that time is one round trip."""
 HOLD_SECONDS = 1.0
-"""A shrinking window sends no requests. After this time, the source is told that its pieces are still being read."""
+"""How long after the last request the source is told that its pieces are still being read. Such a pause occurs because
+a shrinking window sends no requests."""
 
 
 class Window:
-    """`round_trip` is the seconds that a request without data has taken."""
+    """The number of pieces to keep in flight. `round_trip` is the seconds that a request without data has taken."""
 
     def __init__(self, size_max: int, round_trip: float) -> None:
         self.size = 1
@@ -25,7 +26,10 @@ class Window:
         self._round_trip = round_trip
 
     def adapt(self, size: int, seconds: float) -> None:
-        """A piece that was requested at this `size` has taken `seconds`. Grow by at most one, to avoid bursts."""
+        """Resize the window after a piece has taken `seconds`. `size` is the window's size when it was requested.
+
+        The window grows by at most one, to avoid bursts.
+        """
         self._round_trip = min(self._round_trip, seconds)
         queue_seconds = min(max(self._round_trip, QUEUE_SECONDS_MIN), QUEUE_SECONDS_MAX)
         self.size = min(self.size + 1, self._size_max)

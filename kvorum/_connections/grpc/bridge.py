@@ -25,7 +25,7 @@ _NO_HASHES = "a password hash needs kvorum, but the server is etcd, a gRPC proxy
 
 
 class _NotKvorum(KvorumError):
-    """The client needs kvorum's own methods, and the server lacks them. The channel gets NOT_KVORUM and the text."""
+    """Raised if the client needs kvorum's own methods and the server lacks them. The channel gets NOT_KVORUM."""
 
 
 class _Running(NamedTuple):
@@ -35,7 +35,10 @@ class _Running(NamedTuple):
 
 
 class Bridge:
-    """Each call or stream is a task of `tasks`. `respond` takes a batch for the channel."""
+    """Serves a channel's records with gRPC calls on one HTTP/2 connection.
+
+    Each call or stream is a task of `tasks`. `respond` passes a batch to the channel.
+    """
 
     def __init__(
         self, url: ClientUrl, connection: Http2, tasks: asyncio.TaskGroup, respond: Callable[[bytes], None]
@@ -60,10 +63,11 @@ class Bridge:
         return self._connection.has_ended and not self._is_draining
 
     async def serve(self) -> None:
-        """Raises OSError or EOFError when the connection has ended, and each call with a known outcome has its reply.
+        """Read the connection and ping the server until the connection ends.
 
-        After GOAWAY it returns instead. The server may close the connection as soon as it has sent everything, but the
-        channel still fetches the rest of its streams.
+        Then this raises OSError or EOFError, once each call with a known outcome has its reply. After GOAWAY it returns
+        instead: the server may close the connection as soon as it has sent everything, but the channel still fetches
+        the rest of its streams.
         """
         try:
             async with asyncio.TaskGroup() as tasks:
@@ -92,7 +96,10 @@ class Bridge:
             self._running[record.id].inbox.put_nowait(record.payload)
 
     def server_is_stopping(self) -> None:
-        """GOAWAY counts as a failure if it has an error or leaves no call, so that the next dial has a backoff."""
+        """Tell the channel of a GOAWAY. A connection for watches ends at once.
+
+        GOAWAY counts as a failure if it has an error or leaves no call, so that the next dial has a backoff.
+        """
         connection = self._connection
         if not self._setup_id:
             return  # Hello reports it
@@ -105,6 +112,7 @@ class Bridge:
             self._announce_remainder()
 
     def _announce_remainder(self) -> None:
+        """After GOAWAY, tell the channel which snapshots are still open on this connection."""
         if self._is_draining:
             snapshots = b"".join(map(SNAPSHOT_ID.pack, self._snapshots.open))
             self._respond(wire.encode(0, Kind.REPLY, GOING_AWAY, 0, snapshots))
@@ -153,7 +161,10 @@ class Bridge:
         return streams.range_stream(self._connection, record.payload, metadata, inbox, deliver)
 
     async def _hello(self, request: pb.HelloRequest, metadata: Metadata) -> pb.HelloResponse:
-        """The response names no native address, so that the members are reached by their client URLs."""
+        """Build the response to Hello from kvorum's own Hello or, for etcd, from the header of another response.
+
+        The response names no native address, so that the members are reached by their client URLs.
+        """
         self._is_for_watches = request.watches
         try:
             hello = await self._kvorums_hello(metadata) or pb.HelloResponse(header=await self._etcds_header(metadata))
@@ -171,6 +182,7 @@ class Bridge:
         return hello
 
     def _require_first_call(self) -> None:
+        """Fail the first Hello if the connection has ended or got GOAWAY before the channel could make a call."""
         if self._setup_id or self._connection.takes_calls:
             return
         if self._connection.has_gone_away:
@@ -196,7 +208,10 @@ class Bridge:
         return None
 
     async def _etcds_header(self, metadata: Metadata) -> pb.ResponseHeader:
-        """The IDs are 0 if etcd tells them only after a login. Its learners serve Status, but not MemberList."""
+        """A response header with etcd's cluster and member IDs, which are 0 if etcd tells them only after a login.
+
+        It comes from MemberList or else from Status, because etcd's learners serve only the latter.
+        """
         for method in (Method.MEMBER_LIST, Method.STATUS):
             try:
                 response = await self._connection.unary(METHODS[method].path, b"", metadata, limited=False)
@@ -220,7 +235,10 @@ def _status_of(error: KvorumError) -> int:
 
 
 def _is_unknown_method(error: KvorumError) -> bool:
-    """A proxy that passes on only etcd's services may deny the others, or serve a web site for them."""
+    """Whether the error means that kvorum's own methods are not available at this URL.
+
+    A proxy that passes on only etcd's services may deny the others, or serve a web site for them.
+    """
     if error.code is Code.UNIMPLEMENTED:
         return True
     is_from_server = error.text.startswith(("etcdserver:", "kvorum:")) and not error.text.startswith(NOT_GRPC)

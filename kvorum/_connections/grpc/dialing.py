@@ -31,11 +31,11 @@ _CLOSED = (EOFError, ConnectionResetError, BrokenPipeError, ssl.SSLError, NotHtt
 
 
 class Misconfigured(Exception):
-    """The message names the cause and the remedy."""
+    """Raised if a mistake in the settings prevents a connection. The message names the cause and the remedy."""
 
 
 def tls_context(tls: Tls) -> ssl.SSLContext:
-    """Raises ValueError, which names the unusable file."""
+    """The TLS context for gRPC connections with these files. Raises ValueError, which names the unusable file."""
     for flag, path in (("--cert", tls.cert_file), ("--key", tls.key_file)):
         if os.path.exists(path) and Path(path).is_fifo():
             raise ValueError(f"{flag}: {path} is a pipe, but it is read again for each connection: name a file")
@@ -55,8 +55,9 @@ def _context_for(options: GrpcOptions) -> ssl.SSLContext:
 
 
 async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
-    """Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal.
+    """Open an HTTP/2 connection to a client URL. Raises Misconfigured, OSError or EOFError.
 
+    Without `loaded_tls`, each connection reads the TLS files, so a long-running command follows their renewal.
     Resolving a name blocks the loop: the program's exit would wait for an executor, and so for a silent name server.
     """
     if not (url.startswith("unix") or _is_host_and_port(url)):
@@ -71,6 +72,7 @@ async def dial(url: ClientUrl, rotation: Rotation | None = None) -> Http2:
 
 
 async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | None) -> Http2:
+    """Dial the addresses of the URL's host with staggered starts, and return the first connection that works."""
     parts = urlsplit(url)
     untried = rotation.order(addresses_of(parts.hostname or "", parts.port or 0))
     url.is_shared = are_several_hosts(untried)
@@ -113,7 +115,7 @@ def _discard(loser: asyncio.Task[Http2]) -> None:
 
 
 async def _dial_address(url: ClientUrl, address: str, context: ssl.SSLContext | None) -> Http2:
-    """`address` is an IP address, or the path of a Unix socket."""
+    """Connect to one address of the URL, and diagnose a failure. `address` is an IP address or a Unix socket's path."""
     tls = url.options.tls
     try:
         return await _handshake(url, address, context)
@@ -178,7 +180,7 @@ async def _handshake(url: ClientUrl, address: str, context: ssl.SSLContext | Non
 
 
 async def _connect_unverified(url: ClientUrl, address: str) -> Http2:
-    """Only for a diagnosis, which sends nothing."""
+    """Connect with TLS without verifying the server's certificate. Only for a diagnosis, which sends nothing."""
     return await asyncio.wait_for(_connect(url, address, tls_contexts.from_files(verify=False)), DIAGNOSIS_SECONDS)
 
 
@@ -199,7 +201,7 @@ async def _speaks_plain_grpc(url: ClientUrl, address: str) -> bool:
 
 
 async def _server_certificate(url: ClientUrl, address: str) -> bytes:
-    """In DER, and not verified. Empty if the server does not show it to a client without a certificate."""
+    """The server's unverified certificate in DER. Empty if it is not shown to a client without a certificate."""
     try:
         connection = await _connect_unverified(url, address)
     except OSError:

@@ -39,12 +39,13 @@ WINDOW_BYTES = 4 << 20
 MESSAGE_BYTES_MAX = (1 << 31) - 1
 STREAM_ID_MAX = (1 << 31) - 1
 UNARY_CALLS_MAX = 256
-"""Further calls wait here, where streams such as watches and renewals pass them. Servers have no limit by default, and
-h2 visits all open streams for each new one."""
+"""The most unary calls in flight on one connection. Further ones wait in the client, where streams such as watches and
+renewals overtake them. Servers have no limit by default, and h2 visits all open streams for each new one."""
 PING_SECONDS_MIN = 1.0
-"""kvorum closes a connection that floods it with SETTINGS frames."""
+"""The shortest interval between pings. kvorum closes a connection that floods it with SETTINGS frames."""
 UPLOAD_BYTES_PER_SECOND_MIN = 8000
-"""A ping waits behind the requests before it, and buffers hide their progress. They get the time of such a link."""
+"""The slowest upload rate that the timeout of a ping allows for. A ping waits behind the requests before it, and
+buffers hide their progress."""
 
 Metadata = Sequence[tuple[bytes, bytes]]
 
@@ -59,7 +60,8 @@ _UNLIMITED = GrpcOptions()
 _CONTROL_PATHS = frozenset(
     METHODS[method].path for method in (Method.HELLO, Method.AUTHENTICATE, Method.STATUS, Method.MEMBER_LIST)
 )
-"""Logins and probes have slots of their own: behind the program's calls, they would make the server seem dead."""
+"""The paths of logins and probes, which have slots of their own. If they waited behind the program's calls, the server
+would seem dead."""
 _HEADERS = (
     (b"content-type", b"application/grpc"),
     (b"te", b"trailers"),
@@ -68,11 +70,14 @@ _HEADERS = (
 
 
 class NotHttp2(ConnectionError):
-    """The server's first bytes are no SETTINGS frame."""
+    """Raised if the server's first bytes are not the SETTINGS frame with which HTTP/2 begins."""
 
 
 class Http2:
-    """Call handshake(), and keep serve() and keep_alive() running. When one of them raises, call end()."""
+    """One HTTP/2 connection that carries gRPC calls.
+
+    Call handshake(), and keep serve() and keep_alive() running. When one of them raises, call end().
+    """
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, authority: str, options: GrpcOptions
@@ -80,7 +85,7 @@ class Http2:
         self.has_gone_away = False
         self.has_ended = False
         self.accepted_id = 0
-        """The last stream that has been opened and not rejected by GOAWAY."""
+        """The ID of the last stream that has been opened and not rejected by GOAWAY."""
         self.complaint = ""
         """The error that GOAWAY has reported, if any."""
         self._options = options
@@ -101,7 +106,7 @@ class Http2:
         self._calls: dict[int, Call] = {}
         self._slots = Slots(UNARY_CALLS_MAX)
         self._control_slots = Slots(UNARY_CALLS_MAX)
-        self._waiting: deque[asyncio.Future[None]] = deque()  # for the server's limit on streams
+        self._waiting: deque[asyncio.Future[None]] = deque()  # calls that wait for the server's limit on streams
         self._changed = asyncio.Event()  # a window may have room again, or a call has ended
         self._heard = asyncio.Event()
         self._heard_at = monotonic()
@@ -116,7 +121,7 @@ class Http2:
         return bool(self._options.response_bytes_max)
 
     async def handshake(self) -> None:
-        """Raises OSError or EOFError."""
+        """Send HTTP/2's connection preface, and wait for the server's SETTINGS. Raises OSError or EOFError."""
         self._h2.initiate_connection()
         self._h2.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: WINDOW_BYTES, SettingCodes.ENABLE_PUSH: 0})
         self._h2.increment_flow_control_window(WINDOW_BYTES)
@@ -145,9 +150,11 @@ class Http2:
         raise EOFError
 
     async def keep_alive(self) -> None:
-        """Raises TimeoutError if the server stays silent after a ping. Any frame counts, because on a slow link the
-        acknowledgement waits behind the responses. An idle connection is checked too, or the next write, such as the
-        release of a lock, would go to a member that has long been dead.
+        """Ping the server whenever it has been silent, and raise TimeoutError if it stays so.
+
+        Any frame counts as a response, because on a slow link the acknowledgement waits behind the responses. An idle
+        connection is checked too, or the next write, such as the release of a lock, would go to a member that has long
+        been dead.
 
         The ping is an empty SETTINGS frame, which every server must acknowledge. etcd closes a connection that sends
         PING frames without a call, or more often than --grpc-keepalive-min-time.
@@ -185,8 +192,10 @@ class Http2:
 
     @asynccontextmanager
     async def call(self, path: str, metadata: Metadata, *, limited: bool = True) -> AsyncIterator[Call]:
-        """Start a call. The end of the block cancels it, unless it is complete. `limited`: the user's size limits
-        apply."""
+        """Start a call. The end of the block cancels it, unless it is complete.
+
+        With `limited`, the user's size limits apply.
+        """
         while self.takes_calls and not self._has_room():
             await self._turn()
         if not self.takes_calls or self._writer.is_closing():
@@ -217,7 +226,7 @@ class Http2:
             return response
 
     async def write(self, call: Call, data: bytes, last: bool) -> None:
-        """Stops early if the server ends the call."""
+        """Send data on a call's stream, as flow control allows. Stops early if the server ends the call."""
         at = 0
         while at < len(data) and not call.has_ended:
             room = min(self._h2.local_flow_control_window(call.id), self._h2.max_outbound_frame_size)
@@ -292,6 +301,7 @@ class Http2:
         self._go_away(last_id & STREAM_ID_MAX)
 
     def _go_away(self, last_id: int) -> None:
+        """Take no new calls, and end those whose stream IDs are above `last_id`."""
         self.accepted_id = min(self.accepted_id, last_id)
         for id, call in self._calls.items():
             if id > last_id:
@@ -307,19 +317,19 @@ class Http2:
 
 
 class Call:
-    """One task may send while another receives."""
+    """One gRPC call, on its own HTTP/2 stream. One task may send while another receives."""
 
     def __init__(self, connection: Http2, id: int, limits: GrpcOptions) -> None:
         self.id = id
         self.has_ended = False
         self._error: errors.KvorumError | None = None
         self.may_be_processed = False
-        """A whole request has been sent."""
+        """Whether a whole request has been sent, so that the server may have executed it."""
         self.exceeds_limit = False
-        """The server has lowered its limit on streams while the call was on its way."""
+        """Whether the call is beyond the server's limit on streams, which was lowered while the call was on its way."""
         self.has_oversized_response = False
         self.unconfirmed_bytes = 0
-        """The size of the requests since the last response."""
+        """The bytes of the requests since the last response, which may still be uploading."""
         self._connection = connection
         self._limits = limits
         self._headers: dict[bytes, bytes] = {}
@@ -377,7 +387,10 @@ class Call:
             self._arrived.set()
 
     def _is_rejected(self, code: int) -> bool:
-        """REFUSED_STREAM alone is no proof (statuses.RefusedStream)."""
+        """Whether a reset with this code proves that the server has not processed the request.
+
+        REFUSED_STREAM alone is no proof (statuses.RefusedStream).
+        """
         if code != ErrorCodes.REFUSED_STREAM or self.has_response:
             return False
         return self.exceeds_limit or not self.may_be_processed

@@ -17,7 +17,10 @@ _VERSION = re.compile(r"(\d{1,9})\.(\d{1,9})\.(\d{1,9})")
 
 
 def orders_progress(version: str) -> bool:
-    """Kubernetes relies on progress responses from the same releases on."""
+    """Whether this version of etcd never sends a progress response ahead of the events that it covers.
+
+    Kubernetes relies on progress responses from the same releases on.
+    """
     match = _VERSION.match(version)
     if match is None:
         return False
@@ -26,7 +29,7 @@ def orders_progress(version: str) -> bool:
 
 
 async def is_reliable(connection: Http2) -> bool:
-    """Raises KvorumError if the server does not tell."""
+    """Whether the server's progress responses can be trusted. Raises KvorumError if the server does not tell."""
     try:
         members = await connection.unary(METHODS[Method.MEMBER_LIST].path, b"", (), limited=False)
         if not pb.MemberListResponse.FromString(members).header.member_id:

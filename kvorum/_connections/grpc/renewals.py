@@ -19,7 +19,8 @@ from kvorum.errors import KvorumError
 from kvorum.wire import METHODS, Method
 
 RENEWALS_MAX = 32
-"""For one stream. etcd handles them one after the other, and a follower needs a round trip to the leader for each."""
+"""The most renewals on one stream. etcd handles them one after the other, and a follower needs a round trip to the
+leader for each."""
 
 _PATH = METHODS[Method.LEASE_KEEP_ALIVE].path
 
@@ -30,7 +31,8 @@ _Outcome = asyncio.Future[bytes | KvorumError]
 class _Batch:
     requests: list[bytes] = field(default_factory=list)
     outcomes: dict[int, deque[_Outcome]] = field(default_factory=dict)
-    """Of the requests without a response, by lease ID: etcd's gRPC proxy does not keep the order."""
+    """The futures of the requests without a response. They are kept by lease ID, because etcd's gRPC proxy does not
+    keep the order."""
     waiting: int = 0
     task: asyncio.Task[None] = field(init=False)
 
@@ -42,7 +44,7 @@ class Renewals:
         self._unsent: dict[Metadata, _Batch] = {}
 
     async def renew(self, request: bytes, metadata: Metadata) -> bytes:
-        """Returns the response. Raises KvorumError."""
+        """Send an encoded LeaseKeepAliveRequest, and return its encoded response. Raises KvorumError."""
         try:
             lease_id = pb.LeaseKeepAliveRequest.FromString(request).ID
         except DecodeError:
@@ -64,7 +66,7 @@ class Renewals:
         return batch
 
     def _start(self, metadata: Metadata) -> _Batch:
-        """The batch takes requests until the loop's next turn."""
+        """Create a batch and the task that sends it. The batch takes requests until the loop's next turn."""
         batch = _Batch()
         batch.task = self._tasks.create_task(self._run(batch, metadata))
         return batch
@@ -82,7 +84,7 @@ class Renewals:
                 batch.task.cancel()
 
     async def _run(self, batch: _Batch, metadata: Metadata) -> None:
-        """Runs until it is cancelled, or the server ends the stream."""
+        """Send a batch on a new stream and distribute the responses, until it is cancelled or the stream ends."""
         try:
             async with self._connection.call(_PATH, metadata) as call:
                 await call.send(*batch.requests, last=False)  # etcd's proxy drops the responses of a half-closed stream

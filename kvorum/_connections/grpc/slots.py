@@ -7,7 +7,7 @@ from collections import deque
 
 
 class Slots:
-    """`async with` holds one of `count` slots. Tasks get them in the order of their arrival."""
+    """A semaphore: `async with` holds one of `count` slots. Tasks get them in the order of their arrival."""
 
     def __init__(self, count: int) -> None:
         self._free = count

@@ -19,15 +19,18 @@ from kvorum.errors import Code, KvorumError
 from kvorum.wire import METHODS, Method
 
 POLL_SECONDS = 0.2
-"""After this time, a request for the next chunk gets the response that none is ready."""
+"""How long a request for the next chunk waits before it gets the response that none is ready."""
 
-# For all connections of the process.
+# All connections of the process share the snapshot IDs, so that an unstarted snapshot can begin on any of them.
 _ids = itertools.count(1)
 _unstarted: set[int] = set()
 
 
 class _Download:
-    """`chunks` gets an error at the end. The reader of a complete snapshot stops before it, at the checksum."""
+    """Reads the gRPC stream of one snapshot into the queue `chunks`.
+
+    The last item is always an error. The reader of a complete snapshot stops before it, at the checksum.
+    """
 
     def __init__(self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup) -> None:
         self.chunks = asyncio.Queue[bytes | KvorumError](1)
@@ -56,7 +59,7 @@ class Snapshots:
         self.open: dict[int, _Download] = {}
 
     async def respond(self, request: pb.SnapshotRequest, metadata: Metadata) -> bytes:
-        """Raises KvorumError."""
+        """The encoded response to a request that begins, continues, holds or cancels a snapshot. Raises KvorumError."""
         id = request.snapshot
         if not id:
             _unstarted.add(id := next(_ids))

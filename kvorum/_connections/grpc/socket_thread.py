@@ -35,11 +35,17 @@ from kvorum.keys import Curve
 
 class _Loop(asyncio.SelectorEventLoop):
     async def getaddrinfo(self, *args: Any, **kwargs: Any) -> Any:
-        """Blocks this daemon thread. The program's exit would wait for an executor, and so for a silent name server."""
+        """Resolve a name in the loop's own daemon thread, which blocks meanwhile.
+
+        The program's exit would wait for an executor, and so for a silent name server.
+        """
         return socket.getaddrinfo(*args, **kwargs)
 
     def close(self) -> None:
-        """A cancelled dial leaves the tasks for its addresses behind, which still have to close their sockets."""
+        """Cancel the remaining tasks, wait for them, and close the loop.
+
+        A cancelled dial leaves the tasks for its addresses behind, which still have to close their sockets.
+        """
         while tasks := asyncio.all_tasks(self):
             for task in tasks:
                 task.cancel()
@@ -48,7 +54,10 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 class GrpcSocket:
-    """The owner's thread calls the public methods."""
+    """A gRPC connection that runs in its own thread, and sends and receives batches like a ZeroMQ Socket.
+
+    The methods are for the thread of the transport that owns it.
+    """
 
     def __init__(self, url: ClientUrl, rotation: Rotation | None = None) -> None:
         self.curve: Curve | None = None
@@ -69,7 +78,7 @@ class GrpcSocket:
         return self._worker.timed_out
 
     def send(self, batch: bytes) -> bool:
-        """False if the connection has ended, so that the batch was not sent."""
+        """Queue a batch for the thread. Returns False if the connection has ended, so that it was not sent."""
         return self._worker.submit(batch)
 
     def receive(self) -> bytes | None:
@@ -80,7 +89,10 @@ class GrpcSocket:
         return responses.popleft() if responses else None
 
     def read_monitor(self) -> None:
-        """The socket counts as up at once: Hello waits for the handshakes, and reports their mistakes."""
+        """Update `up` and `reason`.
+
+        The socket counts as up at once: Hello waits for the handshakes, and reports their failures.
+        """
         self.up = True
         self.reason = self.reason or self._worker.ending
 
@@ -93,7 +105,10 @@ class GrpcSocket:
 
 
 class _Worker:
-    """The thread's side. It does not refer to the GrpcSocket, which could otherwise never be collected."""
+    """The event loop of a GrpcSocket's thread, and the queues to and from it.
+
+    It does not refer to the GrpcSocket, which could otherwise never be collected.
+    """
 
     def __init__(self, url: ClientUrl, rotation: Rotation | None) -> None:
         self.readable, self._bell = socket.socketpair()
@@ -117,7 +132,10 @@ class _Worker:
         self._task = self._loop.create_task(self._serve())
 
     def submit(self, batch: bytes) -> bool:
-        """For the owner's thread. Whoever takes a batch from the queue accounts for it."""
+        """Queue a batch, from the owner's thread. Returns False if the worker has ended without taking it.
+
+        If the worker ends at the same time, whichever thread takes the batch from the queue reports it as not sent.
+        """
         self._requests.append(batch)
         if self._takes_requests:
             self._wakeup.notify()
@@ -129,7 +147,7 @@ class _Worker:
         return False
 
     def close(self) -> None:
-        """For any thread."""
+        """Make the worker's thread end the connection. Any thread may call this."""
         if os.getpid() == self._pid:
             self._is_closing = True
             self._wakeup.notify()
@@ -188,7 +206,7 @@ class _Worker:
             yield from wire.decode(batch, bytes_max=len(batch))
 
     def _return_requests(self) -> None:
-        """The calls in the queue have not left this process, so their outcome is known."""
+        """Stop taking requests, and reply UNPROCESSED to the queued calls, which have not left this process."""
         self._takes_requests = False
         for record in self._records():
             if record.kind == wire.Kind.CALL and record.method != wire.Method.HELLO:

@@ -39,8 +39,11 @@ class Unprocessed(errors.Unavailable):
 
 
 class RefusedStream(errors.Ambiguous):
-    """RFC 9113 promises that such a request was not processed. But HAProxy also refuses a stream if the server closes
-    its connection without a response, and the server may have applied the request before."""
+    """A call that was reset with REFUSED_STREAM, and may have been applied nevertheless.
+
+    RFC 9113 promises that such a request was not processed. But HAProxy also refuses a stream if the server closes its
+    connection without a response, and the server may have applied the request before.
+    """
 
     text = "kvorum: the server or its proxy has reset the call (REFUSED_STREAM)"
 
@@ -52,7 +55,7 @@ def is_grpc(headers: Headers) -> bool:
 
 
 def error_of(headers: Headers) -> errors.KvorumError | None:
-    """The outcome of a call, from its headers and trailers together."""
+    """The error of a call, from its headers and trailers together, or None if it has succeeded."""
     status = headers.get(b"grpc-status")
     if status is not None and status != b"0":
         code = _number(status) or Code.UNKNOWN
@@ -92,5 +95,5 @@ def _http_error(headers: Headers) -> errors.KvorumError:
 
 
 def _number(value: bytes) -> int:
-    """0 if the value is malformed."""
+    """The decimal number in a header's value, or 0 if the value is malformed."""
     return int(value) if value.isdigit() and len(value) <= _DIGITS_MAX else 0

@@ -15,7 +15,7 @@ from kvorum.core.range_stream import SUSPENDED
 from kvorum.wire import METHODS, Method
 
 PAGE_KEYS = 1000
-"""The page of a streamed range at a server without RangeStream, as in etcdctl's make-mirror."""
+"""The number of keys in each page of a streamed range at a server without RangeStream, as in etcdctl's make-mirror."""
 
 Deliver = Callable[[bytes], None]
 
@@ -23,7 +23,10 @@ Deliver = Callable[[bytes], None]
 async def range_stream(
     connection: Http2, request: bytes, metadata: Metadata, grants: asyncio.Queue[bytes], deliver: Deliver
 ) -> None:
-    """Each of `grants` allows a number of further parts. Raises KvorumError."""
+    """Deliver the parts of a streamed range, under the channel's flow control. Raises KvorumError.
+
+    Each item of `grants` allows a number of further parts.
+    """
     credit = 0
     async with aclosing(_parts(connection, request, metadata)) as parts:
         async for part in parts:
@@ -34,6 +37,7 @@ async def range_stream(
 
 
 async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> AsyncGenerator[bytes, None]:
+    """Yield the encoded parts of a range: from RangeStream or, if the server lacks that, from paged Range calls."""
     latest = b""
     try:
         async with connection.call(METHODS[Method.RANGE_STREAM].path, metadata) as call:

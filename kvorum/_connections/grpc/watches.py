@@ -33,9 +33,10 @@ class _Watch:
     id: int = _ALL
     wants_progress: bool = False
     stale_responses: int = 0
-    """So many progress responses may date from before its creation, and would make it skip history."""
+    """How many of the next progress responses may predate the watch's creation, and would make it skip history."""
     safe_revision: int = 0
-    """Progress from this revision on is newer than its creation, or covers nothing that it has yet to get."""
+    """The lowest revision at which a progress response is safe for the watch: it is then newer than the watch's
+    creation, or covers nothing that the watch has yet to get."""
 
 
 class Watches:
@@ -43,7 +44,7 @@ class Watches:
         self._connection = connection
         self._tasks = tasks
         self._streams: dict[Metadata, _SharedStream] = {}
-        self._has_progress: bool | None = None  # of a server other than kvorum; None until it has told
+        self._has_progress: bool | None = None  # whether etcd's progress responses are reliable; None until known
         self._inquiry: asyncio.Task[None] | None = None
 
     async def serve(
@@ -95,6 +96,8 @@ class Watches:
 
 
 class _SharedStream:
+    """One gRPC Watch stream, which carries all watches of one auth token."""
+
     def __init__(
         self, connection: Http2, metadata: Metadata, tasks: asyncio.TaskGroup, orders_progress: Callable[[], bool]
     ) -> None:
@@ -105,7 +108,7 @@ class _SharedStream:
         self._by_id: dict[int, _Watch] = {}
         self._outbox: asyncio.Queue[bytes] = asyncio.Queue()
         self._is_progress_queued = False
-        self._unanswered = 0  # progress requests; a server drops one if a watch is behind
+        self._unanswered = 0  # progress requests without a response; a server drops one if a watch is behind
         self.task = tasks.create_task(self._run(connection, [*metadata, (b"hasleader", b"true")]))
 
     def add(self, watch: _Watch) -> None:
@@ -121,7 +124,10 @@ class _SharedStream:
             self._cancel(watch.id)
 
     def error_of(self, watch: _Watch) -> KvorumError:
-        """A request that is too large ends only its own watch. The others resume."""
+        """The error with which a watch ends after the stream has failed.
+
+        A request that is too large ends only its own watch. The others resume.
+        """
         assert self.error is not None
         is_creating = bool(self._uncreated) and self._uncreated[0] is watch
         if isinstance(self.error, errors.RequestTooLarge) and not is_creating:
@@ -181,6 +187,7 @@ class _SharedStream:
             self._progressed(response)
 
     def _created(self, response: pb.WatchResponse, encoded: bytes) -> None:
+        """Assign a `created` response to the oldest uncreated watch, and request the creation of the next."""
         watch = self._uncreated.popleft()
         if watch in self.watches:
             watch.deliver(encoded)
@@ -199,6 +206,7 @@ class _SharedStream:
             self._outbox.put_nowait(self._uncreated[0].create)
 
     def _progressed(self, response: pb.WatchResponse) -> None:
+        """Deliver a progress response to the watches that want one. Where it may be stale, request another."""
         if not self._orders_progress():
             response.all_streams.SetInParent()  # the program has asked for it, but no watch may resume from it
         encoded = response.SerializeToString()

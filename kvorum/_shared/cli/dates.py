@@ -85,7 +85,7 @@ class _Text:
         return found
 
     def take_name(self, names: str) -> int | None:
-        """The place among `names` of a word that is one of them, or at least its first three letters."""
+        """Remove a word that is one of `names`, or its first three or more letters. Returns the name's index."""
         for place, name in enumerate(names.split()):
             if self.take(rf"\b({'|'.join(name[:length] for length in range(3, len(name) + 1))})\b\.?"):
                 return place
@@ -99,10 +99,8 @@ def instant(words: str, now: float) -> float:
     numeric = _numeric_date(text)
     clock = text.take(f"{_CLOCK}(?:{_HALF})?")
     offset = text.take(_OFFSET) if clock else None
-    if offset:
-        text.take(
-            rf"(?<!\S){re.escape(offset[0].removesuffix('00'))}\s*$"
-        )  # Go repeats the offset of a zone that has no name
+    if offset:  # Go repeats the offset of a zone that has no name
+        text.take(rf"(?<!\S){re.escape(offset[0].removesuffix('00'))}\s*$")
     relative = text.take(r"\b(today|yesterday|last)\b")
     weekday = text.take_name(_WEEKDAYS)
     month = text.take_name(_MONTHS)
@@ -147,7 +145,7 @@ def instant(words: str, now: float) -> float:
 
 
 def _numeric_date(text: _Text) -> tuple[int | None, int, int] | None:
-    """Year, month and day."""
+    """Remove a date in digits from the text, and return its year (None if it has none), month and day."""
     if found := text.take(r"(?<![\d:.])(\d{4})([-/.])(\d\d?)\2(\d\d?)(?!\d)"):
         return int(found[1]), int(found[3]), int(found[4])
     if found := text.take(r"^--(\d\d)-(\d\d)"):
@@ -197,7 +195,7 @@ def _clock(clock: re.Match[str] | None) -> tuple[int, int, int, int]:
 
 
 def _zone(offset: re.Match[str] | None, name: str, region: str) -> tzinfo | None:
-    """None is the local zone."""
+    """The time zone that an offset, an abbreviation or a region names. None is the local zone."""
     is_local = name in map(str.lower, time.tzname) and _HOURS.get(name) != 0
     if name and not (is_local or name in _HOURS or name in _SHARED_NAMES):
         raise ValueError(f"is not a time: {name.upper()} is no known zone. Write an offset such as +01:00")
@@ -223,7 +221,10 @@ def _zone(offset: re.Match[str] | None, name: str, region: str) -> tzinfo | None
 
 
 def _only_reading(readings: list[float], moment: datetime, local_name: str) -> float:
-    """Of the instants that `moment` can be around a clock change, the one that has the local zone's given name."""
+    """Choose among `readings`, the Unix times that `moment` can mean around a clock change.
+
+    `local_name` is the local zone's abbreviation, if one was given. Raises ValueError unless exactly one time fits.
+    """
     shown = {each: datetime.fromtimestamp(each, moment.tzinfo).astimezone(moment.tzinfo) for each in readings}
     real = [each for each in readings if shown[each].time() == moment.time()]
     if not real:

@@ -44,7 +44,7 @@ def bar(label: str) -> Iterator[Update]:
 
 
 class StatusLine:
-    """One line that is overwritten at a terminal, otherwise a new line every LINE_SECONDS."""
+    """Displays a changing state. A terminal gets one line that is overwritten, a file a line every LINE_SECONDS."""
 
     def __init__(self, file: TextIO) -> None:
         self._file = file

@@ -17,9 +17,9 @@ HELP = "a time such as '2026-12-26 14:05 UTC', 09:14:39 or @1798286400, or an ag
 
 _LENGTH_MAX = 200
 _YEAR_9999 = 253_370_764_800
-"""Any earlier time can be shown in every time zone."""
+"""The Unix time at which the year 9999 begins. Any earlier time can be shown in every time zone."""
 _EPOCH_UNITS = {13: 10**3, 16: 10**6, 19: 10**9}
-"""Milliseconds, microseconds and nanoseconds, by their number of digits."""
+"""The divisors that turn Unix times in milliseconds, microseconds and nanoseconds into seconds, by number of digits."""
 
 
 def parse(text: str, now: float | None = None) -> float:
@@ -57,7 +57,7 @@ def _instant(text: str, now: float) -> float:
 
 
 def show(seconds: float) -> str:
-    """RFC 3339 in the local time zone, in whole seconds. parse() accepts it."""
+    """Format a Unix time as RFC 3339 in the local time zone, in whole seconds. parse() accepts the result."""
     return _local(int(seconds), "seconds")
 
 

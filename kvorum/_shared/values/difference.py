@@ -20,9 +20,9 @@ from kvorum._shared.values.matching import changed_bytes, changed_lines, common_
 
 ROWS = 1000
 LINE_BYTES = 160
-"""A longer line is not shown whole for a change in it."""
+"""The longest line that is shown whole for a change in it."""
 CHANGE_BYTES = 2000
-"""The most that one row shows."""
+"""The most bytes of a value that one row shows."""
 CONTEXT_LINES = 2
 CONTEXT_BYTES = 24
 
@@ -30,7 +30,7 @@ _Kind = Literal["removed", "added", "same", "note"]
 _SIGNS = {"removed": "-", "added": "+", "same": " ", "note": "@"}
 _CUT = "\\..."
 _BLANK = re.compile("[\u034f\u115f\u1160\u17b4\u17b5\u180b-\u180f\u2800\u3164\ufe00-\ufe0f\uffa0\U000e0100-\U000e01ef]")
-"""Fillers and variation selectors: Python calls them printable, but they have no glyph."""
+"""Matches fillers and variation selectors, which Python calls printable although they have no glyph."""
 
 
 class Row(NamedTuple):
@@ -42,9 +42,11 @@ class Row(NamedTuple):
 
 
 def difference(old: bytes | None, new: bytes | None, *, limit: int = ROWS, hex: bool = False) -> list[Row]:
-    """None stands for a key that does not exist. With `hex`, every byte is an escape.
+    """The rows that show how `old` and `new` differ. None stands for a key that does not exist.
 
-    No change begins after `limit` rows, and none shows more than `limit` lines of a side."""
+    With `hex`, every byte is an escape. No change begins after `limit` rows, and none shows more than `limit` lines of
+    a side.
+    """
     if old == new:
         return [Row("note", "The value is the same.")]
     rows: list[Row] = []
@@ -57,7 +59,7 @@ def difference(old: bytes | None, new: bytes | None, *, limit: int = ROWS, hex: 
 
 
 def _hunks(old: bytes | None, new: bytes | None, limit: int) -> Iterator[list[Row]]:
-    """The rows of each change."""
+    """The rows of each change, from a comparison by structure, by lines or by bytes, whichever suits the values."""
     is_binary = any(view.as_text(value) is None for value in (old, new) if value)
     before = _lines(old, new)
     after = _lines(new, old)
@@ -73,7 +75,7 @@ def _hunks(old: bytes | None, new: bytes | None, limit: int) -> Iterator[list[Ro
 
 
 def _lines(value: bytes | None, other: bytes | None) -> list[bytes]:
-    """The last line keeps its line break, unless the other value also ends with one."""
+    """Split `value` into lines. The last one keeps its line break, unless `other` also ends with one."""
     if value is None:
         return []
     lines = value.removesuffix(b"\n").split(b"\n")
@@ -123,6 +125,7 @@ def _replacement(removed: list[bytes], added: list[bytes], limit: int) -> list[R
 def _excerpts(
     old: bytes | None, new: bytes | None, spell: Callable[[bytes], str], place: str = ""
 ) -> Iterator[list[Row]]:
+    """Compare by bytes, and yield the rows of each change. `spell` turns bytes into text."""
     if old is None or new is None or max(len(old), len(new)) <= LINE_BYTES:
         parts = iter([(slice(0, len(old or b"")), slice(0, len(new or b"")))])
     else:
@@ -149,7 +152,10 @@ def _excerpt(kind: _Kind, value: bytes, part: slice, spell: Callable[[bytes], st
 
 
 def _code_points(rows: list[Row]) -> list[Row]:
-    """Names the first characters that differ, unless both are ASCII: a Cyrillic letter can look like a Latin one."""
+    """A note with the code points of the first characters that differ, unless both are ASCII.
+
+    A Cyrillic letter can look like a Latin one.
+    """
     old, new = (next((row.text for row in rows if row.kind == kind), "") for kind in ("removed", "added"))
     index = common_length(old, new)
     characters = [text[index : index + 1] for text in (old, new)]

@@ -32,7 +32,10 @@ class _Field(NamedTuple):
 
 
 def title(value: bytes) -> str | None:
-    """Such as "Pod shop/web-0 (v1)". The beginning of a value is enough. None if it is not Kubernetes'."""
+    """The title of a Kubernetes object, such as "Pod shop/web-0 (v1)", or None for any other value.
+
+    The beginning of the value is enough.
+    """
     if not value.startswith(MAGIC):
         return None
     envelope = value[len(MAGIC) : 1024]
@@ -109,7 +112,7 @@ def _hex_lines(raw: bytes) -> Iterator[str]:
 
 
 def _message(raw: bytes) -> list[_Field]:
-    """Empty if `raw` is not a whole message. It reads no more fields than it takes to exceed LINES_MAX."""
+    """The fields of a protobuf message, or none if `raw` is not a whole message. Reads at most LINES_MAX + 1."""
     try:
         fields = list(islice(_fields(raw), LINES_MAX + 1))
     except ValueError:
@@ -118,7 +121,7 @@ def _message(raw: bytes) -> list[_Field]:
 
 
 def _fields(raw: bytes) -> Iterator[_Field]:
-    """Raises ValueError where `raw` is not protobuf."""
+    """Yield the fields of a protobuf message. Raises ValueError where `raw` is not protobuf."""
     offset = 0
     while offset < len(raw):
         tag, offset = _varint(raw, offset)
@@ -140,7 +143,7 @@ def _fields(raw: bytes) -> Iterator[_Field]:
 
 
 def _varint(raw: bytes, offset: int) -> tuple[int, int]:
-    """The integer, and the offset after it."""
+    """The varint at `offset`, and the offset after it."""
     integer = 0
     for index, byte in enumerate(raw[offset : offset + 10]):
         integer |= (byte & 0x7F) << 7 * index

@@ -13,7 +13,7 @@ from difflib import SequenceMatcher
 from typing import NamedTuple, TypeVar
 
 PASSES = 16
-"""How many times its input the search for anchors may read."""
+"""The work limit of the search for anchors, as a multiple of the input's length."""
 ANCHOR_BYTES = 48
 DIFFLIB_LINES_MAX = 100
 
@@ -21,7 +21,7 @@ _Side = TypeVar("_Side", bytes, list[bytes])
 
 
 class Change(NamedTuple):
-    """The part `old` of one side is replaced by the part `new` of the other. Their first items differ."""
+    """One difference: the slice `old` of one side is replaced by `new` of the other. Their first items differ."""
 
     old: slice
     new: slice
@@ -69,6 +69,7 @@ def _changes(old: _Side, new: _Side, find_anchor: Callable[[_Side, _Side], tuple
 
 
 def _line_anchor(old: list[bytes], new: list[bytes]) -> tuple[int, int] | None:
+    """The indexes in `old` and `new` of a line that both have, at which to split them. None if none is found."""
     if max(len(old), len(new)) <= DIFFLIB_LINES_MAX:
         match = SequenceMatcher(None, old, new).find_longest_match()
         return (match.a, match.b) if match.size else None
@@ -86,6 +87,7 @@ def _unique_lines(lines: list[bytes]) -> dict[bytes, int]:
 
 
 def _byte_anchor(old: bytes, new: bytes) -> tuple[int, int] | None:
+    """The offsets in `old` and `new` of a piece that both have, preferably only once. None if none is found."""
     repeated = None
     for index in _samples(len(old) - ANCHOR_BYTES + 1):
         piece = old[index : index + ANCHOR_BYTES]

@@ -10,7 +10,7 @@ from kvorum._shared.printable import printable
 from kvorum._shared.values.view import character_start
 
 LINE_BYTES = 200
-"""A longer line is shown only around its first match."""
+"""The longest line that is shown whole. A longer one is shown only around its first match."""
 CONTEXT_BYTES = 60
 
 _CUT = "\\..."
@@ -34,11 +34,11 @@ _CLASS = re.compile(r"\[:\w+:\]|\[=[^\]]=\]|\[\.[^\]]\.\]")
 _MEMBER = re.compile(rf"{_CLASS.pattern}|\\.|[^\]]")
 _ESCAPE_OR_SET = re.compile(rf"\\.|\[\^?\]?(?:{_MEMBER.pattern})*+\]")
 _RESERVED = {char: re.escape(char) for char in "[&|~"}
-"""Python warns of these in a set."""
+"""The escapes for characters of which Python warns in a regular expression's set."""
 
 
 class Excerpt(NamedTuple):
-    """Printable text."""
+    """A match and the text on both sides of it, all made printable."""
 
     before: str
     match: str
@@ -46,7 +46,10 @@ class Excerpt(NamedTuple):
 
 
 class Pattern:
-    """Raises ValueError if `text` has a line break, or is an invalid regular expression."""
+    """A text or regular expression to search for in lines.
+
+    The constructor raises ValueError if `text` has a line break, or is an invalid regular expression.
+    """
 
     def __init__(self, text: bytes, *, ignore_case: bool = False, is_regex: bool = False) -> None:
         if b"\n" in text:
@@ -61,7 +64,7 @@ class Pattern:
             raise ValueError(f"invalid regular expression: {error}") from None
 
     def lines(self, raw: bytes) -> list[bytes]:
-        """Those that match. An empty value is one empty line."""
+        """The lines of `raw` that match. An empty value is one empty line."""
         if (exact := self._exact) is not None:
             if raw.find(exact) < 0:
                 return []
@@ -76,13 +79,13 @@ class Pattern:
         return list(map(_encode, filter(self._search, text.removesuffix("\n").split("\n"))))
 
     def shown(self, line: bytes) -> str:
-        """The excerpt as one string."""
+        """A matching line as printable text, or its excerpt() if the line is long or has binary data."""
         if len(line) <= LINE_BYTES and not _CONTROL.search(line):
             return printable(line)
         return "".join(self.excerpt(line))
 
     def excerpt(self, line: bytes) -> Excerpt:
-        """The first match in one of lines(), with the text around it, which ends at binary data."""
+        """The first match in a line from lines(), with the text around it. That text ends at binary data."""
         start, end = self._span(line)
         end = character_start(line, start + LINE_BYTES) if end - start > LINE_BYTES else end
         context = CONTEXT_BYTES if len(line) > LINE_BYTES else LINE_BYTES
@@ -105,7 +108,7 @@ class Pattern:
 
 
 def _from_posix(found: re.Match[str]) -> str:
-    """Translates what `grep -E` knows, and Python would silently read as something else."""
+    """Translate an escape or a set that `grep -E` knows, and that Python would silently read as something else."""
     text = found[0]
     if not text.startswith("["):
         return _WORD_EDGES.get(text, text)

@@ -19,7 +19,7 @@ _CONTROL = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1a\x1c-\x1f]")
 
 class Shown(NamedTuple):
     kind: str
-    """Either "text", "binary", or the kind of a Structure."""
+    """How the value is shown: "text", "binary", or the kind of a Structure."""
     lines: list[str]
     is_cut: bool
 
@@ -32,7 +32,7 @@ class Structure(NamedTuple):
 
 
 def as_text(value: bytes) -> str | None:
-    """None if the value is binary."""
+    """The value decoded as UTF-8, or None if it is binary."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
@@ -41,7 +41,7 @@ def as_text(value: bytes) -> str | None:
 
 
 def structure(value: bytes) -> Structure | None:
-    """None if the value is large, or in no known format."""
+    """The value formatted as Kubernetes protobuf or JSON. None if it is large, or in neither format."""
     if tree := kubernetes.tree(value):
         return Structure("Kubernetes protobuf", tree)
     text = as_text(value)
@@ -59,7 +59,7 @@ def shown(value: bytes) -> Shown:
 
 
 def preview(value: bytes, limit: int = 120) -> str:
-    """One line. `value` may be cut after `limit` + 4 bytes."""
+    """A summary of the value in one line. The caller may pass only its first `limit` + 4 bytes."""
     if title := kubernetes.title(value):
         return f"{title[:limit]}…" if len(title) > limit else title
     text = value[: limit + 4].decode(errors="replace")
@@ -70,7 +70,7 @@ def preview(value: bytes, limit: int = 120) -> str:
 
 
 def character_start(value: bytes, index: int) -> int:
-    """Moves `index` back over the continuation bytes of UTF-8."""
+    """The start of the UTF-8 character that contains the byte at `index`."""
     lowest = max(index - 3, 0)
     while lowest < index < len(value) and value[index] & 0xC0 == 0x80:
         index -= 1
@@ -78,7 +78,7 @@ def character_start(value: bytes, index: int) -> int:
 
 
 def _visible(line: str) -> str:
-    """Invisible characters, such as those that reverse the text, become escapes."""
+    """The line with escapes in place of invisible characters, such as those that reverse the text."""
     return "".join(char if char.isprintable() or char == "\t" else printable(char.encode()) for char in line)
 
 
@@ -92,7 +92,10 @@ def _hex_dump(value: bytes) -> list[str]:
 
 
 def _formatted_json(text: str) -> str | None:
-    """Only the spaces change. json.dumps() would respell numbers and drop duplicate keys."""
+    """A JSON object or array with indentation, or None if `text` is neither or is nested too deeply.
+
+    Only the spaces change. json.dumps() would respell numbers and drop duplicate keys.
+    """
     try:
         if not isinstance(json.loads(text), dict | list):
             return None
