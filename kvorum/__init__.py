@@ -78,7 +78,8 @@ _PYTHON_ETCD3 = {
     "exceptions": "kvorum.exceptions",
     "utils": "kvorum.utils",
 }
-"""For `import kvorum as etcd3`. They are not in `__all__`, where they would replace a program's own `Lock`."""
+"""The names of python-etcd3 and where each is defined, for `import kvorum as etcd3`. They are not in `__all__`, where
+they would replace a program's own `Lock`."""
 _MODULES = ("aio", "errors", "aiolease", "lease", "pipeline", "verbs", "watcher", "watches")
 """Submodules that are imported on first attribute access. All but the first two are deprecated."""
 

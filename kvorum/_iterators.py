@@ -24,7 +24,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _FlaggedFunction:
-    """A proxy of a function, whose `__code__` shows one more flag."""
+    """A proxy of a function that adds `flag` to `__code__.co_flags`, where `inspect` reads the kind of a function."""
 
     def __init__(self, function: Callable[..., Any], flag: int) -> None:
         self._function = function
@@ -58,6 +58,8 @@ def coroutine_function(function: F) -> F:
 
 
 class _Guard(Generic[G]):
+    """The base of the generator proxies, which remember the exception that has finished their generator."""
+
     def __init__(self, start: Callable[[], G], restarts: bool) -> None:
         self._start = start if restarts else None  # its arguments may hold a stream, which must end with the generator
         self._generator = start()
@@ -71,6 +73,7 @@ class _Guard(Generic[G]):
         return getattr(object.__getattribute__(self, "_generator"), name)
 
     def _usable(self) -> G:
+        """The generator to read from. After a failure, start it again if that is allowed, and otherwise raise."""
         if self._failure is None:
             return self._generator
         if self._start is not None:

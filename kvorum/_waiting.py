@@ -11,8 +11,8 @@ from time import monotonic
 from kvorum.core.ending import Ending
 
 SIGNAL_SECONDS = 1.0
-"""The main thread blocks for at most this long at a time. A signal does not wake it if the signal arrives just before
-it blocks, or in another thread. Python then runs the handler only when the wait ends."""
+"""The longest time for which the main thread blocks at once. A signal does not wake it if the signal arrives just
+before it blocks, or in another thread. Python then runs the handler only when the wait ends."""
 _BLOCK_SECONDS_MAX = 86_400.0  # a lock takes no infinite timeout
 
 
@@ -25,7 +25,7 @@ if hasattr(os, "register_at_fork"):
 
 
 def process() -> object:
-    """An object that is replaced in a forked child."""
+    """A sentinel that identifies the running process. A forked child gets a new one."""
     return Ending.process
 
 
@@ -77,7 +77,7 @@ class Wakeup:
         self.fd = self._out.fileno()
 
     def notify(self) -> None:
-        """Does nothing after close()."""
+        """Make `fd` readable. Does nothing after close()."""
         try:
             self._in.send(b"!")
         except BlockingIOError:  # the buffer is full, so `fd` is readable already

@@ -392,7 +392,7 @@ class UserExists(Refused):
 
 
 class UserEmpty(Refused):
-    """A user without a name, or a request without a token where auth is enabled."""
+    """The user name is empty, or a request has no token although authentication is enabled."""
 
     code = Code.INVALID_ARGUMENT
     text = "etcdserver: user name is empty"
@@ -518,8 +518,10 @@ class VersionMismatch(Refused):
 
 
 class Corrupt(Refused):
-    """A CORRUPT alarm is active: members hold different data. The cluster refuses writes until the alarm is
-    disarmed."""
+    """A CORRUPT alarm is active: members hold different data.
+
+    The cluster refuses writes until the alarm is disarmed.
+    """
 
     code = Code.DATA_LOSS
     text = "etcdserver: corrupt cluster"
@@ -682,7 +684,7 @@ _NEEDS_KVORUM = "this call needs kvorum, but the server is etcd, a gRPC proxy, o
 
 
 def also_ambiguous(kind: type, text: str, code: Code) -> KvorumError:
-    """An error that handlers of `kind` catch, for a write that may have been applied nevertheless."""
+    """An error that is both a `kind` and an Ambiguous, for a write that may have been applied despite the error."""
     return _ambiguous_subclass(kind)(text, code)
 
 

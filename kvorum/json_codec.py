@@ -55,7 +55,7 @@ def text_of(message: Message) -> str:
 
 
 def _key_value(kv: KeyValue) -> str:
-    """The same text as for any other message, three times as fast. Large responses consist of these."""
+    """The JSON text of a KeyValue, three times as fast as the general path. Large responses consist of these."""
     key, created, changed, version, value, lease = (
         kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.value, kv.lease
     )  # fmt: skip
@@ -74,7 +74,7 @@ def _key_value(kv: KeyValue) -> str:
 
 
 Field = Any
-"""A FieldDescriptor. The type stubs match no version of protobuf."""
+"""An alias for protobuf's FieldDescriptor. It is Any, because the type stubs match no version of protobuf."""
 
 
 def is_repeated(field: Field) -> bool:
@@ -89,7 +89,7 @@ _repeats: dict[str, bool] = {}
 
 
 def quoted(text: str) -> str:
-    """A string as Go writes it: characters with a meaning in HTML are escaped."""
+    """Quote a string for JSON as Go does, which also escapes the characters with a meaning in HTML."""
     return _HTML.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))
 
 
@@ -129,7 +129,10 @@ def message_of(text: bytes, kind: type[Message]) -> Message:
 
 
 def filling(message: Message, text: bytes) -> Iterator[None]:
-    """Do the work of `message_of` on an empty message, in steps: one parses the text, and one takes each value."""
+    """Fill an empty message from JSON text, as `message_of` does, but yield before each value is converted.
+
+    The first step parses the whole text.
+    """
     if len(text) > VALUES_MAX and text.count(b",") + text.count(b"[") + text.count(b"{") > VALUES_MAX:
         raise BadJson("json: too many values")
     decoded = text.decode("utf-8", "replace").lstrip(" \t\r\n")
@@ -147,7 +150,7 @@ def filling(message: Message, text: bytes) -> Iterator[None]:
 
 
 def message_from(value: Any, kind: type[Message]) -> Message:
-    """A decoded JSON object of any size as a message. Raises BadJson."""
+    """Convert a decoded JSON object of any size into a message. Raises BadJson."""
     message = kind()
     for _ in _fill(message, value, DEPTH_MAX):
         pass
@@ -211,7 +214,7 @@ _known: dict[str, dict[str, Field]] = {}
 
 
 def _fields(message: Message) -> dict[str, Field]:
-    """The fields of a message, by both names."""
+    """The fields of a message, by their names in the .proto and in lowerCamelCase."""
     found = _known.get(message.DESCRIPTOR.full_name)
     if found is None:
         found = {}
@@ -273,7 +276,7 @@ _STANDARD = str.maketrans("-_", "+/")
 
 
 def _bytes(value: Any) -> bytes:
-    """Base64 in either alphabet, padded or not, as in etcd from 3.6 on. Anything else is refused."""
+    """Decode standard or URL-safe base64, padded or not, as etcd does from 3.6 on. Anything else is refused."""
     if not isinstance(value, str):
         _mismatch(value, "[]uint8")
     value = value.replace("\n", "").replace("\r", "")  # as in Go: many tools break the lines

@@ -40,7 +40,7 @@ def prefix_end(prefix: bytes) -> bytes:
 
 
 class Curve(NamedTuple):
-    """Z85-encoded keys. `server` is the cluster's public key; `public` and `secret` are the client's key pair."""
+    """A client's CURVE keys, in Z85: the cluster's public key (`server`) and its own pair (`public`, `secret`)."""
 
     server: bytes
     public: bytes
@@ -124,9 +124,9 @@ class Keyring:
         self, server_key: str | os.PathLike[str] | None = None, client_key: str | os.PathLike[str] | None = None
     ) -> None:
         self.given = Curve.of(server_key, client_key)
-        """The keys that the program's files had when they were last usable."""
+        """The keys from the files that the program has named, as of the last time that those were usable."""
         self.found: Curve | None = None
-        """Without given keys: the node key of the node that has last responded to Hello. Watches use it too."""
+        """The node key of the node that has last responded to Hello, if no keys are given. Watches use it too."""
         # The program may change its directory. Links are not resolved: Kubernetes replaces secrets by changing one.
         self._files = [Path(path).absolute() for path in (server_key, client_key) if path]
         self._used_file = ""

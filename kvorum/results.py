@@ -159,13 +159,13 @@ class Event(NamedTuple):
 
 
 class PutEvent(Event):
-    """The key was put."""
+    """An event in which the key was put."""
 
     __slots__ = ()
 
 
 class DeleteEvent(Event):
-    """The key was deleted, by a client or because its lease ended."""
+    """An event in which the key was deleted, by a client or because its lease ended."""
 
     __slots__ = ()
 
@@ -201,7 +201,7 @@ class WatchResponse:
 
     @property
     def revision(self) -> int:
-        """The watch has delivered everything up to this revision."""
+        """The revision up to which the watch has delivered everything."""
         return self._wire[-1].kv.mod_revision if self._wire else self.header.revision
 
     def after(self, revision: int) -> WatchResponse:

@@ -304,7 +304,7 @@ def _comparable(target: pb.Compare.CompareTarget, field: str, key: Key, range_en
 
 
 def value(key: Key, range_end: Key | None = None) -> Comparable:
-    """The value, compared byte by byte. With `range_end`, the comparison must hold for every key in the range."""
+    """The key's value, compared byte by byte. With `range_end`, the comparison must hold for all keys in the range."""
     return _comparable(pb.Compare.VALUE, "value", key, range_end)
 
 
@@ -370,6 +370,8 @@ class Txn(Generic[R]):
         return self
 
     def commit(self) -> R:
-        """Returns (succeeded, responses): whether the comparisons held, and one response for each operation that
-        ran."""
+        """Send the transaction.
+
+        Returns (succeeded, responses): whether the comparisons held, and one response for each operation that ran.
+        """
         return self._commit(self._compare, self._success, self._failure)

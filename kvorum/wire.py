@@ -42,10 +42,10 @@ PROTOCOL = 1
 HEADER: Final = struct.Struct("<IBBHQ")
 """The header of a record: the length of its payload, its method, kind, status and ID."""
 BATCH_BYTES_MAX = 8 << 20
-"""A node refuses a larger batch from a client."""
+"""The size of the largest batch that a node accepts from a client."""
 BATCH_RECORDS_MAX = 16_384
-"""A node refuses a batch with more records from a client. Half a million empty records would fit into BATCH_BYTES_MAX
-and take seconds to process."""
+"""The most records in a batch that a node accepts from a client. Half a million empty records would fit into
+BATCH_BYTES_MAX and take seconds to process."""
 
 
 class Kind(IntEnum):
@@ -60,7 +60,7 @@ class Kind(IntEnum):
     STREAM_RESUME = 6
     STREAM_SHARE = 7
     TOKEN = 8
-    """The payload is an auth token, and `id` the slot that it takes on this connection. It has no reply."""
+    """Stores the auth token in the payload in the connection's slot `id`. It has no reply."""
     CLIENT = 9
     """Internal to a node: the payload is the IP address of a gateway's client, and `id` >> 32 identifies its
     connection, as in the IDs of its calls. An empty payload means that the client has disconnected or, to a gateway,
@@ -69,19 +69,19 @@ class Kind(IntEnum):
     """A part of a large reply. The first one has status 1, and begins with the total length as a u32. An empty one
     ends the reply to a cancelled call."""
     SESSION = 11
-    """The writes that follow in this batch belong to the session in the payload. `id` is the lowest ID of a write
+    """Assigns the writes that follow in this batch to the session in the payload. `id` is the lowest ID of a write
     whose result the client still needs. It has no reply."""
     RECORDED_ERROR = 12
     """A reply with an error that the session has recorded as the write's result."""
     CHUNK = 13
-    """The payload is the next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
+    """The next piece of a large batch from a node. `status` is 1 if more follow, and 0 in the last."""
     UNREAD = 14
-    """Internal to a node: a gateway holds so many bytes of responses (u64) for the connection `id` >> 32. The highest
-    bit is set if the client withholds flow control from them."""
+    """Internal to a node: the payload (u64) is the number of response bytes that a gateway holds for the connection
+    `id` >> 32. The highest bit is set if the client withholds flow control from them."""
 
 
 class Method(IntEnum):
-    """The numbers never change. Those from 64 on are only used within a cluster."""
+    """The method of a record. The numbers never change. Those from 64 on are only used within a cluster."""
 
     HELLO = 1
     RANGE = 2
@@ -161,30 +161,30 @@ class Access(IntEnum):
     """Who may call a method while auth is enabled."""
 
     ANYONE = 0
-    """No user is required."""
+    """Any client, even without a user."""
     USER = 1
     """Any authenticated user."""
     KEYS = 2
-    """The user's permissions must cover what the request touches (storage/state/permissions.py)."""
+    """A user whose permissions cover what the request touches (storage/state/permissions.py)."""
     SELF = 3
-    """Like KEYS, and the user must exist."""
+    """A user that exists, and whose permissions cover what the request touches, as for KEYS."""
     ROOT = 4
     MEMBER = 5
-    """Only members propose it; clients cannot call it."""
+    """Only members, which propose the method themselves. Clients cannot call it."""
 
 
 class Effect(IntEnum):
     """Whether a call may be sent twice. The gateway ends a write so that no client library resends it."""
 
     READ = 0
-    """Repeating it is harmless. That includes keep-alives, logins and defragmentation."""
+    """A call that is harmless to repeat. That includes keep-alives, logins and defragmentation."""
     WRITE = 1
     RETRIED_WRITE = 2
     """A write that must not fail with UNAVAILABLE, because clientv3 or jetcd would then resend it."""
 
 
 class Served(IntEnum):
-    """The protocols that have a method. Each value includes those before it."""
+    """The protocols over which a method is served. Each value includes those before it."""
 
     NATIVE = 0
     GRPC = 1
@@ -192,22 +192,26 @@ class Served(IntEnum):
 
 
 class Definition(NamedTuple):
-    """What a method is. No field has a default, so that none can be forgotten for a new method."""
+    """The properties of a method. No field has a default, so that none can be forgotten for a new method."""
 
     shape: Shape
     access: Access
     effect: Effect
     served: Served
     audited: bool
-    """The audit log records a successful call even without --audit-log-reads."""
+    """Whether the audit log records a successful call even without --audit-log-reads."""
     namespaced: bool
-    """A client's namespace rewrites the keys in its messages. Watches get their namespace before they are encoded."""
+    """Whether a client's namespace rewrites the keys in the method's messages. Watches get their namespace before they
+    are encoded."""
     in_session: bool
-    """A session applies it exactly once."""
+    """Whether a client sends the method in its session, which applies it exactly once."""
     cancellable: bool
-    """It can be a long read, so the gateway cancels it when its client stops waiting. A write is never cancelled."""
+    """Whether a call can be a long read, which the gateway cancels when its client stops waiting.
+
+    A write is never cancelled.
+    """
     slow: bool
-    """It takes time in proportion to the store, so it is not logged as a slow request."""
+    """Whether a call takes time in proportion to the store, and is therefore never logged as a slow request."""
 
 
 # fmt: off
@@ -499,7 +503,7 @@ def encode(method: int, kind: int, status: int, id: int, payload: bytes) -> byte
 
 
 def join(method: int, kind: int, status: int, id: int, parts: Sequence[bytes]) -> bytes:
-    """`encode` for a payload in parts. Each is copied once, which matters for large payloads."""
+    """Encode one record whose payload is in parts. Each is copied once, which matters for large payloads."""
     return b"".join([HEADER.pack(sum(map(len, parts)), method, kind, status, id), *parts])
 
 
@@ -532,7 +536,7 @@ def decode(batch: bytes, records_max: int = 0, bytes_max: int = BATCH_BYTES_MAX)
 
 
 def _count(batch: bytes, records_max: int) -> None:
-    """Raises MalformedBatch if the batch has more than `records_max` records."""
+    """Raise MalformedBatch if the batch has more than `records_max` records."""
     at = 0
     left = records_max
     last = len(batch) - HEADER.size

@@ -138,11 +138,11 @@ class Client(BrowseMethods):
         self._driver: ChannelDriver[Connection] = ChannelDriver(
             self._channel, self._run_callbacks, self._restart, keys, FallbackTransport
         )
-        self._calls: dict[Call, None] = {}  # those that a task waits for
+        self._calls: dict[Call, None] = {}  # the calls that a task waits for
         self._watcher = Watcher(self, self._channel, discover, keys)
         self._keeper = LeaseKeeper(self.call, second_client(SyncClient, self._channel, keys, discover, user, password))
         self._new_second = second_client(Client, self._channel, keys, discover, user, password)
-        self._second_clients: set[Client] = set()  # those of running snapshots
+        self._second_clients: set[Client] = set()  # the clients of running snapshots
         self._closed = False
         self._port_hint = port_hint(endpoints, port, rule)
 
@@ -157,6 +157,7 @@ class Client(BrowseMethods):
         return self.call(ask)
 
     async def _answer(self, request: Request[T], idempotent: bool, stream: Stream | None = None) -> bytes:
+        """Submit a request and wait for its encoded response or, with `stream`, for the stream's next part."""
         if self._closed:
             raise ClientClosed()
         loop = self._driver.loop()
@@ -280,8 +281,10 @@ class Client(BrowseMethods):
         return Txn(self.transaction)
 
     def namespace(self, prefix: Key) -> Self:
-        """A client in which every key is under `prefix`. It shares the connections of this one; closing it does
-        nothing."""
+        """A client in which every key is under `prefix`.
+
+        It shares the connections of this one; closing it does nothing.
+        """
         return View._of(self, prefix)
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
@@ -365,7 +368,10 @@ class Client(BrowseMethods):
 
     @asynccontextmanager
     async def _snapshot_client(self) -> AsyncIterator[Client]:
-        """A second client at the same node, or else this one (kvorum.core.read_ahead)."""
+        """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
+
+        Only a second connection may read ahead (kvorum.core.read_ahead).
+        """
         node = identity_of(await self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
             yield self
@@ -459,8 +465,10 @@ class Client(BrowseMethods):
     # ---- watches
 
     def watch_response(self, key: Key, **options: Unpack[WatchOptions]) -> Responses:
-        """Watch a key or range, and iterate over WatchResponse objects. All events of a revision come in one
-        response."""
+        """Watch a key or range, and iterate over WatchResponse objects.
+
+        All events of a revision come in one response.
+        """
         return Responses(self._watcher, Watch(key, **options))
 
     def watch(self, key: Key, **options: Unpack[WatchOptions]) -> Events:
@@ -468,12 +476,12 @@ class Client(BrowseMethods):
         return Events(self.watch_response(key, **options))
 
     def watch_prefix_response(self, prefix: Key, **options: Unpack[WatchOptions]) -> Responses:
-        """Like watch_response(), for every key that starts with `prefix`."""
+        """Watch every key that starts with `prefix`, and iterate over WatchResponse objects. See watch_response()."""
         key = set_prefix(options, prefix)
         return self.watch_response(key, **options)
 
     def watch_prefix(self, prefix: Key, **options: Unpack[WatchOptions]) -> Events:
-        """Like watch(), for every key that starts with `prefix`."""
+        """Watch every key that starts with `prefix`, and iterate over events. See watch()."""
         key = set_prefix(options, prefix)
         return self.watch(key, **options)
 
@@ -530,4 +538,4 @@ def _wake(future: asyncio.Future[None], _: Call) -> None:
 
 
 client = Client
-"""`kvorum.aio.client(...)`, like `kvorum.client(...)`."""
+"""Creates an asyncio Client: `kvorum.aio.client(...)` is the counterpart of `kvorum.client(...)`."""

@@ -51,7 +51,7 @@ class ChannelDriver(Generic[C]):
 
     @property
     def forked(self) -> bool:
-        """Whether it was used in another process."""
+        """Whether the driver was used in another process, of which this one is a forked child."""
         return self._loop is not None and self._pid != os.getpid()
 
     def loop(self) -> asyncio.AbstractEventLoop:

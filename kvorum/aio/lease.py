@@ -114,7 +114,7 @@ class LeaseKeeper(BaseKeeper):
         ending.listen(tell)
 
     async def closed(self) -> None:
-        """After close(): wait until the renewer's connections are closed."""
+        """Wait until the renewer's connections are closed. Call close() first."""
         while self.renewer.running:
             await asyncio.sleep(0.002)
 

@@ -23,7 +23,7 @@ class View(BaseView):
         return LeaseKeeper(self.call)
 
     async def close(self) -> None:
-        """Does nothing: the connections are the client's."""
+        """Do nothing, because the connections belong to the underlying client."""
 
     def watch_response(self, key: Key, **options: Unpack[WatchOptions]) -> Responses:
         key, options = self._namespace.watch(key, options)

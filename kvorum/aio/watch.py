@@ -25,7 +25,7 @@ from kvorum.results import Event, WatchResponse
 __all__ = ["Events", "Responses"]
 
 HELLO_SECONDS = 1.0
-"""When no known endpoint works: how long to wait for a response to Hello, and how long until the next attempt."""
+"""The timeout of Hello and the pause between two attempts, while no known endpoint works."""
 
 
 class Watcher:
@@ -110,7 +110,7 @@ class Watcher:
         self._end_all(CLOSED)
 
     def _abort(self) -> None:
-        """Events may have been lost, so no watch can go on."""
+        """End all watches with an error, because an exception has interrupted the channel and events may be lost."""
         self._channel.abort()
         self._channel.deliveries.clear()
         self._end_all(errors.Unavailable(f"kvorum: the watch has ended: {INTERRUPTED}"))
@@ -121,6 +121,7 @@ class Watcher:
         self._receivers.clear()
 
     async def _learn(self, timeout: float | None = None) -> None:
+        """Send Hello, and pass the endpoints and the token to the watch channel. A refused token is renewed first."""
         refused = self._channel.refused_token
         if self._login is not None and refused is not None:
             self._login.refused(refused)
@@ -160,6 +161,7 @@ class Watcher:
             self._discovery = None
 
     async def _settle_doubts(self) -> None:
+        """Make linearizable reads until each watch in doubt is confirmed or ended (kvorum.core.watch_doubts)."""
         channel = self._channel
         try:
             while channel.doubts:

@@ -22,7 +22,7 @@ __getattr__ = _deprecation.moved_names(
 
 
 class _ClientModule(ModuleType):
-    """`kvorum.sync.client` is a module, and also the deprecated name of the function `kvorum.client`."""
+    """Makes the module `kvorum.sync.client` callable, because that is also the deprecated name of `kvorum.client`."""
 
     @functools.wraps(Client.__init__)
     def __call__(self, *args: Any, **kwargs: Any) -> Client:

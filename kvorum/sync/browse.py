@@ -44,7 +44,7 @@ def _names(listing: Iterator[Any]) -> Iterator[bytes]:
 
 
 class BrowseMethods(ABC):
-    """Each method can send many requests, and `timeout` applies to each."""
+    """The client's history(), ls() and du(). Each can send many requests, and `timeout` applies to each request."""
 
     @abstractmethod
     def call(self, request: Request[T]) -> T: ...

@@ -176,7 +176,7 @@ class Client(WatchMethods, BrowseMethods):
         self._starting = threading.RLock()  # a signal handler may take it again
         self._watches: WatchThread | None = None
         self._new_second = second_client(Client, self._channel, self._keys, discover, user, password)
-        self._second_clients: set[Client] = set()  # those of running snapshots
+        self._second_clients: set[Client] = set()  # the clients of running snapshots
         self._keeper = LeaseKeeper(self, self._new_second)
         self._callbacks: dict[int, Watch] = {}
         self._watch_ids = itertools.count(1)
@@ -281,8 +281,10 @@ class Client(WatchMethods, BrowseMethods):
         return Txn(self.transaction)
 
     def namespace(self, prefix: Key) -> Self:
-        """A client in which every key is under `prefix`. It shares the connections of this one; closing it does
-        nothing."""
+        """A client in which every key is under `prefix`.
+
+        It shares the connections of this one; closing it does nothing.
+        """
         return View._of(self, prefix)
 
     def lock(self, name: Key, ttl: int = 60) -> Lock:
@@ -391,7 +393,10 @@ class Client(WatchMethods, BrowseMethods):
 
     @contextmanager
     def _snapshot_client(self) -> Iterator[Client]:
-        """A second client at the same node, or else this one (kvorum.core.read_ahead)."""
+        """Yield the client for a snapshot's download: a second one at the same node if possible, or else this one.
+
+        Only a second connection may read ahead (kvorum.core.read_ahead).
+        """
         node = identity_of(self.hello())
         if isinstance(self._channel.address, ClientUrl):  # gRPC does not read ahead
             yield self
@@ -539,7 +544,7 @@ class Client(WatchMethods, BrowseMethods):
             return self._watches
 
     def _hello_via(self, timeout: float, refused_token: bytes | None) -> tuple[pb.HelloResponse, str, bytes]:
-        """For the watch thread: the response to Hello, its endpoint, and a token that is not the refused one."""
+        """Send Hello for the watch thread. Returns the response, its endpoint, and the token, renewed if refused."""
         channel = self._engine.available().channel
         login = channel.login
         if login is not None and refused_token is not None:
@@ -581,4 +586,4 @@ def second_client(
 
 
 client = Client
-"""`kvorum.client(...)`, as in python-etcd3."""
+"""Creates a Client: `kvorum.client(...)`, as in python-etcd3."""

@@ -50,14 +50,15 @@ from kvorum.sync.wakeup import Bell, Poller
 __all__: list[str] = []
 
 LOOK_SECONDS = 0.2
-"""How often a waiting thread tries for the I/O lock: the thread that was woken to take it may be in a handler."""
+"""How often a waiting thread tries for the I/O lock. The thread woken to take it may be in a signal handler."""
 OVERDUE_SECONDS = 1.0
-"""How long after its deadline a call ends without the channel. Also how long close() waits for the I/O lock."""
+"""How long after a call's deadline its own thread ends it, if the holder of the I/O lock has not. Also how long close()
+waits for the I/O lock."""
 
 Claim = tuple[int, Call]
 """A thread, and the call for which it wants the I/O lock."""
 _NO_CALL = Call(0, b"", 0.0)
-"""The call in the claim of _pump_if_idle()."""
+"""The placeholder for the call in a Claim of _pump_if_idle(), which takes the I/O lock without one."""
 
 
 class Engine:
@@ -72,8 +73,8 @@ class Engine:
         self._lock: dict[int, Claim] = {}
         self._inbox: deque[Call] = deque()
         self._closed_streams: deque[Stream] = deque()
-        self._calls: dict[Call, None] = {}  # those that a thread waits for, in FIFO order
-        self._submitted: dict[Call, None] = {}  # those of submit(), until they are delivered
+        self._calls: dict[Call, None] = {}  # the calls that a thread waits for, in FIFO order
+        self._submitted: dict[Call, None] = {}  # the calls of submit(), until they are delivered
         self._sleeping = False
         self._in_callback = False
         self._spare: Engine | None = None
@@ -81,7 +82,7 @@ class Engine:
         self._closed = False
         self._ended = False
         self._created_in = os.getpid()
-        self._pid = 0  # of the process that has used it
+        self._pid = 0  # the process that has used the engine; 0 before the first use
 
     @property
     def load(self) -> int:
@@ -90,17 +91,17 @@ class Engine:
 
     @property
     def forked(self) -> bool:
-        """Whether it was used in another process."""
+        """Whether the engine was used in another process, of which this one is a forked child."""
         return self._pid not in (0, os.getpid())
 
     def adopt(self) -> None:
-        """Bind it to this process. Raises RuntimeError if it was used in another."""
+        """Bind the engine to this process. Raises RuntimeError if it was used in another."""
         if self.forked:
             raise RuntimeError(FORKED)
         self._pid = os.getpid()
 
     def available(self) -> Engine:
-        """This engine, or a spare if the calling thread was interrupted while it did the I/O."""
+        """The engine for a new call: this one, or a spare if a signal handler has interrupted this thread's I/O."""
         if self._pid != os.getpid():
             self.adopt()
         if not self._lock or not self._holds_lock():
@@ -163,7 +164,7 @@ class Engine:
             self.drive(0.0)  # closes the stream, unless another thread has the I/O lock and closes it
 
     def close(self) -> None:
-        """End all calls and close the sockets. If the holder of the I/O lock is held up, it does so when it goes on."""
+        """End all calls and close the sockets. If another thread keeps the I/O lock, that thread does it later."""
         self._closed = True
         if self._spare is not None:
             self._spare.close()
@@ -231,7 +232,7 @@ class Engine:
             self._submitted.pop(call, None)
 
     def _queue_for_lock(self, claim: Claim, until: float) -> bool:
-        """Wait for the I/O lock. Returns False if the call is finished first, or at the time `until`."""
+        """Wait for the I/O lock, and return True. Returns False if the call is finished first, or at time `until`."""
         call = claim[1]
         bell = call.waiter = Bell()
         self._calls[call] = None
@@ -274,7 +275,8 @@ class Engine:
     # ---- with the I/O lock
 
     def _turn(self, readable: list[int] | None = None) -> int:
-        """Do all that can be done without waiting. Returns how many calls were finished."""
+        """Submit the inbox, pump the transport and deliver the finished calls, without waiting. Returns their
+        number."""
         if not self._sound:
             self._start_afresh()
         self._sound = False

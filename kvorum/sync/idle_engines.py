@@ -29,7 +29,7 @@ Pump = weakref.WeakMethod[Callable[[], None]]
 
 
 class _IdleEngines:
-    """The engines of one process."""
+    """The engines of one process, and the thread that pumps them while they are idle."""
 
     def __init__(self) -> None:
         self._pumps: dict[Pump, None] = {}

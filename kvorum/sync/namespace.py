@@ -24,14 +24,19 @@ C = TypeVar("C")
 
 
 class BaseView:
-    """A view has the class of its client, behind a mixin that translates the few methods on which the others are built.
-    So a client without a namespace pays nothing. A view has no state of its own: its attributes are the client's."""
+    """The mixin that turns either client into a view under a key prefix.
+
+    A view's class derives from this mixin and from the class of its client. The mixin translates the few methods on
+    which the others are built, so a client without a namespace pays nothing. A view has no state of its own: its
+    attributes are the client's.
+    """
 
     _root: Any
     _namespace: Namespace
 
     @classmethod
     def _of(cls, client: C, prefix: Key) -> C:
+        """Create the view of `client` under `prefix`. If `client` is a view itself, the two prefixes are joined."""
         root, outer = (client._root, client._namespace.prefix) if isinstance(client, BaseView) else (client, b"")
         view = object.__new__(_mixed(cast(type, cls), cast(type, type(root))))
         vars(view).update(_root=root, _namespace=Namespace(outer + to_bytes(prefix)))
@@ -72,7 +77,7 @@ class View(BaseView):
         return LeaseKeeper(cast(Any, self))
 
     def close(self) -> None:
-        """Does nothing: the connections are the client's."""
+        """Do nothing, because the connections belong to the underlying client."""
 
     def submit(
         self, method: int, request: bytes, callback: Callable[[Any], None] | None = None, **options: Any
@@ -103,7 +108,7 @@ class View(BaseView):
 
 
 class _ViewCall:
-    """A Call whose reply has no prefixes."""
+    """A proxy of a Call that removes the namespace's prefix from the keys in its reply."""
 
     def __init__(self, call: Call, namespace: Namespace) -> None:
         self.call = call

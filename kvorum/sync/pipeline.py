@@ -29,7 +29,7 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 WINDOW = 4096
-"""With this many unanswered calls, a pipeline waits for a response before it queues another call."""
+"""The most calls that a pipeline has in flight. Beyond that, it waits for a response before it queues another."""
 
 
 def _method(build: Callable[P, Request[T]]) -> Callable[Concatenate[Pipeline, P], Pending[T]]:

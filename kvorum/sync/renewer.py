@@ -41,21 +41,24 @@ __all__: list[str] = []
 CALL_SECONDS = 3.0
 """The timeout of the calls other than renewals."""
 EARLY_SECONDS = 0.1
-"""A lease is reported as lost this long before its deadline, so that the news arrives in time."""
+"""How long before its deadline a lease is reported as lost, so that the news arrives in time."""
 TURN_SECONDS = 0.02
-"""The thread takes new commands at most this often, so that many short locks cost few turns."""
+"""The shortest interval at which the thread takes new commands, so that many short locks cost few turns."""
 GUARD_SECONDS = 0.05
-"""A holder's key is watched after this time, from the revision of the grant. So a short lock needs no watch."""
+"""The delay before a holder's key is watched, so that a short lock needs no watch. The watch then starts from the
+revision of the grant."""
 DENIED_SECONDS = 60.0
-"""The delay for a key that the user may not read. A service's instance needs only the permission to write."""
+"""The delay before the next attempt to watch a key that the user may not read. That is no error, because a service's
+instance needs only the permission to write."""
 IDLE_SECONDS = 5.0
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.05, 1.0
 
 
 class Renewer:
-    """
+    """Renews leases, watches the keys of holders and repeats cleanups, in a thread with a client of its own.
+
     Args:
-      connect: creates the second client.
+      connect: creates that client.
     """
 
     def __init__(self, connect: Callable[[], RenewerClient]) -> None:
@@ -77,7 +80,7 @@ class Renewer:
         self._client: RenewerClient
 
     def keep(self, lease: HeldLease) -> None:
-        """Renew a lease until its ending has happened."""
+        """Renew a lease until it is lost or given up."""
         self._depend(lease.ending)
         self._post(partial(self._keep, lease))
         lease.ending.listen(partial(self._post, lambda: self._keepalives.drop(lease)))
@@ -90,8 +93,10 @@ class Renewer:
             lease.deadline = max(lease.deadline, sent_at + ttl)
 
     def guard(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
-        """Report the loss of a key, which still existed at the revision `seen`. `created` is its create revision, or 0
-        if a later key of that name is as good."""
+        """Watch a key, and report its deletion to `ending` as a loss. The key still existed at the revision `seen`.
+
+        `created` is its create revision, or 0 if a later key of that name is as good.
+        """
         self._depend(ending)
         self._post(partial(self._guard_later, GUARD_SECONDS, key, created, seen, ending))
 
@@ -100,7 +105,7 @@ class Renewer:
         self._post(partial(self._clean, cleanup, RETRY_SECONDS_MIN))
 
     def close(self) -> None:
-        """Stop. The leases are not revoked; each expires after its TTL."""
+        """Stop the thread and its renewals. The leases are not revoked; each expires after its TTL."""
         self._closed = True
         self._bell.ring()
         self._end_all(Ending.give_up)
@@ -110,19 +115,23 @@ class Renewer:
         return self._thread is not None
 
     def join(self) -> None:
-        """After close(): wait until the connections are closed."""
+        """Wait until the thread has closed its connections. Call close() first."""
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():
             thread.join(CALL_SECONDS)
 
     def _depend(self, ending: Ending) -> None:
+        """Register an ending that must be reported if the thread stops. Raises ClientClosed after close()."""
         self._endings[ending] = None
         ending.listen(lambda: self._endings.pop(ending, None))
         if self._closed:
             raise ClientClosed()
 
     def _end_all(self, end: Callable[[Ending], None]) -> None:
-        """A lease comes before the keys on it, whose holders thus learn of a loss."""
+        """Report every registered ending with `end`.
+
+        A lease comes before the keys on it, whose holders thus learn of a loss.
+        """
         for ending in list(self._endings):
             end(ending)
 
@@ -187,7 +196,7 @@ class Renewer:
         heapq.heappush(self._timers, (monotonic() + seconds, next(self._order), action))
 
     def _send(self, request: Request[Any], then: Callable[[Any], None]) -> None:
-        """Call `then` in this thread, with the response or the error."""
+        """Submit a request, and later call `then` in this thread with the response or the error."""
 
         def finished(call: Call) -> None:
             self._unanswered -= 1
@@ -242,8 +251,11 @@ class Renewer:
         self._later(seconds, start)
 
     def _watch(self, key: bytes, created: int, seen: int, ending: Ending) -> None:
-        """In a worker. After any failure, the key is read (`seen` is 0) and watched again. So if watches do not work at
-        all, it is polled."""
+        """Start the watch that reports the deletion of a guarded key. Runs in a worker thread.
+
+        After any failure, this is called again with `seen` 0, and reads the key before it watches it. So if watches do
+        not work at all, the key is polled.
+        """
 
         def again(seconds: float = 0.0 if seen else RETRY_SECONDS_MAX) -> None:
             self._post(partial(self._guard_later, seconds, key, created, 0, ending))

@@ -28,7 +28,7 @@ def download(
     *,
     is_shared: bool = False,
 ) -> Generator[bytes, None, None]:
-    """Yield the chunks, which can be empty. `exchange` is the call() of the client that has `engine`."""
+    """Yield the chunks of a snapshot, which can be empty. `exchange` is the call() of the client that has `engine`."""
     engine = engine.available()
     ahead = ReadAhead(reader, is_shared=is_shared)
     calls: deque[Call] = deque()

@@ -46,7 +46,7 @@ class Poller(Wakeup):
                 self._poll.unregister(fd)
 
     def wait(self, seconds: float) -> list[int]:
-        """The readable file descriptors. There may be none, also before the time has passed."""
+        """Wait up to `seconds`, and return the readable file descriptors. It may also return early with none."""
         if seconds > _WAIT_SECONDS_MAX:
             seconds = _WAIT_SECONDS_MAX
         if self._poll is None:
@@ -77,7 +77,7 @@ class Bell:
             pass
 
     def wait(self, seconds: float) -> None:
-        """May return before the time has passed."""
+        """Wait for ring() or the timeout. It may also return earlier."""
         self._lock.acquire(timeout=_waiting.next_block(seconds))
 
 

@@ -22,12 +22,12 @@ Callback = Callable[[WatchResponse | KvorumError], object]
 
 
 class WatchMethods:
-    """Each method returns when a node has created the watch, so the watch sees everything that happens afterwards.
+    """The client's watch methods. Each returns when a node has created the watch, so it sees all later changes.
 
     A watch outlives its connection: it continues on any node that responds, without a gap and without repetition. It
     ends when it is cancelled, or with an error: Compacted if the history it needs next was compacted, and Refused if
-    the cluster was replaced or restored. Every method raises Unavailable if no node creates the watch
-    within the client's timeout, and the errors of kvorum.core.watch.Watch.
+    the cluster was replaced or restored. Every method raises Unavailable if no node creates the watch within the
+    client's timeout, and the errors of kvorum.core.watch.Watch.
     """
 
     timeout: float
@@ -40,7 +40,7 @@ class WatchMethods:
     def watch_response(
         self, key: Key, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
-        """Returns an iterator of WatchResponse and a function that cancels the watch.
+        """Watch a key or range. Returns an iterator of WatchResponse and a function that cancels the watch.
 
         All events of a revision come in one response.
         """
@@ -48,7 +48,7 @@ class WatchMethods:
         return responses, responses.cancel
 
     def watch(self, key: Key, **options: Unpack[WatchOptions]) -> tuple[Iterator[Event], Callable[[], None]]:
-        """Returns an iterator of PutEvent and DeleteEvent, and a function that cancels the watch.
+        """Watch a key or range. Returns an iterator of PutEvent and DeleteEvent, and a function that cancels it.
 
         The iterator waits for the next event without a timeout. It ends when the watch is cancelled.
         """
@@ -58,12 +58,12 @@ class WatchMethods:
     def watch_prefix_response(
         self, prefix: Key, **options: Unpack[WatchOptions]
     ) -> tuple[Iterator[WatchResponse], Callable[[], None]]:
-        """Like watch_response(), for every key that starts with `prefix`."""
+        """Watch every key that starts with `prefix`. Returns what watch_response() returns."""
         key = set_prefix(options, prefix)
         return self.watch_response(key, **options)
 
     def watch_prefix(self, prefix: Key, **options: Unpack[WatchOptions]) -> tuple[Iterator[Event], Callable[[], None]]:
-        """Like watch(), for every key that starts with `prefix`."""
+        """Watch every key that starts with `prefix`. Returns what watch() returns."""
         key = set_prefix(options, prefix)
         return self.watch(key, **options)
 
@@ -91,12 +91,12 @@ class WatchMethods:
     def watch_prefix_once_response(
         self, prefix: Key, timeout: float | None = None, **options: Unpack[WatchOptions]
     ) -> WatchResponse:
-        """Like watch_once_response(), for every key that starts with `prefix`."""
+        """Wait for the first WatchResponse for the keys that start with `prefix`. See watch_once_response()."""
         key = set_prefix(options, prefix)
         return self.watch_once_response(key, timeout, **options)
 
     def watch_prefix_once(self, prefix: Key, timeout: float | None = None, **options: Unpack[WatchOptions]) -> Event:
-        """Like watch_once(), for every key that starts with `prefix`."""
+        """Wait for the first event of any key that starts with `prefix`. See watch_once()."""
         key = set_prefix(options, prefix)
         return self.watch_once(key, timeout, **options)
 
@@ -140,7 +140,7 @@ class WatchMethods:
         return number
 
     def add_watch_prefix_callback(self, prefix: Key, callback: Callback, **options: Unpack[WatchOptions]) -> int:
-        """Like add_watch_callback(), for every key that starts with `prefix`."""
+        """Call `callback` with each WatchResponse for the keys that start with `prefix`. See add_watch_callback()."""
         key = set_prefix(options, prefix)
         return self.add_watch_callback(key, callback, **options)
 
@@ -179,6 +179,7 @@ class _Events(Iterator[Event]):
 
 
 def _tell_of_failure(callback: Callback, error: BaseException) -> None:
+    """Pass to a callback the error that ends its watch, after the callback has raised `error`."""
     end = Refused(f"kvorum: the watch has ended, because its callback raised {error!r}", Code.CANCELLED)
     end.__cause__ = error
     try:
@@ -201,7 +202,7 @@ class Responses(Iterator[WatchResponse]):
         self._cancelled = False
 
     def receive(self, delivery: Delivery) -> None:
-        """Internal: called by the watch thread with each delivery."""
+        """Internal: queue a delivery for the reader. The watch thread calls this."""
         if delivery.what is not None:
             self._queue.put(delivery)
 

@@ -38,10 +38,9 @@ Hello = Callable[[float, bytes | None], tuple[pb.HelloResponse, str, bytes]]
 Receiver = Callable[[Delivery], None]
 
 HELLO_SECONDS = 1.0
-"""When no known endpoint works: how long the thread waits for a response to Hello, and how long until it tries
-again."""
+"""The timeout of the watch thread's Hello and the pause between two attempts, while no known endpoint works."""
 CHECK_SECONDS = 2.0
-"""How long it waits for the read of kvorum.core.watch_doubts."""
+"""The timeout of the read that checks whether the cluster's revision has gone back (kvorum.core.watch_doubts)."""
 
 
 class WatchThread:
@@ -90,7 +89,7 @@ class WatchThread:
         self._pid = os.getpid()
 
     def check_process(self) -> None:
-        """Raises RuntimeError in a forked child, which does not have the thread."""
+        """Raise RuntimeError in a forked child, which does not have the thread."""
         if self._pid != os.getpid():
             raise RuntimeError(FORKED)
 
@@ -138,14 +137,14 @@ class WatchThread:
         self._command(stop)
 
     def consumed(self, delivery: Delivery) -> None:
-        """The reader has taken a response. A paused watch resumes after the last one."""
+        """Record that the reader has taken a response. A paused watch resumes after the last one."""
         watch = delivery.watch
         watch.read_bytes += delivery.size
         if watch.state is State.PAUSED and watch.read_bytes >= watch.delivered_bytes:
             self.caught_up(watch)
 
     def caught_up(self, watch: Watch) -> None:
-        """The reader of a watch has read everything."""
+        """Resume a paused watch, because its reader has read everything."""
         self._command(lambda now: self._channel.caught_up(watch, now))
 
     def request_progress(self) -> None:
@@ -228,7 +227,7 @@ class WatchThread:
             report(error)
 
     def _ask_at(self) -> float:
-        """When _ask() is due."""
+        """The time at which the channel next needs a call of _ask(). Infinite if it needs none."""
         channel = self._channel
         never = float("inf")
         hello_at = self._hello_at if channel.needs_hello and self._receivers else never
@@ -257,7 +256,7 @@ class WatchThread:
         self._hello_at = monotonic() + HELLO_SECONDS
 
     def _ask_hello(self, timeout: float) -> Callable[[], None]:
-        """Send Hello, from any thread. The watch thread must call the result."""
+        """Send Hello, from any thread. The watch thread must call the returned function to apply the response."""
         refused = self._channel.refused_token
         hello, via, token = self._hello(timeout, refused)
         return lambda: self._channel.learn(hello, via, others=self._discover, token=token, replaces=refused)

@@ -18,7 +18,7 @@ __all__: list[str] = []
 
 
 class Workers:
-    """At most `limit` threads. An exception of a function goes to threading.excepthook."""
+    """Runs functions in at most `limit` threads. An exception of a function goes to threading.excepthook."""
 
     def __init__(self, name: str, limit: int) -> None:
         self._name = name
