@@ -56,9 +56,12 @@ def text_of(message: Message) -> str:
 
 def _key_value(kv: KeyValue) -> str:
     """The JSON text of a KeyValue, three times as fast as the general path. Large responses consist of these."""
-    key, created, changed, version, value, lease = (
-        kv.key, kv.create_revision, kv.mod_revision, kv.version, kv.value, kv.lease
-    )  # fmt: skip
+    key = kv.key
+    created = kv.create_revision
+    changed = kv.mod_revision
+    version = kv.version
+    value = kv.value
+    lease = kv.lease
     text = f',"key":"{binascii.b2a_base64(key, newline=False).decode()}"' if key else ""
     if created:
         text += f',"create_revision":"{created}"'
@@ -219,7 +222,9 @@ def _fields(message: Message) -> dict[str, Field]:
     if found is None:
         found = {}
         for field in message.DESCRIPTOR.fields:
-            found[field.camelcase_name] = found[field.json_name] = found[field.name] = field
+            found[field.camelcase_name] = field
+            found[field.json_name] = field
+            found[field.name] = field
         _known[message.DESCRIPTOR.full_name] = found
     return found
 

@@ -231,7 +231,9 @@ class FallbackTransport(CallTransport):
         if socket := self._sockets.pop(connection, None):
             self._close_socket(socket)
         self._forget(connection)
-        connection.phase, connection.found, connection.expected = Phase.DIALING, attempt.endpoint.url, None
+        connection.phase = Phase.DIALING
+        connection.found = attempt.endpoint.url
+        connection.expected = None
         connection.is_key_refused = False
         self._dial(connection, connection.found, None, now)
 

@@ -29,9 +29,12 @@ import zmq
 from kvorum.core.chunks import BrokenChunks, Chunks, Parts
 from kvorum.keys import Curve
 
-HEARTBEAT_MS, HEARTBEAT_TIMEOUT_MS, HEARTBEAT_TTL_MS = 500, 2000, 10_000
-"""ZeroMQ's heartbeat interval, timeout and TTL. With these, the client notices after 2.5 s that a node is gone, and a
-node drops a client that has stopped for 10 s."""
+HEARTBEAT_MS = 500
+"""The interval between ZeroMQ's heartbeats."""
+HEARTBEAT_TIMEOUT_MS = 2000
+"""The timeout of a heartbeat. Together with the interval, the client notices after 2.5 s that a node is gone."""
+HEARTBEAT_TTL_MS = 10_000
+"""How long a node waits before it drops a client that has stopped sending heartbeats."""
 BROADCAST_TIMEOUT_MS = 30_000
 """The heartbeat timeout for broadcasts, which have no chunks: one of 1 MiB takes 8 s at 1 Mbit/s. A node that is gone
 is noticed on the watch port."""

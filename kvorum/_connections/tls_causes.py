@@ -17,7 +17,9 @@ _WRONG_TIME = (9, 10)
 NO_ISSUER = (2, _WRONG_SIGNATURE, _SELF_SIGNED, 19, 20, 21)
 
 _VERSION_TAG = 0xA0
-_ISSUER, _SUBJECT = 2, 4  # positions after the version (RFC 5280, section 4.1)
+# The positions of a certificate's fields after its version (RFC 5280, section 4.1)
+_ISSUER = 2
+_SUBJECT = 4
 
 
 def explain(error: ssl.SSLCertVerificationError, ca_file: str, context: ssl.SSLContext, server: bytes = b"") -> str:

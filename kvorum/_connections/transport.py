@@ -220,7 +220,8 @@ class Transport(Generic[C]):
         self._blocked = False
         tried = False
         while batch := channel.next_batch():
-            socket.unread = tried = True  # sending may consume the event of an arrived message
+            socket.unread = True  # sending may consume the event of an arrived message
+            tried = True
             if not socket.send(batch):
                 channel.requeue(batch)
                 self._blocked = True

@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import math
 
-QUEUE_SECONDS_MIN, QUEUE_SECONDS_MAX = 0.02, 0.1
-"""The bounds on the time that pieces may wait in queues. Within them, that time is one round trip."""
+QUEUE_SECONDS_MIN = 0.02
+"""The lower bound on the time that pieces may wait in queues, which is otherwise one round trip."""
+QUEUE_SECONDS_MAX = 0.1
+"""The upper bound on the time that pieces may wait in queues."""
 HOLD_SECONDS = 1.0
 """How long after the last request the source is told that its pieces are still being read. Such a pause occurs because
 a shrinking window sends no requests."""

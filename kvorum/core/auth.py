@@ -92,7 +92,8 @@ def add_user(
         _deprecation.ignored("password", "with hash")
     request = pb.AuthUserAddRequest(name=name, password=password, options=pb.UserAddOptions(no_password=no_password))
     if hash:
-        request.is_hashed, request.hashedPassword = True, b64encode(hash).decode()
+        request.is_hashed = True
+        request.hashedPassword = b64encode(hash).decode()
         request.password = request.hashedPassword  # a member without `is_hashed` refuses this as too long
     return _write(Method.USER_ADD, request, pb.AuthUserAddResponse, timeout)
 

@@ -12,9 +12,10 @@ from kvorum.core.login import NEVER
 from kvorum.core.session import ambiguous
 from kvorum.errors import KvorumError
 
-RETRY_MIN, RETRY_MAX = 0.025, 0.5
-"""The first and the maximum delay, in seconds, before a call is retried because the node could not serve it. The delay
-doubles each time, with jitter."""
+RETRY_MIN = 0.025
+"""Seconds before the first retry of a call that the node could not serve. The delay doubles each time, with jitter."""
+RETRY_MAX = 0.5
+"""The longest delay before a retry, in seconds."""
 
 
 class Backlog:

@@ -23,8 +23,12 @@ T = TypeVar("T")
 Page = TypeVar("Page", pb.ListResponse, pb.UsageResponse)
 Plan = Generator[Request[Any] | T, Any, None]
 
-VERSIONS, CHILDREN, LARGEST = 100, 1000, 10
-"""The default limits: of the versions in history(), and of the children and the largest keys in du()."""
+VERSIONS = 100
+"""The default limit on the versions that history() returns."""
+CHILDREN = 1000
+"""The default limit on the children that du() returns."""
+LARGEST = 10
+"""The default number of largest keys that du() returns."""
 LARGEST_MAX = 1000
 
 

@@ -25,13 +25,17 @@ from kvorum.wire import Kind, Method, encode
 
 NEVER = float("inf")
 TOKEN_SLOT = 1
-LOGIN_SECONDS, LOGIN_SECONDS_MAX = 5.0, 60.0
-"""The first and the maximum login timeout, after which the node is suspected. A node checks passwords sequentially, at
-about 0.1 s each. The timeout doubles until a login succeeds, because all nodes may be much slower."""
+LOGIN_SECONDS = 5.0
+"""The timeout of the first login attempt, after which the node is suspected. A node checks passwords sequentially, at
+about 0.1 s each."""
+LOGIN_SECONDS_MAX = 60.0
+"""The longest login timeout. The timeout doubles until a login succeeds, because all nodes may be much slower."""
 RETRY_SECONDS = 0.25
 """The delay before the next login attempt if the cluster was unavailable."""
-PAUSE_SECONDS, PAUSE_SECONDS_MAX = 1.0, 60.0
-"""The first and the maximum delay after a login was rate-limited. The delay doubles each time."""
+PAUSE_SECONDS = 1.0
+"""The first delay after a login was rate-limited. The delay doubles each time."""
+PAUSE_SECONDS_MAX = 60.0
+"""The longest delay after a login was rate-limited."""
 
 _SIMPLE_TOKEN = re.compile(rb"[A-Za-z]{16}\.\d+")
 
@@ -58,7 +62,8 @@ class Login:
         self.token = b""
         """The auth token. It is empty as long as the cluster has no authentication."""
         self.id = 0  # the ID of the last login request
-        self._pause = self._paused_until = 0.0  # rate-limit backoff, for all nodes
+        self._pause = 0.0  # rate-limit backoff, for all nodes
+        self._paused_until = 0.0
         self._timeout = LOGIN_SECONDS
         self.due_at = 0.0  # idle: earliest next attempt; wanted, sent: the response's deadline; done: never
         self.is_given = isinstance(password, Token)

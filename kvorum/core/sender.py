@@ -71,7 +71,8 @@ class Sender:
             connection.member_list_id = self._new_id()
             parts.append(encode(Method.MEMBER_LIST, CALL, slot, connection.member_list_id, b""))
         if connection.probe_due:
-            connection.probe_due, connection.probe_id = False, self._new_id()
+            connection.probe_due = False
+            connection.probe_id = self._new_id()
             parts.append(encode(Method.STATUS, CALL, slot, connection.probe_id, b""))
         backlog = self._backlog
         if backlog.outbox:

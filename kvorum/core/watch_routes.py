@@ -67,7 +67,8 @@ class Routes:
             self._fallback = {}
             self._use_request_port(via)
         else:
-            self._knows_all, self._fallback = others, dict.fromkeys(own if this.native else (), via)
+            self._knows_all = others
+            self._fallback = dict.fromkeys(own if this.native else (), via)
             self.use_watch_ports()
         self.has_new |= len(self.endpoints) > known
 

@@ -311,7 +311,8 @@ class Engine:
             if call.waiter is not None:
                 call.waiter.ring()
             if submitted and submitted.pop(call, False) is None and call.callback is not None:
-                self._sound = self._in_callback = True  # an exception of the callback damages nothing
+                self._sound = True  # an exception of the callback damages nothing
+                self._in_callback = True
                 call.callback(call)
                 self._sound = False
                 self._in_callback = False

@@ -51,7 +51,8 @@ DENIED_SECONDS = 60.0
 """The delay before the next attempt to watch a key that the user may not read. That is no error, because a service's
 instance needs only the permission to write."""
 IDLE_SECONDS = 5.0
-RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.05, 1.0
+RETRY_SECONDS_MIN = 0.05
+RETRY_SECONDS_MAX = 1.0
 
 
 class Renewer:

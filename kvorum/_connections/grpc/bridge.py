@@ -132,7 +132,8 @@ class Bridge:
             reported = error
             if self._url.options.is_library and isinstance(error, errors.RequestTooLarge):
                 reported = errors.RequestTooLarge()  # as over the native protocol; a command prints what etcdctl prints
-            status, payload = _status_of(reported), reported.text.encode()
+            status = _status_of(reported)
+            payload = reported.text.encode()
         finally:
             self._running.pop(record.id, None)
         self._respond(

@@ -80,4 +80,5 @@ async def _parts(connection: Http2, encoded: bytes, metadata: Metadata) -> Async
             yield pb.RangeStreamResponse(range_response=page).SerializeToString()
             return
         yield pb.RangeStreamResponse(range_response=pb.RangeResponse(kvs=page.kvs)).SerializeToString()
-        request.key, request.revision = page.kvs[-1].key + b"\0", request.revision or page.header.revision
+        request.key = page.kvs[-1].key + b"\0"
+        request.revision = request.revision or page.header.revision

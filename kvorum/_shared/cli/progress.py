@@ -55,7 +55,8 @@ class StatusLine:
     def state(self, text: str) -> None:
         if text != self._shown and monotonic() >= self._next:
             self.line(text, end="" if self._terminal else "\n")
-            self._shown, self._next = text, monotonic() + (0.1 if self._terminal else LINE_SECONDS)
+            self._shown = text
+            self._next = monotonic() + (0.1 if self._terminal else LINE_SECONDS)
 
     def line(self, text: str, end: str = "\n") -> None:
         """Replace the state with `text`, which stays if `end` is a newline."""
