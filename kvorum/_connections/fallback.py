@@ -40,8 +40,7 @@ than a command, because only that port has exactly-once writes."""
 SILENCE_LOOKUPS = 3
 """The extra time for the handshake of a named native port on a slow link, as a multiple of the lookup's duration."""
 BALANCER_DIALS_MAX = 32
-"""The most dials of a load balancer to reach one member. If it picks among five at random, 1 in 1,000 searches
-fails."""
+"""The most dials of a load balancer to reach one member. Among five chosen at random, that fails once in 1,000."""
 
 
 @dataclass

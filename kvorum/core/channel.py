@@ -337,8 +337,7 @@ class Channel:
         self.wake_at = wake
 
     def _probe(self, connection: Connection, now: float) -> None:
-        """Request the node's Status, to see if it has a leader, once a call that could be resent has waited too
-        long."""
+        """Request the node's Status, to see if it has a leader, once a repeatable call has waited too long."""
         oldest = next(filter(movable, connection.pending.values()), None)
         waiting = (oldest, *self._backlog.held[:1])
         waiting_since = min((call.submitted_at for call in waiting if call), default=NEVER)

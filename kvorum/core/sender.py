@@ -206,8 +206,7 @@ class Sender:
         return encode(Method.SESSION_CLOSE, CALL, TOKEN_SLOT if connection.token else 0, self._new_id(), request)
 
     def follow(self, earlier: Sender) -> None:
-        """Take over from the sender of a restarted channel, skipping the IDs that its interrupted batch may have
-        used."""
+        """Take over from the `earlier` sender after a restart, skipping the IDs that it may have used."""
         self.request_bytes_max = earlier.request_bytes_max
         self._next_id = earlier._next_id + 4 * BATCH_RECORDS_MAX
 

@@ -275,8 +275,7 @@ class Engine:
     # ---- with the I/O lock
 
     def _turn(self, readable: list[int] | None = None) -> int:
-        """Submit the inbox, pump the transport and deliver the finished calls, without waiting. Returns their
-        number."""
+        """Submit the inbox, pump the transport and deliver the finished calls. Returns their number. Never waits."""
         if not self._sound:
             self._start_afresh()
         self._sound = False
