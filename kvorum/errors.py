@@ -669,12 +669,12 @@ _DEFINITE: frozenset[int] = frozenset(
 
 
 def _table(base: type[KvorumError]) -> dict[tuple[int, str], type[KvorumError]]:
-    found: dict[tuple[int, str], type[KvorumError]] = {}
+    classes: dict[tuple[int, str], type[KvorumError]] = {}
     for cls in base.__subclasses__():
         if "text" in vars(cls):
-            found[(cls.code, cls.text)] = cls
-        found |= _table(cls)
-    return found
+            classes[(cls.code, cls.text)] = cls
+        classes |= _table(cls)
+    return classes
 
 
 _BY_WIRE = _table(KvorumError)

@@ -47,7 +47,7 @@ def text_of(message: Message) -> str:
     for field, value in message.ListFields():
         write = _WRITERS[field.type]
         if is_repeated(field):
-            text = "[" + ",".join([write(field, one) for one in value]) + "]"
+            text = "[" + ",".join([write(field, item) for item in value]) + "]"
         else:
             text = write(field, value)
         parts.append(f'"{field.name}":{text}')
@@ -204,13 +204,13 @@ def _fill(message: Message, value: Any, depth: int) -> Iterator[None]:
             continue
         if not isinstance(given, list):
             _mismatch(given, "[]json.RawMessage")
-        into = getattr(message, field.name)
-        for one in given:
+        items = getattr(message, field.name)
+        for item in given:
             yield
             if field.type == FieldDescriptor.TYPE_MESSAGE:
-                yield from _fill(into.add(), {} if one is None else one, depth - 1)
+                yield from _fill(items.add(), {} if item is None else item, depth - 1)
             else:
-                into.append(_scalar(field, one))
+                items.append(_scalar(field, item))
 
 
 _known: dict[str, dict[str, Field]] = {}
@@ -218,15 +218,15 @@ _known: dict[str, dict[str, Field]] = {}
 
 def _fields(message: Message) -> dict[str, Field]:
     """The fields of a message, by their names in the .proto and in lowerCamelCase."""
-    found = _known.get(message.DESCRIPTOR.full_name)
-    if found is None:
-        found = {}
+    by_name = _known.get(message.DESCRIPTOR.full_name)
+    if by_name is None:
+        by_name = {}
         for field in message.DESCRIPTOR.fields:
-            found[field.camelcase_name] = field
-            found[field.json_name] = field
-            found[field.name] = field
-        _known[message.DESCRIPTOR.full_name] = found
-    return found
+            by_name[field.camelcase_name] = field
+            by_name[field.json_name] = field
+            by_name[field.name] = field
+        _known[message.DESCRIPTOR.full_name] = by_name
+    return by_name
 
 
 def _scalar(field: Field, value: Any) -> Any:
@@ -323,31 +323,31 @@ class JsonSplitter:
         """Add data and yield the objects that it completes. Raises BadJson for a value that is not an object or array;
         the splitter is then unusable."""
         self._bytes += data
-        held = self._bytes
+        buffer = self._bytes
         begin = 0
-        while self._at < len(held):
+        while self._at < len(buffer):
             if not self._depth:
-                begin = self._at = _SPACE.match(held, self._at).end()  # type: ignore[union-attr]  # always matches
-                if begin < len(held) and held[begin] not in b"{[":
-                    raise BadJson(f"invalid character '{chr(held[begin])}' looking for beginning of value")
-            mark = (_IN_STRING if self._quoted else _MARKS).search(held, self._at)
+                begin = self._at = _SPACE.match(buffer, self._at).end()  # type: ignore[union-attr]  # always matches
+                if begin < len(buffer) and buffer[begin] not in b"{[":
+                    raise BadJson(f"invalid character '{chr(buffer[begin])}' looking for beginning of value")
+            mark = (_IN_STRING if self._quoted else _MARKS).search(buffer, self._at)
             if mark is None:
-                self._at = len(held)
+                self._at = len(buffer)
                 break
             self._at = mark.end()
-            what = held[mark.start()]
-            if what == ord("\\"):
+            char = buffer[mark.start()]
+            if char == ord("\\"):
                 self._at += 1  # skip the escaped character, even if it has not arrived yet
-            elif what == ord('"'):
+            elif char == ord('"'):
                 self._quoted = not self._quoted
-            elif what in b"{[":
+            elif char in b"{[":
                 self._depth += 1
             else:
                 self._depth -= 1
                 if not self._depth:
-                    yield bytes(held[begin : self._at])
+                    yield bytes(buffer[begin : self._at])
                     begin = self._at
-        del held[:begin]
+        del buffer[:begin]
         self._at -= begin
 
 

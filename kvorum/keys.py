@@ -93,14 +93,14 @@ def read_node_key(path: str) -> tuple[Curve, int] | None:
         return None
     try:
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            found = os.fstat(file.fileno())
-            text = file.read(NODE_KEY_BYTES_MAX) if stat.S_ISREG(found.st_mode) else b""
+            status = os.fstat(file.fileno())
+            text = file.read(NODE_KEY_BYTES_MAX) if stat.S_ISREG(status.st_mode) else b""
     except OSError:
         return None
     keys = re.search(rb'public-key = "(.{40})"\s+secret-key = "(.{40})"', text)
     if keys is None or not all(map(_is_key, keys.groups())):
         return None
-    return Curve(keys[1], keys[1], keys[2]), found.st_uid
+    return Curve(keys[1], keys[1], keys[2]), status.st_uid
 
 
 def is_loopback(address: str) -> bool:

@@ -172,7 +172,7 @@ class FallbackTransport(CallTransport):
         if isinstance(endpoint, NativeFirst) and endpoint.is_native is None:
             if _member_id(connection, batch) is not None:
                 self._decide(connection, endpoint)
-            elif reason := self._reason_to_go_on(connection, endpoint, batch):
+            elif reason := self._reason_to_keep_dialing(connection, endpoint, batch):
                 socket.abandon(reason)
                 return
         elif isinstance(endpoint, ClientUrl) and (wanted := endpoint.options.member_id):
@@ -199,7 +199,7 @@ class FallbackTransport(CallTransport):
         elif not (endpoint.url.options.is_library and connection in (self._left_native, self._turned_in_outage)):
             endpoint.is_native = False
 
-    def _reason_to_go_on(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
+    def _reason_to_keep_dialing(self, connection: Connection, endpoint: NativeFirst, failure: bytes) -> str:
         """The reason to keep dialing after this failure of Hello, or "" if the failure is the endpoint's result.
 
         The first refusal by a URL is not final: behind a forwarded port, a native port may have come up between the two

@@ -74,10 +74,10 @@ def resolve(endpoint: str) -> list[str]:
     """The endpoint with each IP address of its host name, IPv4 first. Blocking. Raises NotFound."""
     host, _, port = endpoint[6:].rpartition(":")
     try:
-        found = addresses_of(host, int(port))
+        addresses = addresses_of(host, int(port))
     except (OSError, ValueError) as error:
         raise NotFound(f"cannot resolve {host}: {error}") from None
-    return [at_address(endpoint, one) for one in sorted(found, key=_is_ipv6)]
+    return [at_address(endpoint, address) for address in sorted(addresses, key=_is_ipv6)]
 
 
 def are_several_hosts(addresses: list[str]) -> bool:
@@ -105,14 +105,14 @@ class Rotation:
 
         Among the new ones, the family of `found[0]` comes first. `preferred` precedes all, once.
         """
-        tried = self._tried = [one for one in self._tried if one in found]
-        new = [one for one in found if one not in tried]
+        tried = self._tried = [address for address in self._tried if address in found]
+        new = [address for address in found if address not in tried]
         if self._spread:
             SystemRandom().shuffle(new)
-        new.sort(key=lambda one: _is_ipv6(one) != _is_ipv6(found[0]))
+        new.sort(key=lambda address: _is_ipv6(address) != _is_ipv6(found[0]))
         preferred = self.preferred
         self.preferred = ""
-        return sorted(new + tried, key=lambda one: one != preferred)
+        return sorted(new + tried, key=lambda address: address != preferred)
 
     def dialed(self, address: str) -> None:
         self._tried = [one for one in self._tried if one != address] + [address]
@@ -186,11 +186,11 @@ class Resolver:
         """The result of a finished lookup, in the order to dial. Raises NotFound."""
         lookup = self._lookups.pop(name)
         lookup.done.close()
-        found = lookup.result
-        assert found is not None
-        if isinstance(found, NotFound):
-            raise found
-        return self.rotation(name).order(found)
+        result = lookup.result
+        assert result is not None
+        if isinstance(result, NotFound):
+            raise result
+        return self.rotation(name).order(result)
 
     def dialed(self, name: str, address: str) -> None:
         self.rotation(name).dialed(address)

@@ -39,7 +39,7 @@ def explain(error: ssl.SSLCertVerificationError, ca_file: str, context: ssl.SSLC
             "a CA has its issuer's name, but another key. Unlike etcdctl, Python's ssl tries only one CA of a name: "
             f"put only the one that has signed it into {file}"
         )
-    subjects = [_field(one, _SUBJECT) for one in context.get_ca_certs(binary_form=True)]
+    subjects = [_field(authority, _SUBJECT) for authority in context.get_ca_certs(binary_form=True)]
     if server and _field(server, _ISSUER) not in subjects:
         if code == _SELF_SIGNED:
             return f"its CA is not in {file}"

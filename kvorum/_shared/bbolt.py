@@ -187,15 +187,15 @@ def _elements(page: bytes, flags: int, count: int, expected: int) -> list[Entry]
     size = len(page)
     if flags != LEAF or at + count * step > size:
         raise Damaged(f"a page of kind {flags} with {count} elements where a leaf should be")
-    found = []
-    for kind, offset, key, value in LEAF_ELEMENT.iter_unpack(page[at : at + count * step]):
+    entries = []
+    for kind, offset, key_bytes, value_bytes in LEAF_ELEMENT.iter_unpack(page[at : at + count * step]):
         start = at + offset
-        middle = start + key
-        end = middle + value
+        middle = start + key_bytes
+        end = middle + value_bytes
         if end > size:
             raise Damaged("an element points out of its page")
         if kind != expected:
             raise Damaged(f"{page[start:middle]!r} is not a {'bucket' if expected else 'key'}")
-        found.append((page[start:middle], page[middle:end]))
+        entries.append((page[start:middle], page[middle:end]))
         at += step
-    return found
+    return entries

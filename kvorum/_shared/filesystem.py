@@ -73,7 +73,7 @@ def is_in_memory(path: str | os.PathLike[str]) -> bool:
 
 
 def _nearest(path: str | os.PathLike[str]) -> str:
-    found = os.path.abspath(path)
-    while not os.path.exists(found):
-        found = os.path.dirname(found)
-    return found
+    ancestor = os.path.abspath(path)
+    while not os.path.exists(ancestor):
+        ancestor = os.path.dirname(ancestor)
+    return ancestor

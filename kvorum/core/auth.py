@@ -167,8 +167,10 @@ def get_role(name: str, *, timeout: float | None = None) -> Request[list[Permiss
 
 
 def _permissions(reply: bytes) -> list[Permission]:
-    found = pb.AuthRoleGetResponse.FromString(reply).perm
-    return [Permission(pb.Permission.Type.Name(one.permType).lower(), one.key, one.range_end) for one in found]
+    granted = pb.AuthRoleGetResponse.FromString(reply).perm
+    return [
+        Permission(pb.Permission.Type.Name(entry.permType).lower(), entry.key, entry.range_end) for entry in granted
+    ]
 
 
 def get_role_response(name: str, *, timeout: float | None = None) -> Request[pb.AuthRoleGetResponse]:

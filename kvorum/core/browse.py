@@ -98,7 +98,9 @@ def history_pages(key: Key, revision: int, limit: int, timeout: float | None) ->
         page = yield Request(Method.KEY_HISTORY, request.SerializeToString(), read, True, timeout)
         events = page.events[: request.limit or None]
         times = (
-            (yield changes.revision_times([one.kv.mod_revision for one in events], timeout=timeout)) if events else []
+            (yield changes.revision_times([event.kv.mod_revision for event in events], timeout=timeout))
+            if events
+            else []
         )
         more = bool(page.next_revision) or len(events) < len(page.events)
         yield History(list(map(version_of, events, times)), more, page.compact_revision)

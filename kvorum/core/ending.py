@@ -55,7 +55,7 @@ class Ending:
         """Call `listener` once, in the thread that reports the end, or now if that has happened. It must not wait."""
         self._listeners[listener] = None
         if self._reports:
-            self._tell()
+            self._call_listeners()
 
     def forget(self, listener: Callable[[], object]) -> None:
         self._listeners.pop(listener, None)
@@ -63,9 +63,9 @@ class Ending:
     def _report(self, lost: bool) -> None:
         if not self._reports:
             self._reports.append(lost)
-        self._tell()
+        self._call_listeners()
 
-    def _tell(self) -> None:
+    def _call_listeners(self) -> None:
         while True:
             try:
                 listener, _ = self._listeners.popitem()

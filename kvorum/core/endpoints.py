@@ -53,7 +53,7 @@ def parse(endpoints: str | Iterable[str]) -> list[str]:
       ValueError: the list is empty, or an endpoint has another form.
     """
     texts = endpoints.split(",") if isinstance(endpoints, str) else list(endpoints)
-    found: list[str] = []
+    addresses: list[str] = []
     for text in texts:
         if isinstance(text, Chosen):
             address: str = text
@@ -61,11 +61,11 @@ def parse(endpoints: str | Iterable[str]) -> list[str]:
             address = _address(text.removeprefix("http://").removesuffix("/"), ETCD_PORT).replace("tcp", "http", 1)
         else:
             address = _address(text)
-        if address not in found:
-            found.append(address)
-    if not found:
+        if address not in addresses:
+            addresses.append(address)
+    if not addresses:
         raise ValueError("at least one endpoint is needed")
-    return found
+    return addresses
 
 
 def _address(text: str, default_port: int = DEFAULT_PORT) -> str:
@@ -99,18 +99,18 @@ def usable(addresses: Iterable[str], via: str) -> list[str]:
     Malformed addresses and wildcard addresses like 0.0.0.0 are dropped. A loopback address is usable only if `via` is
     one, too: then the node runs on this machine.
     """
-    here = via.startswith("ipc://") or _is_loopback(_host(via))
-    found = []
+    is_local = via.startswith("ipc://") or _is_loopback(_host(via))
+    reachable = []
     for address in addresses:
         try:
             parsed = _address(address)
         except ValueError:
             continue
         if parsed.startswith("ipc://") or (
-            _host(parsed) not in _ANYWHERE and (here or not _is_loopback(_host(parsed)))
+            _host(parsed) not in _ANYWHERE and (is_local or not _is_loopback(_host(parsed)))
         ):
-            found.append(parsed)
-    return found
+            reachable.append(parsed)
+    return reachable
 
 
 def of_same_host(address: str, via: str) -> str:
@@ -224,14 +224,14 @@ class Endpoints:
 
     def succeeded(self, address: str, dial_seconds: float = 0.0) -> None:
         """Record that a node has responded, `dial_seconds` after the start of the handshake."""
-        e = self._find(address)
-        e.failures = 0
-        e.retry_at = 0.0
-        e.reason = ""
-        e.refusal = None
-        e.note = ""
-        e.symptom = ""
-        e.proven = True
+        endpoint = self._find(address)
+        endpoint.failures = 0
+        endpoint.retry_at = 0.0
+        endpoint.reason = ""
+        endpoint.refusal = None
+        endpoint.note = ""
+        endpoint.symptom = ""
+        endpoint.proven = True
         self._quickest_seconds = min(self._quickest_seconds, dial_seconds)
         self._has_timed_out = False
 
@@ -264,18 +264,18 @@ class Endpoints:
           again: the endpoint has worked until now, and a new connection may lead to another member.
           timed_out: the connection has ended because the other end was silent.
         """
-        e = self._find(address)
-        if timed_out and any(other is not e and not other.failures for other in self._list):
+        endpoint = self._find(address)
+        if timed_out and any(other is not endpoint and not other.failures for other in self._list):
             self._has_timed_out = True
             again = False
-        again &= now >= e.failed_at + BACKOFF_MAX
-        backoff = 0.0 if again else min(BACKOFF_MIN * 2**e.failures, BACKOFF_MAX)
-        e.failures = min(e.failures + 1, 16)
-        e.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
-        e.reason = reason
-        e.refusal = refusal
-        e.failed_at = now
-        self._turn = self._list.index(e if again else self._successor(e, now))
+        again &= now >= endpoint.failed_at + BACKOFF_MAX
+        backoff = 0.0 if again else min(BACKOFF_MIN * 2**endpoint.failures, BACKOFF_MAX)
+        endpoint.failures = min(endpoint.failures + 1, 16)
+        endpoint.retry_at = now + backoff * self._rng.uniform(0.5, 1.0)
+        endpoint.reason = reason
+        endpoint.refusal = refusal
+        endpoint.failed_at = now
+        self._turn = self._list.index(endpoint if again else self._successor(endpoint, now))
 
     def note(self, address: str, text: str) -> None:
         """Record why the native protocol has failed at this endpoint, while gRPC is tried. reasons() includes it."""
@@ -287,17 +287,17 @@ class Endpoints:
 
     def _successor(self, failed: _Endpoint, now: float) -> _Endpoint:
         """The endpoint to try after `failed`, by the rules in the module's docstring."""
-        proven = [] if failed.proven else [one for one in self._list if one.proven and one.retry_at <= now]
+        proven = [] if failed.proven else [other for other in self._list if other.proven and other.retry_at <= now]
         candidates = proven or self._list
-        fresh = [one for one in candidates if not one.failures]
+        fresh = [other for other in candidates if not other.failures]
         if not fresh:
-            return min(candidates, key=lambda one: (one.failed_at, one is failed))
+            return min(candidates, key=lambda other: (other.failed_at, other is failed))
         return self._rng.choice(fresh) if self.spread else self._following(failed, fresh)
 
     def _following(self, failed: _Endpoint, candidates: list[_Endpoint]) -> _Endpoint:
         """The first of the candidates from the position of `failed` on, wrapping around at the end of the list."""
         at = self._list.index(failed)
-        return next(one for one in self._list[at:] + self._list[:at] if one in candidates)
+        return next(other for other in self._list[at:] + self._list[:at] if other in candidates)
 
     def has_failed(self, address: str) -> bool:
         """Whether the last attempt at this endpoint has failed."""

@@ -50,15 +50,19 @@ def grant(
     After a late response, the lease may have been granted at any time since the call began. So it is renewed first, and
     granted again if it has expired. `timeout` is for all calls together.
     """
-    alive = 0
+    granted_id = 0
     began = monotonic()
     for number in range(GRANT_CALLS_MAX):
         sent_at = monotonic()
         left = timeout if timeout is None or not number else max(began + timeout - sent_at, 0.001)
-        answer = yield api.refresh_lease(alive, timeout=left) if alive else api.lease_grant(ttl, lease_id, timeout=left)
-        if monotonic() - sent_at < answer.TTL / 2:
-            return HeldLease(answer.ID, answer.TTL, sent_at)
-        alive = answer.ID if answer.TTL > 0 else 0
+        response = (
+            yield api.refresh_lease(granted_id, timeout=left)
+            if granted_id
+            else api.lease_grant(ttl, lease_id, timeout=left)
+        )
+        if monotonic() - sent_at < response.TTL / 2:
+            return HeldLease(response.ID, response.TTL, sent_at)
+        granted_id = response.ID if response.TTL > 0 else 0
     raise errors.Unavailable(f"kvorum: the cluster responds too slowly for a TTL of {ttl} s", errors.Code.UNAVAILABLE)
 
 
@@ -104,12 +108,12 @@ class KeepAlives:
 
     def due(self, now: float) -> list[Renewal]:
         """The renewals to be sent now, in one batch."""
-        found = []
+        renewals = []
         for lease in self._held.values():
             if not lease.renewing and lease.renew_at <= now:
                 lease.renewing = True
-                found.append(Renewal(lease, max(0.05, min(lease.deadline - now, lease.ttl / 3))))
-        return found
+                renewals.append(Renewal(lease, max(0.05, min(lease.deadline - now, lease.ttl / 3))))
+        return renewals
 
     def answered(self, lease: HeldLease, ttl: float, sent_at: float) -> None:
         """Record the response to the renewal that was sent at `sent_at`. A `ttl` of 0 means that the lease is gone."""

@@ -90,7 +90,7 @@ class Sender:
         pack = HEADER.pack
         id = self._next_id
         session = self._session
-        usable = session.id if session is not None and connection.sessions else _PLAIN
+        session_id = session.id if session is not None and connection.sessions else _PLAIN
         token = connection.token or b""
         active = _PLAIN  # the session that covers the next record
         size = sum(map(len, parts))
@@ -115,11 +115,11 @@ class Sender:
             if session is not None and call.method in DEFINITIONS and DEFINITIONS[call.method].in_session:
                 if call.idempotent:
                     call.id = id = id + 1
-                elif usable and not call.session:
-                    call.session = usable
+                elif session_id and not call.session:
+                    call.session = session_id
                     call.id = id = id + 1
                     session.writes.append(call)
-                elif not usable or call.session != usable:
+                elif not session_id or call.session != session_id:
                     if not self._may_send(call, session, connection, now):
                         continue
                     call.id = id = id + 1

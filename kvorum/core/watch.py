@@ -216,9 +216,9 @@ def without_fragments(create: bytes) -> bytes:
 
 def cancel_error(response: pb.WatchResponse) -> KvorumError:
     """The error for a canceled watch, from the same fields that etcd's clientv3 reads."""
-    why = _reason(response)
-    why.response = response
-    return why
+    error = _reason(response)
+    error.response = response
+    return error
 
 
 _RPC_ERROR = re.compile(r"rpc error: code = (\w+) desc = (.*)", re.DOTALL)

@@ -55,20 +55,20 @@ class Routes:
 
         With `others`, the watch ports of the members that the user has not listed are added too.
         """
-        this = _responder(hello)
-        own = _own_watch_port(hello, via)
+        responder = _responder(hello)
+        own_port = _own_watch_port(hello, via)
         self._watch_ports = self._ports_of(hello, via, others)
         known = len(self.endpoints)
         has_served = via in self.request_ports and via in self.endpoints.proven()
         if isinstance(via, ClientUrl):
             self._use_client_urls(via)
-        elif this.native and (not own or has_served or _is_forwarded(via, this.native)):
+        elif responder.native and (not own_port or has_served or _is_forwarded(via, responder.native)):
             self._knows_all = False
             self._fallback = {}
             self._use_request_port(via)
         else:
             self._knows_all = others
-            self._fallback = dict.fromkeys(own if this.native else (), via)
+            self._fallback = dict.fromkeys(own_port if responder.native else (), via)
             self.use_watch_ports()
         self.has_new |= len(self.endpoints) > known
 
@@ -145,7 +145,7 @@ class Routes:
 
         If the next endpoint is likely to work, asking would only delay the move.
         """
-        is_first = not any(self.is_leaderless(one, now) for one in self._leaderless)
+        is_first = not any(self.is_leaderless(other, now) for other in self._leaderless)
         self._leaderless[endpoint] = now + LEADERLESS_SECONDS
         return not (is_first and self._knows_all)
 
@@ -159,7 +159,7 @@ class Routes:
 
 def _responder(hello: pb.HelloResponse) -> pb.Endpoint:
     """The endpoints of the member that has responded. They are empty if it has not published them."""
-    return next((one for one in hello.members if one.member_id == hello.header.member_id), pb.Endpoint())
+    return next((member for member in hello.members if member.member_id == hello.header.member_id), pb.Endpoint())
 
 
 def _own_watch_port(hello: pb.HelloResponse, via: str) -> list[str]:

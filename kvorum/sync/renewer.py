@@ -277,11 +277,11 @@ class Renewer:
             return
         try:
             if not revision:
-                found = client.call(api.get_response(key, keys_only=True))
-                if not found.kvs or created not in (0, found.kvs[0].create_revision):
+                current = client.call(api.get_response(key, keys_only=True))
+                if not current.kvs or created not in (0, current.kvs[0].create_revision):
                     ending.lose()
                     return
-                revision = found.header.revision
+                revision = current.header.revision
             watch = client.add_watch_callback(key, receive, start_revision=revision + 1, filters=["noput"])
         except errors.PermissionDenied:
             again(DENIED_SECONDS)

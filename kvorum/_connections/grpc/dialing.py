@@ -86,7 +86,7 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
                 address = untried.pop(0)
                 rotation.dialed(address)
                 running[asyncio.create_task(_dial_address(url, address, context))] = address
-            is_refused = not needs_all_refusals and any(isinstance(one, Misconfigured) for one in failures)
+            is_refused = not needs_all_refusals and any(isinstance(error, Misconfigured) for error in failures)
             patience = DIAGNOSIS_SECONDS if is_refused else None
             timeout = rotation.head_start(untried[0]) if untried else patience
             done, _ = await asyncio.wait(running, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
@@ -103,7 +103,7 @@ async def _race(url: ClientUrl, rotation: Rotation, context: ssl.SSLContext | No
         for task in running:
             task.cancel()
             task.add_done_callback(_discard)
-    refusals = [one for one in failures if isinstance(one, Misconfigured)]
+    refusals = [error for error in failures if isinstance(error, Misconfigured)]
     if needs_all_refusals and 0 < len(refusals) < len(failures):
         raise ConnectionError(str(refusals[0]))
     raise min(refusals or failures, key=is_closed_port)
@@ -120,7 +120,7 @@ async def _dial_address(url: ClientUrl, address: str, context: ssl.SSLContext | 
     try:
         return await _handshake(url, address, context)
     except ssl.SSLCertVerificationError as error:
-        raise Misconfigured(await _unverified(error, url, address, context)) from None
+        raise Misconfigured(await _explain_unverified(error, url, address, context)) from None
     except _CLOSED as error:
         alert = _alert(error)
         if "certificate" in alert or alert == "unknown ca":
@@ -210,7 +210,7 @@ async def _server_certificate(url: ClientUrl, address: str) -> bytes:
     return connection.server_certificate
 
 
-async def _unverified(
+async def _explain_unverified(
     error: ssl.SSLCertVerificationError, url: ClientUrl, address: str, context: ssl.SSLContext | None
 ) -> str:
     assert context is not None

@@ -225,14 +225,14 @@ def _only_reading(readings: list[float], moment: datetime, local_name: str) -> f
 
     `local_name` is the local zone's abbreviation, if one was given. Raises ValueError unless exactly one time fits.
     """
-    shown = {each: datetime.fromtimestamp(each, moment.tzinfo).astimezone(moment.tzinfo) for each in readings}
-    real = [each for each in readings if shown[each].time() == moment.time()]
+    shown = {reading: datetime.fromtimestamp(reading, moment.tzinfo).astimezone(moment.tzinfo) for reading in readings}
+    real = [reading for reading in readings if shown[reading].time() == moment.time()]
     if not real:
         raise ValueError("is not a time: a clock change skips it. Add an offset such as +01:00")
-    named = [each for each in real if local_name in ("", str(shown[each].tzname()).lower())]
+    named = [reading for reading in real if local_name in ("", str(shown[reading].tzname()).lower())]
     if len(named) == 1:
         return named[0]
-    choices = " or ".join(shown[each].isoformat() for each in real)
+    choices = " or ".join(shown[reading].isoformat() for reading in real)
     if named:
         raise ValueError(f"is ambiguous, because a clock change repeats it: write {choices}")
     raise ValueError(f"is ambiguous, because {local_name.upper()} is not in force then: write {choices}, or an offset")
