@@ -19,12 +19,18 @@ _CONNECTION = (
 
 
 def command(*words: str | bytes) -> str:
-    """The command line for a shell. Settings from the environment still apply there, so they are not repeated."""
+    """A kvorumctl command line for a shell: `words`, after the connection flags of the running command.
+
+    Settings from the environment still apply in that shell, so they are not repeated.
+    """
     return " ".join(map(quoted, [_program(), *_connection_flags(), *words]))
 
 
 def _program() -> str:
-    """It may not be in PATH. In a package, the launcher bin/kvorumctl runs the script libexec/kvorumctl."""
+    """The name or path by which the user can run kvorumctl, which may not be in PATH.
+
+    In a package, the launcher bin/kvorumctl runs the script libexec/kvorumctl.
+    """
     script = Path(sys.argv[0])
     if script.name != "kvorumctl":
         return "kvorumctl"
@@ -34,6 +40,7 @@ def _program() -> str:
 
 
 def _connection_flags() -> list[str]:
+    """The connection flags on the running command's command line, without passwords and tokens."""
     given = given_flags(click.get_current_context())
     flags = []
     for name in _CONNECTION:
@@ -53,7 +60,7 @@ def _connection_flags() -> list[str]:
 
 
 def quoted(word: str | bytes) -> str:
-    """Control characters and invalid UTF-8 get the form $'...', which bash and zsh understand."""
+    """Quote a word for a shell. Control characters and invalid UTF-8 get the form $'...' of bash and zsh."""
     raw = word if isinstance(word, bytes) else word.encode(errors="surrogateescape")
     text = raw.decode(errors="surrogateescape")
     if text.isprintable():

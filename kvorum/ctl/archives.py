@@ -43,12 +43,14 @@ _OPTIONS = (
 
 
 def options(command: F) -> F:
+    """Add the flags --archive, --age-identity and --history to a command."""
     for option in reversed(_OPTIONS):
         command = option(command)
     return command
 
 
 def check(archive: str | None, age_identities: Sequence[str], history: str | None) -> None:
+    """Raise Failure if --archive is empty, or is missing although another archive flag is given."""
     if archive == "":
         raise Failure(Exit.BAD_ARGS, "--archive cannot be empty")
     if archive is None and (age_identities or history is not None):
@@ -56,7 +58,10 @@ def check(archive: str | None, age_identities: Sequence[str], history: str | Non
 
 
 class Sources(NamedTuple):
-    """At least one of `client` and `backup` is set. If both are, the archive is a backup of the cluster."""
+    """Where a command reads past revisions: the cluster, an archive, or both.
+
+    At least one of `client` and `backup` is set. If both are, the archive is a backup of the cluster.
+    """
 
     client: Client | None
     backup: ArchiveBackup | None
@@ -68,8 +73,11 @@ class Sources(NamedTuple):
 def sources(
     settings: Settings, key: bytes, archive: str | None, age_identities: Sequence[str], history: str | None
 ) -> Iterator[Sources]:
-    """With an archive, the cluster is used only if it lets the user read `key` and the archive has its history. The
-    default endpoint can well belong to another cluster, whose revisions mean something else."""
+    """Connect to the cluster, and open the archive if one is given.
+
+    With an archive, the cluster is used only if it lets the user read `key` and the archive has its history. The
+    default endpoint can well belong to another cluster, whose revisions mean something else.
+    """
     check(archive, age_identities, history)
     with ExitStack() as stack:
         if archive is None:

@@ -133,6 +133,7 @@ def _stop_signals() -> Iterator[list[int]]:
 
 @contextmanager
 def _logging() -> Iterator[None]:
+    """Send the backup agent's log to stderr during the block, with times in UTC."""
     formatter = logging.Formatter("%(asctime)s %(levelname)s %(message)s", "%Y-%m-%dT%H:%M:%SZ")
     formatter.converter = time.gmtime
     handler = logging.StreamHandler(sys.stderr)

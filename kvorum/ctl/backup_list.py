@@ -90,7 +90,7 @@ def _as_json(catalogue: Catalogue) -> dict[str, object]:
 
 
 def _time(seconds: float) -> str:
-    """With milliseconds, so that the ends of a range can be given to --to-time."""
+    """Format a Unix time in UTC. It has milliseconds, so that the ends of a range can be given to --to-time."""
     return datetime.fromtimestamp(seconds, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 

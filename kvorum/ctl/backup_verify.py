@@ -43,6 +43,7 @@ def verify(settings: Settings, archive: str, age_identity: tuple[str, ...], temp
 
 
 def _report(arguments: list[str], temp_dir: str | None) -> dict[str, Any]:
+    """Run `kvorum snapshot verify` with these arguments, and return the JSON report that it prints."""
     program = find_server()
     if program is None:
         raise Failure(Exit.ERROR, "backup verify needs the `kvorum` command: install the package kvorum-server")

@@ -101,6 +101,7 @@ def _backup_problems(location: str, cluster_id: int) -> Iterator[Problem]:
 
 
 def _described(survey: Survey, found: Sequence[Problem]) -> list[str]:
+    """The lines of the text output: each problem with its remedy, or one line that says that all is well."""
     if not found:
         leader = survey.leader
         assert leader is not None, "no leader is a problem"

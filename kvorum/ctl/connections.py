@@ -16,8 +16,10 @@ from kvorum.wire import Method
 
 
 class Connections:
-    """Connects to each endpoint on first use. `seconds` is the timeout of a request. `prepare` is called with each
-    new client, before that timeout begins."""
+    """One client for each endpoint, which is created on first use.
+
+    `seconds` is the timeout of a request. `prepare` is called with each new client, before that timeout begins.
+    """
 
     def __init__(self, settings: Settings, seconds: float, prepare: Callable[[Client], None] | None = None) -> None:
         self._settings = settings
@@ -56,6 +58,6 @@ class Connections:
 
 @contextmanager
 def asking(settings: Settings, seconds: float, prepare: Callable[[Client], None] | None = None) -> Iterator[Ask]:
-    """The `ask` of new connections."""
+    """Yield the `ask` method of a new Connections object, and close its clients after the block."""
     with Connections(settings, seconds, prepare) as connections:
         yield connections.ask

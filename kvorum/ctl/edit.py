@@ -96,7 +96,10 @@ def _editor() -> str:
 
 
 def _check_permission(client: Client, kv: pb.KeyValue) -> None:
-    """Before the user has typed anything. Without comparisons, the failure branch is checked but does not run."""
+    """Raise Failure if the user may not write the key, so that this shows before anything is typed.
+
+    The cluster checks the permissions of a transaction's failure branch, but without comparisons does not run it.
+    """
     try:
         client.transaction(failure=[txn.put(kv.key, b"")])
     except errors.PermissionDenied as error:
@@ -104,7 +107,10 @@ def _check_permission(client: Client, kv: pb.KeyValue) -> None:
 
 
 def _write_copy(kv: pb.KeyValue) -> Path:
-    """It is named after the key's last level, from which editors choose the syntax."""
+    """Write the value to a new file for the editor, and return its path.
+
+    The file is named after the key's last level, from which editors choose the syntax.
+    """
     name = re.sub(r"[^\w.-]", "_", printable(kv.key.rpartition(b"/")[2][-60:]), flags=re.ASCII).lstrip(".-")
     home = plans.state_directory()
     try:
@@ -117,7 +123,10 @@ def _write_copy(kv: pb.KeyValue) -> Path:
 
 
 def _run_editor(editor: str, copy: Path) -> int:
-    """As in git, the shell splits the variable. Ctrl-C belongs to the editor."""
+    """Run the editor on the copy, and return its exit code.
+
+    As in git, the shell splits `editor` into words. Ctrl-C goes to the editor, and does not stop kvorumctl.
+    """
     command = [editor, str(copy)] if shutil.which(editor) else ["sh", "-c", f'{editor} "$@"', "sh", str(copy)]
     handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
@@ -130,6 +139,7 @@ def _run_editor(editor: str, copy: Path) -> int:
 
 
 def _read_copy(copy: Path, original: bytes) -> bytes:
+    """The edited value. If `original` had no final newline, the one that the editor has added is removed."""
     try:
         value = copy.read_bytes()
     except OSError as error:
@@ -142,7 +152,10 @@ def _read_copy(copy: Path, original: bytes) -> bytes:
 
 
 def _rescue(copy: Path, value: bytes, key: bytes, keep_lease: bool) -> str:
-    """The printed command stores the file as it is, so the editor's newline is cut off."""
+    """The message for an edit that was not saved: where it is kept, and the command that stores it.
+
+    That command stores the file as it is, so this function cuts the editor's newline off the file.
+    """
     os.truncate(copy, len(value))
     flags = ["--ignore-lease"] if keep_lease else []
     put: list[str | bytes] = ["put", *flags, "--", key]

@@ -15,7 +15,7 @@ from kvorum.ctl.errors import Exit, Failure
 from kvorum.ctl.flag_syntax import BOOLEANS
 
 PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
-"""The first has precedence."""
+"""The prefixes of the variables that kvorumctl reads. The first has precedence."""
 MEMBER_FILE = "/etc/kvorum/kvorumctl.env"
 _OF_MEMBER = ("endpoints", "user", "curve_server_key", "curve_client_key")
 _OF_COMMANDS = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
@@ -40,7 +40,10 @@ def etcdctl_endpoints(environment: Mapping[str, str], *, has_tls: bool) -> list[
 
 
 def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
-    """The settings in the file of variables, by their names. Only root can read that of a member."""
+    """The connection settings in a member's file of variables, by name.
+
+    Empty if the file is missing or this user may not read it. On a member, only root may.
+    """
     try:
         with open(path, encoding="utf-8-sig") as file:
             words = shlex.split(file.read(), comments=True)
@@ -53,7 +56,10 @@ def of_this_member(path: str = MEMBER_FILE) -> dict[str, str]:
 
 
 def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str]) -> list[str]:
-    """The variables that set these. If KVORUMCTL_ENDPOINTS is set, etcdctl's may belong to etcdctl's endpoints."""
+    """The names of the variables that are set for these settings and are meant for kvorumctl.
+
+    If KVORUMCTL_ENDPOINTS is set, the ETCDCTL_ variables are left out: they may belong to etcdctl's endpoints.
+    """
     prefixes = PREFIXES[:1] if environment.get("KVORUMCTL_ENDPOINTS") else PREFIXES
     return sorted(filter(environment.get, (prefix + name.upper() for prefix in prefixes for name in settings)))
 

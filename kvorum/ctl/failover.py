@@ -21,7 +21,7 @@ POLL_SECONDS = 0.002
 
 class Open(Protocol):
     def __call__(self, endpoints: list[str], *, log_in: bool) -> Client:
-        """A client that tries these endpoints in their order."""
+        """Create a client that tries these endpoints in their order."""
 
 
 def working_client(endpoints: list[str], open: Open, timeout: float, preferred: Collection[str] = ()) -> Client:
@@ -61,6 +61,7 @@ def _responding(probes: Mapping[str, Client], timeout: float, preferred: Collect
 
 
 def _serves(client: Client, timeout: float) -> bool:
+    """Whether the client's endpoint is a voter that has a leader. Also true if the user may not ask."""
     try:
         status = client.status_response(timeout=timeout)
     except errors.AuthFailed:

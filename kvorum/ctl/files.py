@@ -31,7 +31,7 @@ from kvorum.undo.plan_file import PlanFile
 from kvorum.undo.results import Conflict, UndoError
 
 DIFFERS = 10
-"""The exit code of --exit-code. The lower ones are errors."""
+"""The exit code of `import --exit-code` if the file and the cluster differ. The lower codes are errors."""
 
 _IMPORT = plans.Wording(
     "import",
@@ -153,7 +153,7 @@ def import_keys(
         raise Failure(Exit.BAD_ARGS, "--exit-code needs --dry-run")
     if force and not prune:
         warn("--force has no effect without --prune")
-    if gc.isenabled():  # it would walk the file's keys again and again, and they have no cycles
+    if gc.isenabled():  # the collector would walk the file's keys again and again, and they have no cycles
         gc.disable()
         click.get_current_context().call_on_close(gc.enable)
     with_values = plans.may_show_values(sys.stdout, yes=yes, with_diff=with_diff)
@@ -191,6 +191,10 @@ def import_keys(
 
 
 def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, with_excerpts: bool) -> reading.Content:
+    """Read and parse the file, or standard input for "-", and print its warnings.
+
+    Unless `with_excerpts` is set, an error hides the text that it would quote from the file.
+    """
     source = "standard input" if file == "-" else file
     try:
         if file != "-":
@@ -222,7 +226,10 @@ def _read(file: str, prefix: bytes, with_leases: bool, document: int | None, *, 
 
 
 def _remove_saved_plan(cluster_id: int, wanted: Wanted) -> None:
-    """An interrupted import of 0.6.0 has left its plan, whose values may be secret. This import supersedes it."""
+    """Delete the plan that an interrupted import of 0.6.0 has left, if there is one.
+
+    Its values may be secret, and this import supersedes it.
+    """
     path = plans.state_file("import", cluster_id, wanted.keys)
     if os.path.exists(path):
         try:
@@ -239,7 +246,7 @@ def _print_plan(out: plans.Output, plan: ImportPlan, wanted: Wanted, *, whole: b
 
 
 def _warn_of_leftovers(out: plans.Output, plan: ImportPlan, wanted: Wanted, lists: set[bytes], *, whole: bool) -> None:
-    """Name the keys that stay inside the file's lists."""
+    """Warn of stored keys that lie inside the file's lists, and stay although the file lacks them."""
     keys: list[bytes] = []
     run(plan._client, list_leftovers.find(lists, wanted, keys.append))
     if not keys:

@@ -15,7 +15,7 @@ from click.core import ParameterSource
 
 BOOLEANS = dict.fromkeys(("1", "t", "T", "true", "True", "TRUE"), True)
 BOOLEANS |= dict.fromkeys(("0", "f", "F", "false", "False", "FALSE"), False)
-"""As in Go's strconv.ParseBool."""
+"""The spellings of a boolean flag's value, as in Go's strconv.ParseBool."""
 LAST_LIST = "last list of "
 """Prefix of a key in Context.meta, followed by a ListOption's name. The value is the list from the option's last
 occurrence, or [] if the option is not repeated."""
@@ -82,7 +82,10 @@ def option_names(ctx: click.Context) -> set[str]:
 
 
 def _next_value(ctx: click.Context, name: str, rest: Iterator[str]) -> list[str]:
-    """Take the value of the option `name`, if a word is left. A password may begin like an option."""
+    """Take the value of the option `name` from `rest`, as a list of one word, or of none if no word is left.
+
+    In a command with --dry-run, another option is refused as the value. A password may begin like an option.
+    """
     value = next(rest, None)
     if value is None:
         return []

@@ -25,8 +25,7 @@ _ESCAPE = re.compile(r"\\(?:x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|[0-7
 
 
 def quote(raw: bytes) -> str:
-    """Go's %q: double-quoted, with non-printable characters escaped. Bytes that are not UTF-8 become
-    \\x.."""
+    """Quote bytes as Go's %q does: in double quotes, with escapes for non-printable characters and invalid UTF-8."""
     return '"' + "".join(_quoted(char) for char in raw.decode("utf-8", "surrogateescape")) + '"'
 
 
@@ -70,7 +69,7 @@ def unquote(text: str) -> bytes:
 
 
 def require_utf8(text: str) -> None:
-    """Raises ValueError if `text` was decoded from bytes that are not UTF-8."""
+    """Raise ValueError if `text` was decoded from bytes that are not UTF-8."""
     if re.search("[\ud800-\udfff]", text):
         raise ValueError('it is not UTF-8; write such bytes as "\\xff"')
 
@@ -98,7 +97,7 @@ def integer(word: str, base: int) -> int:
 
 
 def hexed(raw: bytes) -> str:
-    """--hex: every byte as \\x.."""
+    """Format bytes for --hex, each as \\xNN."""
     return "".join(f"\\x{byte:02x}" for byte in raw)
 
 

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kvorum.sync.client import Client
 
 VALUE_BYTES = 100
-"""`history` shortens longer values, unless --full is given."""
+"""How many bytes of a value `history` prints, unless --full is given."""
 
 
 @click.command("history", cls=SelectingCommand, short_help="Lists the versions of a key, or the changes below a prefix")
@@ -141,6 +141,7 @@ class _Versions:
             self.compact_revision = page.compact_revision
 
     def add_archive(self, backup: ArchiveBackup, key: bytes, revision: int, live: bytes) -> None:
+        """Print the archive's versions that are older than those printed so far, and record its gaps."""
         compacted = self.compact_revision  # 0 without the cluster
         last = min(filter(None, (revision, compacted)), default=0)
         with backup.versions(key, last, live) as found:
@@ -182,6 +183,7 @@ class _Versions:
             out.row(header, _history_line(one.revision, when, "PUT", one.version, value))
 
     def end(self, key: bytes, revision: int, *, has_archive: bool) -> None:
+        """Finish the output, and say why the list ends and what it may lack."""
         out = self._out
         compacted = self.compact_revision
         if out.json:

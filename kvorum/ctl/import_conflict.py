@@ -25,7 +25,7 @@ class ConflictRecord:
         self._path = Path(f"{state_file or plans.state_file('import', plan.cluster_id, wanted.keys)}.conflict")
 
     def save(self, conflict: Conflict) -> str:
-        """Returns how the user can go on."""
+        """Record the conflict in the file. Returns a text that tells the user how to go on."""
         record = {"import": self._import, "revision": self._plan.base_revision, "key": conflict.key.hex()}
         try:
             self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -39,7 +39,10 @@ class ConflictRecord:
         return f"{_OVERWRITES}. To keep it, add --skip-conflicts."
 
     def skip_changes(self) -> None:
-        """If the same import has stopped at a conflict, the plan skips what others have changed since."""
+        """Make the plan skip the keys that others have changed since the same import stopped at a conflict.
+
+        Does nothing if no such conflict is recorded.
+        """
         if not os.path.exists(self._path):
             return
         try:

@@ -21,7 +21,10 @@ prefix_option = click.option(
 
 
 class SelectingCommand(Command):
-    """Its --prefix has no value if it is the last word, or if another of the command's flags follows."""
+    """A command whose --prefix can stand without a value, and then makes KEY the prefix.
+
+    --prefix has no value if it is the last word, or if another of the command's flags follows.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         flags = option_names(ctx)
@@ -37,6 +40,7 @@ class SelectingCommand(Command):
 
 
 def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool = False) -> Selection:
+    """The keys that KEY and --prefix select. With `all_by_default`, omitting both selects all keys."""
     ctx = click.get_current_context()
     if all_by_default and key is None and prefix is None and _KEY_IS_PREFIX not in ctx.meta:
         return Selection(b"")
@@ -49,5 +53,5 @@ def selection(key: bytes | None, prefix: bytes | None, *, all_by_default: bool =
 
 
 def prefix_words(prefix: bytes) -> list[bytes]:
-    """--prefix in a command that is printed for the user."""
+    """The words that give this --prefix in a command that is printed for the user."""
     return [b"--prefix=" + prefix] if prefix.startswith(b"-") else [b"--prefix", prefix]

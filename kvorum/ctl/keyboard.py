@@ -18,7 +18,7 @@ def _sleep(seconds: float) -> bytes:
 
 
 def _owns_terminal() -> bool:
-    """A background job would be stopped if it changed the terminal's mode."""
+    """Whether this process may change the mode of the terminal on stdin. A background job would be stopped."""
     try:
         return sys.stdin is not None and os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
     except OSError:  # it is not this process's controlling terminal, so there is no job control
@@ -27,7 +27,10 @@ def _owns_terminal() -> bool:
 
 @contextmanager
 def keys(wanted: bool) -> Iterator[Callable[[float], bytes]]:
-    """Yields a function that returns what is typed within so many seconds. Without a keyboard, it only waits."""
+    """Yield a function that waits up to a given number of seconds for keystrokes, and returns them.
+
+    If `wanted` is false or the process has no keyboard, the function only sleeps.
+    """
     if not wanted or not _owns_terminal():
         yield _sleep
         return

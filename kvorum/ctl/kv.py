@@ -47,7 +47,8 @@ def read_stdin() -> bytes:
 def put_request(
     words: tuple[bytes, ...], *, lease: str, prev_kv: bool, ignore_value: bool, ignore_lease: bool
 ) -> pb.PutRequest:
-    """
+    """Build the request of `put` from its arguments and flags.
+
     Raises:
       Failure: a wrong number of arguments; a value together with --ignore-value; a lease that is not hexadecimal.
     """
@@ -105,7 +106,8 @@ def range_request(
     max_mod_rev: int,
     **_: bool,
 ) -> pb.RangeRequest:
-    """
+    """Build the request of `get` from its arguments and flags.
+
     Raises:
       Failure: options that contradict each other, a wrong number of arguments, an unknown order or consistency.
     """
@@ -221,7 +223,8 @@ def get(settings: Settings, words: tuple[bytes, ...], **options: Any) -> None:
 def delete_request(
     words: tuple[bytes, ...], *, prefix: bool, from_key: bool, prev_kv: bool, **_: bool
 ) -> pb.DeleteRangeRequest:
-    """
+    """Build the request of `del` from its arguments and flags.
+
     Raises:
       Failure: a wrong number of arguments, or options that contradict each other.
     """

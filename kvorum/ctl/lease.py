@@ -127,9 +127,10 @@ def keep_alive(settings: Settings, words: tuple[str, ...], once: bool) -> None:
 
 
 def _renew_when_due(client: Client, id: int, ttl: int) -> pb.LeaseKeepAliveResponse:
-    """Wait for a third of the TTL, and then try for the rest of it, but at least for the client's timeout.
+    """Wait for a third of the TTL, and then renew the lease.
 
-    The client leaves a connection on which a call has timed out. So each attempt leaves time for another one.
+    In an outage, retry for the rest of the TTL, but at least for the client's timeout. The client leaves a connection
+    on which a call has timed out, so each attempt is short enough to leave time for another one.
     """
     threading.Event().wait(ttl / 3)
     deadline = monotonic() + max(ttl * 2 / 3, client.timeout)
@@ -146,12 +147,12 @@ def _renew_when_due(client: Client, id: int, ttl: int) -> pb.LeaseKeepAliveRespo
 
 
 class _Interrupted(BaseException):
-    """SIGINT or SIGTERM. Unwinding the stack releases the lock or the leadership."""
+    """Raised on SIGINT or SIGTERM. Unwinding the stack releases the lock or the leadership."""
 
 
 @contextmanager
 def _until_interrupted() -> Iterator[None]:
-    """Within this context, SIGINT and SIGTERM end the block without an error."""
+    """Let SIGINT and SIGTERM end the block without an error."""
 
     def stop(number: int, frame: FrameType | None) -> None:
         raise _Interrupted
@@ -167,8 +168,11 @@ def _until_interrupted() -> Iterator[None]:
 
 
 class _WithCommand(Command):
-    """Everything after the lock's name is the command to run. As with etcdctl, kvorumctl's own flags are recognised
-    anywhere before a --. Other flags, which etcdctl refuses, belong to the command."""
+    """The parser of `lock`, which takes everything after the lock's name as the command to run.
+
+    As with etcdctl, kvorumctl's own flags are recognised anywhere before a --. Other flags, which etcdctl refuses,
+    belong to the command.
+    """
 
     ignore_unknown_options = True
 

@@ -36,7 +36,10 @@ DELETED_AT_ONCE = 1000
 
 
 class Load(NamedTuple):
-    """`limit`: puts per second (perf), or total puts (datascale). `clients`: the maximum of puts in flight."""
+    """The size of a workload.
+
+    `limit` is the number of puts per second (perf) or in total (datascale). At most `clients` puts are in flight.
+    """
 
     limit: int
     clients: int

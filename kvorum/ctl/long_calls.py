@@ -27,7 +27,7 @@ PROBE_SECONDS = 0.5
 
 
 def call(settings: Settings, client: Client, request: api.Request[T], label: str) -> T:
-    """Like `client.call`. A terminal shows `label` and the elapsed time meanwhile."""
+    """Send a request that may take long, and return its response. Meanwhile a terminal shows `label` and a clock."""
     with progress.clock(label):
         if settings.has_command_timeout:
             return client.call(request)
@@ -39,8 +39,10 @@ def call(settings: Settings, client: Client, request: api.Request[T], label: str
 
 
 def _wait(client: Client, sent: Call) -> None:
+    """Wait until `sent` has finished. Each probe that shows the member at work extends the call's deadline."""
     retries_end = sent.deadline
-    # A compaction needs a leader. Status would not do for the others: it can wait for etcd's defragmentation.
+    # A compaction needs a leader, which Status shows. The other requests are probed with Hello, because Status can
+    # block during etcd's defragmentation.
     question = api.status_response() if sent.method == Method.COMPACT else api.hello()
     while not sent.finished:
         if monotonic() < retries_end:
@@ -58,11 +60,12 @@ def _wait(client: Client, sent: Call) -> None:
 
 
 def _attempt(sent: Call) -> tuple[int, errors.KvorumError | None]:
-    """Changes when the request has failed, or is sent again."""
+    """A value that identifies the call's current attempt. It changes when the request fails or is sent again."""
     return sent.id, sent.error
 
 
 def _is_working(probe: Call) -> bool:
+    """Whether the member has responded to the probe and, if that was a Status request, has a leader."""
     if probe.error is not None:
         return isinstance(probe.error, errors.Refused)  # the user may lack the permission for Status
     return probe.method != Method.STATUS or bool(pb.StatusResponse.FromString(probe.reply).leader)

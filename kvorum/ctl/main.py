@@ -77,7 +77,7 @@ _COMMANDS = {name: place for section in _SECTIONS.values() for name, place in se
 
 
 class _Commands(UserDict[str, Any]):
-    """Imports a command when it is used. Importing them all takes as long as a whole `get`."""
+    """The commands by name, each imported when it is used. Importing them all takes as long as a whole `get`."""
 
     def __getitem__(self, name: str) -> Any:
         found = self.data[name]
@@ -190,7 +190,10 @@ def _run(args: list[str]) -> int:
 
 
 def _unknown_flag(error: click.NoSuchOption, args: Sequence[str]) -> str:
-    """The message, with the closest flag. Of a long flag with one dash, such as -prefix, click reports only -p."""
+    """The error message for an unknown flag, with the closest known flag as a suggestion.
+
+    For a long flag with one dash, such as -prefix, click reports only -p, so the whole word is taken from `args`.
+    """
     word = error.option_name
     if not word.startswith("--"):
         word = next((arg for arg in args if arg.startswith(word)), word)
@@ -209,7 +212,7 @@ def _describe(error: errors.KvorumError, args: Sequence[str]) -> str:
 
 
 def _is_grep(args: Sequence[str]) -> bool:
-    """Also if click has refused a flag before it came to the command."""
+    """Whether the arguments run `grep`. This also works if click has refused a flag before it found the command."""
     options = [param for param in cli.params if isinstance(param, click.Option)]
     with_value = {name for option in options if not option.is_flag for name in option.opts}
     words = iter(args)

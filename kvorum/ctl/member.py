@@ -38,7 +38,7 @@ _URL = re.compile(r"(https?|tcp)://[^/?#@ ]+:[0-9]+/?")
 
 
 def _member_word(words: tuple[str, ...]) -> str:
-    """The only argument. The error text is etcdctl's."""
+    """The command's only argument, which names a member. Otherwise raises Failure with etcdctl's text."""
     if len(words) != 1:
         raise Failure(Exit.BAD_ARGS, "member ID is not provided")
     return words[0]

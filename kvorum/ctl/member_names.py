@@ -9,7 +9,10 @@ from kvorum.ctl.errors import Exit, Failure
 from kvorum.sync.client import Client
 
 _SURE_ID_DIGITS = 12
-"""So many digits are an ID without a look at the members, which a cluster in trouble may not list."""
+"""The number of hexadecimal digits from which a word is taken as an ID without reading the member list.
+
+A cluster in trouble may be unable to list its members.
+"""
 
 
 def as_id(word: str) -> int | None:
@@ -19,7 +22,10 @@ def as_id(word: str) -> int | None:
 
 
 def _resolve(word: str, names: Mapping[int, str]) -> int:
-    """A member's ID wins over another's name. An ID that nobody has is returned, for the cluster to refuse."""
+    """The ID of the member that `word` means, given the members' names by ID.
+
+    One member's ID takes precedence over another's name. An unknown ID is returned, for the cluster to refuse.
+    """
     id = as_id(word)
     if id is not None and id in names:
         return id
@@ -35,7 +41,10 @@ def _resolve(word: str, names: Mapping[int, str]) -> int:
 
 
 def member_id(client: Client, word: str, *, unless: int | None = None) -> int:
-    """`unless` is a member whose name does not count if another has the same."""
+    """The ID of the member that `word` names, by its ID or its name.
+
+    `unless` is the ID of a member whose name does not count if another member has the same name.
+    """
     id = as_id(word)
     if id is not None and len(word) >= _SURE_ID_DIGITS:
         return id

@@ -166,7 +166,7 @@ def _tls(cacert: str | None, cert: str | None, key: str | None, unverified: bool
 
 
 def _ask_passphrase() -> str:
-    """Like OpenSSL, reads from the terminal, or from standard input if the process has none."""
+    """Prompt for a key's passphrase as OpenSSL does: at the terminal, or without one on standard input."""
     try:
         open("/dev/tty", "rb").close()
         return getpass.getpass(PASSPHRASE_PROMPT)

@@ -32,7 +32,7 @@ from kvorum.sync.client import Client
 
 REPORT_SECONDS = 30.0
 READ_ATTEMPTS = 3
-"""The first copy fails after so many attempts in a row that have read nothing."""
+"""How many attempts in a row may read nothing before the initial copy fails."""
 TXN_BYTES_MAX = 1 << 20
 """Size limit of a transaction with more than one operation. A node's request limit is 1.5 MiB."""
 
@@ -103,7 +103,10 @@ def make_mirror(
 
 
 class Mirror:
-    """`copied` counts the puts and deletions that the destination has confirmed."""
+    """Copies the keys under a prefix from one cluster to another, and then their changes.
+
+    `copied` counts the puts and deletions that the destination has confirmed.
+    """
 
     def __init__(self, source: Client, destination: Client, prefix: bytes, new_prefix: bytes, ops_max: int) -> None:
         self._source = source
@@ -122,7 +125,7 @@ class Mirror:
         return revision
 
     def _parts(self, request: pb.RangeRequest) -> Iterator[pb.RangeResponse]:
-        """A stream ends with its connection, so another one continues after the last key."""
+        """Stream the range in parts. If the connection is lost, a new stream continues after the last key."""
         failures = 0
         while True:
             try:

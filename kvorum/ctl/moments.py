@@ -18,7 +18,7 @@ from kvorum.undo import moments
 
 
 class Moment(NamedTuple):
-    """By default, the newest state."""
+    """A point in the history: a revision or a time. With neither, it is the newest state."""
 
     revision: int | None = None
     time: float | None = None
@@ -36,14 +36,14 @@ class RevisionOrTime(click.ParamType[Moment]):
 
 
 def announce(flag: str, seconds: float) -> None:
-    """Say which instant the flag stands for. Raises Failure if that is in the future."""
+    """Print which instant the flag's time stands for. Raises Failure if that is in the future."""
     times.announce(flag, seconds)
     if seconds > time.time():
         raise Failure(Exit.BAD_ARGS, f"the time of {flag} is in the future")
 
 
 def revision_of(client: Client, moment: Moment | None, flag: str) -> int:
-    """0 for the newest revision."""
+    """The revision that `moment` stands for, or 0 for the newest. The cluster is asked for that of a time."""
     if moment is None:
         return 0
     if moment.time is None:

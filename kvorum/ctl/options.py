@@ -42,12 +42,12 @@ _TIMEOUT_GIVEN = "the command timeout is given"
 _NEED_KVORUM = {"undo", "diff", "history", "ls", "du", "top", "migrate"}
 _NEED_KVORUM |= {"check health", "backup run", "snapshot rotate", "member replace", "user import"}
 _WITHOUT_TLS = {"cacert": "", "cert": "", "key": "", "insecure_transport": True, "insecure_skip_tls_verify": False}
-"""Any other value of these flags asks for TLS."""
+"""The values that the TLS flags have on a plaintext connection. Any other value asks for TLS."""
 
 
 @dataclass
 class Settings:
-    """The global flags."""
+    """The values of the global flags, with the methods that create clients and printers from them."""
 
     endpoints: list[str]
     command_timeout: float
@@ -62,12 +62,12 @@ class Settings:
     auth_jwt_token: str = ""
     password_file: str = ""
     has_command_timeout: bool = False
-    """The user has set it, by the flag or a variable."""
+    """Whether the user has set --command-timeout, by the flag or a variable."""
     protocols: Protocols = field(default_factory=Protocols)
-    _preferred: list[str] = field(
-        default_factory=list
-    )  # the last of several --endpoints, the only one that older releases used
-    _tls_variables: list[str] = field(default_factory=list)  # to warn of, if an endpoint turns out to be a native port
+    _preferred: list[str] = field(default_factory=list)
+    """The endpoints of the last of several --endpoints flags. They are tried first: older releases used only them."""
+    _tls_variables: list[str] = field(default_factory=list)
+    """The TLS variables to warn of if an endpoint turns out to be a native port."""
     _asking: threading.Lock = field(default_factory=threading.Lock)
 
     @cached_property
@@ -82,7 +82,10 @@ class Settings:
 
     @cached_property
     def _keys(self) -> Keyring:
-        """A command that runs for long creates clients at any time, also while a key file is being replaced."""
+        """The CURVE keys, shared by all clients of the command.
+
+        A command that runs for long creates clients at any time, also while a key file is being replaced.
+        """
         return Keyring(self.curve_server_key, self.curve_client_key)
 
     def printer(self, *, values_only: bool = False) -> Printer:
@@ -114,7 +117,7 @@ class Settings:
         return self._open([endpoint], login)
 
     def working_client(self, endpoints: list[str]) -> Client:
-        """Like client_of(), with the user of --user. This method is thread-safe."""
+        """A client of --user that starts at a working endpoint and can fail over. Thread-safe."""
         with self._asking:
             login = self._login
         return self.client_of(login, endpoints)
@@ -188,7 +191,7 @@ class Command(GoFlags):
 
 
 class LineCommand(GoFlags):
-    """The arguments and flags of `command` in a line of standard input, without --help and the global flags."""
+    """A parser for `command` in a line of standard input: its own arguments, without --help and global flags."""
 
     def __init__(self, command: click.Command) -> None:
         own = [param for param in command.params if param.expose_value]
@@ -217,8 +220,11 @@ class Group(GoFlags, click.Group):
 
 
 def global_options(*, top: bool) -> list[click.Parameter]:
-    """The global flags. With `top`, the set before the command, which has the defaults. Otherwise the hidden set after
-    the command, which overrides the first."""
+    """The click options of the global flags.
+
+    With `top`, they are the set before the command, which has the defaults. Otherwise they are the hidden set after the
+    command, which overrides the first.
+    """
 
     def keep(ctx: click.Context, param: click.Parameter, value: Any) -> None:
         if top or value is not None:
@@ -401,6 +407,7 @@ def _protocols(values: dict[str, Any], given: set[str], *, needs_kvorum: bool) -
 
 
 def _for_tls(values: dict[str, Any]) -> set[str]:
+    """The names of the flags whose values ask for TLS."""
     return {name for name, plain in _WITHOUT_TLS.items() if values[name] != plain}
 
 
@@ -429,7 +436,7 @@ def warn_if_given(*names: str, reason: str) -> None:
 
 
 def with_settings(function: F) -> F:
-    """Pass Settings as the first argument."""
+    """Decorate a command's function, so that it gets the Settings as its first argument."""
 
     def run(*args: Any, **kwargs: Any) -> Any:
         return function(settings(click.get_current_context()), *args, **kwargs)

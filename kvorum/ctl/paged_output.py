@@ -31,13 +31,14 @@ class PagedOutput:
         sys.stdout.buffer.write(text.encode() + b"\n")
 
     def row(self, header: str, text: str) -> None:
-        """A line of a table, after the header if it is the first."""
+        """Print a line of a table. Before the first one, print the header."""
         if not self.items:
             self.line(header)
         self.items += 1
         self.line(text)
 
     def item(self, value: object) -> None:
+        """Print an element of the JSON list. Before the first one, open the object."""
         sys.stdout.buffer.write((("," if self.items else self._opening) + _dumps(value)).encode())
         self.items += 1
 

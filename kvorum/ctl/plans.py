@@ -39,14 +39,17 @@ SHOWN_KEYS = 20
 """How many keys of each action a plan lists, except with --dry-run."""
 SHOWN_VALUE_BYTES = 60
 SHOWN_ROWS = 20
-"""Of an update's difference, except with --dry-run."""
+"""How many rows of an update's difference a plan shows, except with --dry-run."""
 REVISIONS_CHARACTERS_MAX = 2000
-"""A longer list goes into a file, because a terminal's line holds 4,096 bytes."""
+"""The longest list of revisions in a printed command.
+
+A longer list goes into a file, because a terminal's line holds 4,096 bytes.
+"""
 _PUTS = ("create", "update")
 SETTLE_SECONDS = 3.0
 """How long a command that has been stopped looks for the outcome of its last transaction."""
 CLEAN_UP_SECONDS = 1.0
-"""How long no signal interrupts the removal of a plan. A later one ends a command whose output is blocked."""
+"""How long signals are ignored while a plan is removed. A later one ends a command whose output is blocked."""
 
 yes_option = click.option("--yes", "-y", is_flag=True, help="Apply the plan without asking for confirmation.")
 dry_run_option = click.option("--dry-run", is_flag=True, help="Show the whole plan, and change nothing.")
@@ -67,7 +70,10 @@ state_file_option = click.option(
 
 
 class Wording(NamedTuple):
-    """`reasons` says for each action why the command leaves such keys alone."""
+    """The words in which the messages of undo and import differ.
+
+    `reasons` says for each action why the command leaves such keys alone.
+    """
 
     command: str
     activity: str
@@ -75,7 +81,7 @@ class Wording(NamedTuple):
 
 
 class Output:
-    """Lines of text, or one JSON object a line with keys and values in base64."""
+    """Writes lines of text, or one JSON object per line with keys and values in base64."""
 
     def __init__(self, settings: Settings) -> None:
         settings.printer().refuse("fields", "protobuf", "table")
@@ -115,7 +121,10 @@ def state_directory() -> Path:
 
 
 def state_file(command: str, cluster_id: int, keys: Selection, reverted: Revisions | None = None) -> Path:
-    """The target is not part of the name, so that a repeated `--to-time 10m` finds the unfinished undo."""
+    """The default path of the state file for this command, cluster and keys.
+
+    The target revision or time is not in the name, so that a repeated `--to-time 10m` finds the unfinished undo.
+    """
     digest = hashlib.sha256(keys.key).hexdigest()[:16]
     if reverted:
         digest += "-" + hashlib.sha256(str(reverted).encode()).hexdigest()[:16]
@@ -154,7 +163,7 @@ def print_plan(out: Output, plan: Plan, wording: Wording, title: str, *, whole: 
 
 
 def _describe(out: Output, change: Change, with_value: bool, present: bytes | None = None) -> str:
-    """The line of a key. `present` is the value that an update replaces, if that is known."""
+    """The line that shows one key of a plan. `present` is the value that an update replaces, if that is known."""
     text = f"  {change.action if change.action in WRITES else 'skip':6} {out.text(change.key)}"
     if change.action in _PUTS and with_value:
         text += f" = {out.text(change.value, SHOWN_VALUE_BYTES)}"
@@ -193,7 +202,10 @@ def _record_summary(out: Output, plan: Plan, type: str, **more: object) -> None:
 
 
 def confirm(*, has_read_stdin: bool = False) -> None:
-    """If standard input has supplied the data, the answer comes from the terminal that shows the question."""
+    """Ask whether to apply the plan, and raise Failure unless the user agrees.
+
+    If standard input has supplied the data, the answer comes from the terminal that shows the question.
+    """
     if has_read_stdin and sys.stderr.isatty():
         terminal = os.ttyname(sys.stderr.fileno())
         print("Apply this plan? [y/N] ", end="", file=sys.stderr, flush=True)
@@ -230,6 +242,7 @@ def revert_command(revisions: Revisions, keys: Selection, *, has_leases: bool = 
 
 
 def _revisions_argument(revisions: Revisions) -> str:
+    """The value for --revision: the list itself or, if it is too long, @FILE of a new file that has it."""
     text = str(revisions)
     if len(text) <= REVISIONS_CHARACTERS_MAX:
         return text
@@ -238,7 +251,7 @@ def _revisions_argument(revisions: Revisions) -> str:
         descriptor, path = tempfile.mkstemp(".txt", f"revisions-{revisions.first}-", state_directory())
         with open(descriptor, "w") as file:
             print(text, file=file, flush=True)
-            os.fsync(descriptor)  # before it is named: a truncated list would mean other revisions
+            os.fsync(descriptor)  # before the path is printed: a truncated list would mean other revisions
     except OSError as error:
         warn(f"cannot keep the list of revisions in {state_directory()}: {error.strerror}")
         return text
@@ -267,7 +280,7 @@ def revert_of(plan: Plan) -> Revert:
 
 
 class _Terminated(KeyboardInterrupt):
-    """SIGTERM or SIGHUP has arrived. Its argument is the signal."""
+    """Raised on SIGTERM or SIGHUP. Its argument is the signal's number."""
 
 
 @contextmanager
@@ -312,7 +325,10 @@ def signals_as_interrupts() -> Iterator[ExitStack]:
 
 
 def _settle(plan: Plan) -> None:
-    """If this fails, the plan stays in doubt, which the caller reports."""
+    """Find out whether the plan's transaction in doubt has taken effect, within SETTLE_SECONDS.
+
+    If this fails, the plan stays in doubt, which the caller reports.
+    """
 
     def steps() -> Steps[None]:
         yield Deadline.of(SETTLE_SECONDS)
@@ -332,7 +348,11 @@ def apply(
     after_conflict: Callable[[Conflict], str],
     has_undo: bool = True,
 ) -> None:
-    """`resume` and `after_conflict` tell the user how to go on. With `has_undo`, a stop also says how to go back."""
+    """Apply the plan with a progress bar. If it stops, report how far it has come and how to go on.
+
+    `resume` is the advice after an error or an interruption, and `after_conflict` returns the advice after a conflict.
+    With `has_undo`, the report also says how to revert the writes.
+    """
 
     def way_back() -> str:
         text = revert_of(plan).text if has_undo else ""
@@ -344,7 +364,10 @@ def apply(
         return f"The {wording.command} has stopped after {total - plan.remaining} of {key_count(total)}{doubt}"
 
     def changed_since() -> str:
-        """Empty also if the count fails or is interrupted: the error to report is the conflict."""
+        """A sentence that counts the written keys that have changed since, or "" if none has.
+
+        Also "" if the count fails or is interrupted: the error to report is the conflict.
+        """
         with suppress(errors.KvorumError, KeyboardInterrupt):
             if count := run(plan._client, plan._count_changed_writes()):
                 return f" Of the written keys, {count} changed since."
@@ -367,11 +390,15 @@ def apply(
 
 
 def _exceptions(plan: Plan) -> Iterator[Change]:
+    """The changes whose key has a conflict, or whose lease has ended."""
     return plan._changes("action = 'conflict' OR lease_ended")
 
 
 def print_result(out: Output, plan: Plan, revert: str, *, with_values: bool, **more: object) -> None:
-    """Also names the keys whose action has changed since the plan was shown. `more` are fields for JSON."""
+    """Print what the plan has written, and `revert`, the text that says how to take it back.
+
+    Also names the keys whose action has changed since the plan was shown. `more` are further fields for JSON.
+    """
     if out.json:
         for change in _exceptions(plan):
             out.record(type="exception", **change._asdict())

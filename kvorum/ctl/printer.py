@@ -70,10 +70,7 @@ class Printer:
         self.format = format
 
     def refuse(self, *formats: str) -> None:
-        """
-        Raises:
-          Failure: the chosen format is one of these.
-        """
+        """Raise Failure if the chosen format is one of these, which the command does not support."""
         if self.format in formats:
             raise Failure(Exit.BAD_FEATURE, f"{self.format} not supported as output format")
 
@@ -172,7 +169,10 @@ class Printer:
         self._watch(pb.WatchResponse(header=response.header, events=events))
 
     def watch_canceled(self, response: pb.WatchResponse | None) -> None:
-        """Print the last response of a watch. None: the client itself refused the watch, because its range is empty."""
+        """Print the last response of a watch.
+
+        `response` is None if the client itself has refused the watch, because its range is empty.
+        """
         said = response or pb.WatchResponse(canceled=True, header=pb.ResponseHeader())
         shown = pb.WatchResponse(canceled=True, compact_revision=said.compact_revision, header=said.header)
         self._watch(shown, by_client=response is None)

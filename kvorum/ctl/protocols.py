@@ -14,7 +14,9 @@ class Protocols(ProtocolRule):
     _chosen: dict[str, str] = field(default_factory=dict)
 
     def endpoint(self, text: str) -> str:
-        """The endpoint for a client. The same text gives the same object, which remembers the protocol that works.
+        """Parse an endpoint into the object that a client takes.
+
+        The same text gives the same object, which remembers the protocol that works.
 
         Raises:
           ValueError: the text is malformed, or a TLS file that it needs is unusable.
@@ -36,12 +38,12 @@ class Protocols(ProtocolRule):
         return isinstance(chosen, NativeFirst) and chosen.is_native is True
 
     def shown(self, text: str) -> str:
-        """The endpoint for the output. The default one has another port if it has turned to TLS."""
+        """The endpoint as the output shows it. If the default one has switched to TLS, that is the client port."""
         has_turned = self.is_default and text == DEFAULT_ENDPOINT and self._address(text).startswith(TLS_SCHEMES)
         return DEFAULT_CLIENT_PORT if has_turned else text
 
     def _address(self, text: str) -> str:
-        """Empty until the protocol is known."""
+        """The native address or client URL that is in use for this endpoint. Empty until the protocol is known."""
         chosen = self._chosen.get(text, "")
         if isinstance(chosen, NativeFirst):
             return {None: "", True: chosen, False: chosen.url}[chosen.is_native]
@@ -54,7 +56,8 @@ class Protocols(ProtocolRule):
             address, _, member = text.partition(PIN)
             chosen = self.choose(_plain_address(address), int(member or "0", 16))
         if isinstance(chosen, ClientUrl):
-            # At the top, it would slow down every command. Later, it would count towards --dial-timeout.
+            # Importing this at the top would slow down every command. Importing it when the client connects would
+            # count towards --dial-timeout.
             from kvorum._connections.grpc.dialing import tls_context
 
             if chosen.startswith(TLS_SCHEMES):
@@ -63,7 +66,7 @@ class Protocols(ProtocolRule):
 
 
 def _plain_address(text: str) -> str:
-    """etcdctl ignores the path of a URL, and takes a port without a host for this machine's."""
+    """Normalize an address as etcdctl does: drop the path of a URL, and read :PORT as localhost:PORT."""
     scheme, separator, rest = text.rpartition("://")
     if scheme:
         rest = rest.partition("/")[0]

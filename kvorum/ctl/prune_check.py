@@ -24,6 +24,7 @@ _OF_THE_FILE = ("document", "with_leases")
 
 
 def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only_lists: bool) -> None:
+    """Raise Failure if a pruning import matches no present key, and its prefix or file looks mistaken."""
     counts = plan.counts
     if "delete" not in counts or counts.get("create") != len(wanted.values):
         return
@@ -67,7 +68,10 @@ def _use_another_prefix(given: bytes, others: list[bytes]) -> str:
 
 
 def _can_prune(given: bytes, other: bytes) -> bool:
-    """Without a final separator, prod would also cover products/."""
+    """Whether --prune is safe with the suggested prefix `other`: it lies within `given` and ends with a separator.
+
+    Without a final separator, prod would also cover products/.
+    """
     return other.startswith(given) and other[-1:].isascii() and not other[-1:].isalnum()
 
 

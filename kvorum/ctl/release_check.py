@@ -19,16 +19,16 @@ _AFTER_ROLLBACK = (
 
 class Release(NamedTuple):
     name: str
-    """That of the StatefulSet."""
+    """The name of the StatefulSet."""
     kubectl: str
-    """The start of a printed command."""
+    """The start of a printed kubectl command, with the namespace if that is known."""
     replicas: int
     restore: str = ""
     """The digest of the restore that the values request, if any."""
     forced: str = ""
     """The pod that `forceNewCluster` names."""
     is_applied: bool = False
-    """Helm has already changed the StatefulSet."""
+    """Whether Helm has already changed the StatefulSet."""
 
 
 class Report(NamedTuple):
@@ -36,15 +36,15 @@ class Report(NamedTuple):
 
     applied: float
     members: list[tuple[str, str]]
-    """Names and IDs."""
+    """The name and the ID of each member that the pod knows."""
     has_leader: bool
     restored: str | None
-    """The digest of the restore from which its data comes, or ""."""
+    """The digest of the restore from which the pod's data comes, or "" if it was not restored."""
     has_wrong_password: bool
 
 
 def parse(page: str) -> Report | None:
-    """None if the pod knows no members."""
+    """Read a pod's /metrics page. None if the pod knows no members."""
     members = [(labels["name"], labels["server_id"]) for labels in _labels(page, "kvorum_cluster_member")]
     if not members:
         return None
@@ -68,8 +68,11 @@ def _labels(page: str, name: str) -> list[dict[str, str]]:
 
 
 def is_settled(release: Release, pods: int, reports: Sequence[Report]) -> bool:
-    """Whether to stop waiting. DNS can still have the addresses of deleted pods. Without `--wait`, Helm runs the hook
-    before any pod has the new values, and a pod may wait for a Secret that the operator creates afterwards."""
+    """Whether the reports suffice for a decision, so that the hook can stop waiting for the pods.
+
+    Early reports can mislead. DNS can still have the addresses of deleted pods. Without `--wait`, Helm runs the hook
+    before any pod has the new values, and a pod may wait for a Secret that the operator creates afterwards.
+    """
     if not pods:
         return not release.restore
     return any(not report.has_wrong_password for report in reports)
@@ -146,7 +149,10 @@ def _needless_force(release: Release, reports: Sequence[Report]) -> str:
 
 
 def _wrong_password(release: Release, reports: Sequence[Report]) -> str:
-    """Before the change, a mismatch is no reason to refuse: the change may be its repair."""
+    """The text of the refusal if every pod reports a wrong root password, and otherwise "".
+
+    Before Helm has changed the StatefulSet, a mismatch is no reason to refuse: the change may be its repair.
+    """
     if not release.is_applied or not all(report.has_wrong_password for report in reports):
         return ""
     return (

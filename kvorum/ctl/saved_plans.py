@@ -23,8 +23,10 @@ from kvorum.undo.revisions import Revisions
 
 @contextmanager
 def linked(state_file: str, cluster_id: int) -> Iterator[None]:
-    """Link to the file for as long as it exists. Without a usable state directory there is no link, and writes that
-    are taken back count as another client's changes."""
+    """Link from the state directory to `state_file`. After the block, remove the link if the file is gone.
+
+    Without a usable state directory there is no link, and writes that are taken back count as another client's changes.
+    """
     target = os.path.abspath(state_file)
     digest = hashlib.sha256(os.fsencode(target)).hexdigest()[:16]
     link = state_directory() / f"undo-{cluster_id:x}-link-{digest}.db"
@@ -51,13 +53,13 @@ def report_revert(revert: Plan, reverted: Revisions) -> None:
                     f"you want to repeat it, delete {path.resolve()}"
                 )
         except (InUse, FileNotFoundError):
-            pass  # it is running, as `revert` is, or has ended
+            pass  # that undo is running (it may be `revert` itself), or has ended
         except (errors.KvorumError, OSError) as error:
             warn(f"if you resume the undo in {path}, it may take these writes for another client's: {error}")
 
 
 def _report_to(path: Path, revert: Plan, reverted: Revisions) -> int:
-    """Returns the number of the plan's writes that `revert` has taken back."""
+    """Mark the writes that `revert` has taken back as unwritten in the plan at `path`. Returns their number."""
     if not path.stat().st_size or str(path) == os.path.realpath(revert._file.path):
         return 0  # an empty file is being created, and a lock would make its command fail
     file = PlanFile(path)

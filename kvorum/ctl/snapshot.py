@@ -36,7 +36,7 @@ from kvorum.ctl.printer import SnapshotStatus
 from kvorum.sync.client import Client
 
 ATTEMPTS = 3
-"""How often a snapshot is begun if its connections fail."""
+"""How many times the download of a snapshot is started if its connections fail."""
 _DELETED = b"t"
 """The suffix that marks a deletion. It follows the change's revision (8 bytes, "_", 8 bytes)."""
 
@@ -112,6 +112,7 @@ def _rotate(settings: Settings, directory: Path, retention: float) -> None:
 
 @contextmanager
 def _recorded(directory: Path | None) -> Iterator[None]:
+    """Record in `directory`, if one is given, whether the block has succeeded."""
     succeeded = False
     try:
         yield
@@ -128,7 +129,7 @@ def _recorded(directory: Path | None) -> Iterator[None]:
 
 @contextmanager
 def _interrupted_by_sigterm() -> Iterator[None]:
-    """So that `systemctl stop` leaves no partial file."""
+    """Turn SIGTERM into a KeyboardInterrupt, so that `systemctl stop` leaves no partial file."""
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         yield
@@ -145,12 +146,15 @@ def _one_endpoint(settings: Settings) -> Settings:
 
 
 def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None = None) -> None:
-    """`admit` is called after each chunk with the number of bytes that remain. Raises OSError and Failure."""
+    """Download a snapshot to `target`, by way of a partial file. Raises OSError and Failure.
+
+    `admit` is called after each chunk with the number of bytes that remain.
+    """
     part = target.with_name(target.name + ".part")
     try:
         with settings.connected() as client, open(part, "wb", opener=_private) as file:
             with if_supported():
-                fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files without a lock
+                fcntl.flock(file, fcntl.LOCK_EX)  # `snapshot rotate` removes partial files that are not locked
             version = client.status_response().storageVersion
             _download(settings, client, file, admit)
             file.flush()
@@ -169,7 +173,10 @@ def _save(settings: Settings, target: Path, admit: Callable[[int], None] | None 
 
 
 def _download(settings: Settings, client: Client, file: BinaryIO, admit: Callable[[int], None] | None) -> None:
-    """A snapshot ends with its connection, so each further attempt starts from the beginning, on a new one."""
+    """Write a snapshot to `file`, in up to ATTEMPTS attempts.
+
+    A snapshot ends with its connection, so each further attempt starts from the beginning, on a new connection.
+    """
     began = time.monotonic()
     with progress.bar("Saving") as show, ExitStack() as clients:
 

@@ -101,7 +101,7 @@ def _survey(service: str, port: int, seconds: float) -> tuple[int, list[Report]]
 
 
 def _addresses(service: str) -> set[str]:
-    """Empty if the Service does not exist or has no pods."""
+    """The IP addresses of the Service's pods. Empty if the Service does not exist or has no pods."""
     try:
         return {str(found[4][0]) for found in socket.getaddrinfo(service, None, type=socket.SOCK_STREAM)}
     except (socket.gaierror, UnicodeError) as error:

@@ -31,7 +31,10 @@ class Target(NamedTuple):
     entry: Entry | None = None
 
     def client(self, settings: Settings) -> Client:
-        """Raises Unreachable with `error`, so that a missing member fails like an endpoint that does not respond."""
+        """A client that is connected to this member.
+
+        Raises Unreachable with `error`, so that a missing member fails like an endpoint that does not respond.
+        """
         if self.error:
             raise errors.Unreachable(self.error)
         if self.entry is None:

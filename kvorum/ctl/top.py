@@ -29,10 +29,10 @@ HOME = "\x1b[H"
 REST_OF_LINE = "\x1b[K"
 REST_OF_SCREEN = "\x1b[J"
 ONCE_SECONDS = 1.0
-"""Rates need two surveys. This is the time between them for --once, unless --interval is given."""
+"""The time between the two surveys of --once, unless --interval is given. Rates need two surveys."""
 NAME_COLUMNS_MIN = 8
 ANSWER_SECONDS_MAX = 1.0
-"""A member that takes longer to respond is shown as unreachable."""
+"""How long to wait for a member's response before the member is shown as unreachable."""
 
 
 @click.command("top", cls=Command, short_help="Shows the members and their load, refreshed in place")
@@ -111,7 +111,10 @@ def _next(surveyor: Surveyor, before: Survey, hex: bool) -> tuple[Survey | None,
 
 
 def _draw(shown: list[str]) -> None:
-    """After a full line, the cursor stays on its last character, which must not be erased."""
+    """Overwrite the screen with these lines.
+
+    After a full line, the cursor stays on its last character, so the rest of such a line must not be erased.
+    """
     columns, rows = shutil.get_terminal_size((80, 24))
     text = "".join(f"{line}{REST_OF_LINE}\n" if len(line) < columns else f"{line}\n" for line in shown[: rows - 1])
     print(f"{HOME}{text}{REST_OF_SCREEN}", end="", flush=True)
@@ -135,7 +138,7 @@ def lines(view: View, width: int, time: str) -> Iterator[str]:
 
 
 def layout(table: Table, width: int) -> Iterator[str]:
-    """Lay out a table. If it is too wide, the gaps and the first column shrink, and then the last ones go."""
+    """Lay out a table. If it is too wide, the gaps and the first column shrink, and then the last columns go."""
     rows = [table.header, *table.rows]
     widths = [max(len(row[at]) for row in rows) for at in range(len(table.header))]
     while len(widths) > 1 and min(widths[0], NAME_COLUMNS_MIN) + sum(widths[1:]) + len(widths) - 1 > width:

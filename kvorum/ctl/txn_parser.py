@@ -39,7 +39,7 @@ _TARGETS = {
     "lease": txn.lease,
 }
 _TOKEN = re.compile(r"""(?P<single>'[^']*')|(?P<double>"(?:[^"\\]|\\.)*")|[^\t\n\f\r ]+""")
-"""A quoted string, or else everything up to the next space. Only these five characters separate words."""
+"""Matches a word: a quoted string, or else all up to the next space, tab, LF, FF or CR, the only separators."""
 
 
 def compare(line: str) -> pb.Compare:

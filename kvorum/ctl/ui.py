@@ -89,12 +89,15 @@ def _listen(port: int) -> socket.socket:
 
 
 def _has_browser() -> bool:
-    """Without a display, Python would start a text browser in this terminal."""
+    """Whether a display or $BROWSER is set up. Without either, Python would start a text browser here."""
     return sys.platform == "darwin" or any(map(os.environ.get, ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")))
 
 
 def _redirecting_file(url: str, stack: ExitStack) -> str:
-    """Keeps `url` out of the browser's command line on systems that cannot check a Ticket."""
+    """Write a temporary page that redirects to `url`, and return its file:// URL.
+
+    This keeps the secret `url` out of the browser's command line on systems that cannot check a Ticket.
+    """
     page = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-ui-"))) / "open.html"
     page.write_text(f'<!DOCTYPE html><meta http-equiv="refresh" content="0; url={html.escape(url)}">')
     return page.as_uri()

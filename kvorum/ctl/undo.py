@@ -92,7 +92,10 @@ def diff(
 
 
 def _mention_prefix(out: Output, keys: Selection) -> None:
-    """If --prefix was forgotten, an empty result must not read as "nothing has changed under this prefix"."""
+    """Suggest --prefix if the selection is a single key.
+
+    If --prefix was forgotten, an empty result must not read as "nothing has changed under this prefix".
+    """
     if keys.exact:
         note = f'The key "{out.text(keys.key)}" is unchanged. For all keys that start with this text, add --prefix.'
         print(note, file=sys.stderr)

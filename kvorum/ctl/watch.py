@@ -35,7 +35,7 @@ EXCLUSIVE = "`range_end` and `--prefix` are mutually exclusive"
 
 
 class WatchCommand(Command):
-    """Everything after -- is the command to run."""
+    """The parser of `watch`, which takes everything after -- as the command to run."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         at = args.index("--") if "--" in args else len(args)
@@ -46,7 +46,7 @@ class WatchCommand(Command):
 
 
 class _Line(WatchCommand):
-    """A line of the interactive mode. It does not accept the global flags."""
+    """The parser for a line of the interactive mode. It does not accept the global flags."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, add_help_option=False, **kwargs)
@@ -54,7 +54,7 @@ class _Line(WatchCommand):
 
 
 def _watch_options(function: F) -> F:
-    """The flags of a watch."""
+    """Add the flags and arguments of `watch` to a command."""
     for decorate in (
         click.option("--progress-notify", is_flag=True, help="Also print progress notifications."),
         click.option("--prev-kv", is_flag=True, help="Also print the key-value pair before each change."),
@@ -89,7 +89,8 @@ class WatchArguments(NamedTuple):
 
 
 def _watch_arguments(context: click.Context) -> WatchArguments:
-    """
+    """The key, the options and the command of a parsed `watch`.
+
     Raises:
       Failure: the arguments do not name a key or a range.
     """
@@ -127,9 +128,8 @@ def _words(words: Sequence[bytes]) -> Sequence[bytes]:
         key = b""
         end = b""
         for variable in filter(os.environ.get, ("ETCDCTL_WATCH_KEY", "ETCDCTL_WATCH_RANGE_END")):
-            warn(
-                f"{variable} is ignored: a key is given"
-            )  # etcdctl refuses this, but older kvorumctl releases accepted it
+            # etcdctl refuses this, but older kvorumctl releases accepted it.
+            warn(f"{variable} is ignored: a key is given")
     else:
         key, end = _from_environment()
     if key and words:
