@@ -9,6 +9,8 @@ from kvorum.keyfiles.tree import FileError, Items, Map, Node, Scalar, base64_fie
 
 
 class Entry(NamedTuple):
+    """One key of a file with its value, and the line where the file has it."""
+
     line: int
     key: bytes
     value: bytes
@@ -16,7 +18,10 @@ class Entry(NamedTuple):
     has_flags: bool = False
     is_empty_collection: bool = False
     list_prefix: bytes | None = None
-    """Of the elements of the outermost list that it is in, or that it is."""
+    """The key prefix of the elements of the outermost list that the entry is in, or that it is.
+
+    None if no list is involved.
+    """
 
 
 def _fields(node: Node | None) -> dict[str | bytes, Node]:
@@ -56,6 +61,7 @@ def _names(node: Node) -> set[str | bytes]:
 
 
 def is_etcdctls(root: Map) -> bool:
+    """Whether the document looks like the output of `etcdctl get -w json`."""
     if not root.pairs or len(root.pairs) > 4 or not _names(root) <= {"header", "kvs", "more", "count"}:
         return False
     kvs = next((value.items for key, value in root.pairs if key.text == "kvs" and isinstance(value, Items)), [])
@@ -89,7 +95,10 @@ def etcdctl_entries(root: Map) -> Iterator[Entry]:
 
 
 def lists_keys(root: Items) -> bool:
-    """Whether the elements name their own keys. Numbering them would misread a damaged or unknown dump."""
+    """Whether the list's elements name their own keys, as in a dump.
+
+    Numbering them like the elements of a plain list would misread a damaged or unknown dump.
+    """
     return any(_names(item) & {"key", "Key"} for item in root.items)
 
 

@@ -10,7 +10,10 @@ from kvorum.undo.results import name
 
 
 class Changed(errors.Refused):
-    """`revision` is the key's present mod revision, or 0 if it does not exist."""
+    """Somebody else has created, changed or deleted the key since it was read.
+
+    `revision` is the key's present mod revision, or 0 if it does not exist.
+    """
 
     code = errors.Code.FAILED_PRECONDITION
 
@@ -26,7 +29,10 @@ class Changed(errors.Refused):
 
 
 def save(key: bytes, value: bytes, mod_revision: int) -> Steps[int]:
-    """The key keeps its lease. A `mod_revision` of 0 creates it. Returns the new revision, or raises Changed."""
+    """Write the value if the key still has `mod_revision`. Returns the new revision, or raises Changed.
+
+    The key keeps its lease. A `mod_revision` of 0 creates the key.
+    """
     operation = txn.put(key, value, ignore_lease=bool(mod_revision))
     request = api.transaction([txn.mod(key) == mod_revision], [operation], [txn.get(key, keys_only=True)])
     response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]

@@ -13,7 +13,10 @@ from kvorum.undo.reading import Stream, newest
 
 
 class Export:
-    """It reads the first keys at once, so that a refusal comes before any output. Revision 0 is the newest."""
+    """The export of the keys below a prefix at one revision. Revision 0 is the newest.
+
+    The constructor reads the first keys, so that a refusal comes before any output.
+    """
 
     def __init__(self, client: SyncClient, prefix: bytes, revision: int, *, with_leases: bool) -> None:
         self._client = client
@@ -24,12 +27,15 @@ class Export:
         self.revision = revision or header.revision
         self.written = 0
         self.left_out = 0
-        """The number of keys with leases so far."""
+        """The number of keys that have been left out so far because they have a lease."""
         self._stream = Stream(start, end, self.revision)
         self._page: Iterable[pb.KeyValue] | None = run(client, self._stream.page())
 
     def parts(self, format: str) -> Iterator[bytes]:
-        """After an error, the parts so far lack the format's end, so they cannot be imported."""
+        """The text of the file, piece by piece.
+
+        After an error, the pieces so far lack the format's end, so they cannot be imported.
+        """
         return (part.encode() for part in FORMATS[format](self._pairs()))
 
     def _pairs(self) -> Iterator[tuple[bytes, bytes]]:

@@ -14,7 +14,7 @@ from kvorum.keyfiles.tree import EXCERPT, Document, FileError, Items, Limits, Ma
 _SPACE = re.compile(r"(?:[ \t\n]+|//[^\n]*|/\*.*?\*/)*+", re.DOTALL)
 _LITERAL = re.compile(r"true|false|null|[-+]?[0-9][-+.0-9eE]*")
 _PLAIN_MEMBER = re.compile(r'"([^"\\\n]*)": "([^"\\\n]*)",\n *(?=")')
-"""A line of an export without escapes, which is read in one step."""
+"""Matches a line of an export whose key and value have no escapes. Such a line is parsed in one step."""
 _decode = json.JSONDecoder(strict=False).raw_decode
 
 
@@ -23,7 +23,7 @@ def begins_like_json(text: str) -> bool:
 
 
 def parse(text: str, number: int | None) -> Document:
-    """Returns the document `number`, or the only one. Raises FileError."""
+    """Parse the text, and return its document `number`, or the only one. Raises FileError."""
     parser = _Parser(text)
     first_lines = []
     root: Node = Map(1, [])
@@ -46,7 +46,7 @@ class _Parser:
         self.line = 1
 
     def peek(self) -> str:
-        """The next character after any space, or "" at the end."""
+        """Skip white space and comments, and return the next character, or "" at the end."""
         space = _SPACE.match(self._text, self._at)
         assert space is not None
         self._move_to(space.end())

@@ -12,29 +12,38 @@ from kvorum.keyfiles.dumps import Entry
 from kvorum.keyfiles.tree import Document, FileError, Items, Map, Node, Scalar
 
 BYTES_MAX = 1 << 30
-"""Of the file, and of its keys and values once the levels are joined and the aliases expanded."""
+"""The size limit of a file, and of its keys and values once the levels are joined and the aliases expanded."""
 SEPARATOR = b"/"
 
 
 class Content(NamedTuple):
     values: dict[bytes, bytes]
-    """By their whole keys, in order."""
+    """The values by their whole keys, including the prefix, in key order."""
     leased: list[bytes]
     """The keys that are left out because they had a lease."""
     flagged: int
     """The number of keys whose Consul flags are lost."""
     warnings: list[str]
-    """The lines that may not mean what their author intended."""
+    """A warning for each line that may not mean what its author intended."""
     has_only_empty_collections: bool
-    """As in `{"data": {}}`, which a generator writes when it has found nothing."""
+    """Whether the file has nothing but empty maps and lists.
+
+    An example is `{"data": {}}`, which a generator writes when it has found nothing.
+    """
     has_only_lists: bool
-    """As in `{"errors": ["permission denied"]}`, or in a dump of an unknown format."""
+    """Whether all the file's values are inside lists, apart from empty collections.
+
+    Examples are `{"errors": ["permission denied"]}` and a dump of an unknown format.
+    """
     lists: set[bytes]
     """The prefixes of the elements of the outermost lists, also of empty ones."""
 
 
 def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int | None = None) -> Content:
-    """`document` chooses one of several. It counts from 1, and skips the empty ones. Raises FileError."""
+    """Parse a file into keys and values, with `prefix` before each key. Raises FileError.
+
+    `document` chooses one of several documents. It counts from 1, and skips the empty ones.
+    """
     if len(raw) > BYTES_MAX:
         raise FileError(0, f"the file is larger than {BYTES_MAX >> 20:,} MiB: split it")
     lines: dict[bytes, int] = {}
@@ -71,7 +80,10 @@ def read(raw: bytes, prefix: bytes, *, with_leases: bool = False, document: int 
 
 
 def _decode(raw: bytes) -> str:
-    """Both formats write a carriage return within a value as an escape, so each real one belongs to a line break."""
+    """Decode the file, and turn its line breaks into LF.
+
+    Both formats write a carriage return within a value as an escape, so each real one belongs to a line break.
+    """
     encoding = json.detect_encoding(raw)
     try:
         text = raw.decode(encoding)
@@ -85,7 +97,10 @@ def _decode(raw: bytes) -> str:
 
 
 def _parse(text: str, document: int | None) -> Document:
-    """YAML would accept many mistakes in JSON, and read other keys. So it is tried only without JSON's marks."""
+    """Parse the text as JSON if it looks like JSON, and otherwise as YAML.
+
+    Malformed JSON is not tried as YAML, which would accept many of its mistakes and read other keys.
+    """
     if json_tree.begins_like_json(text) and ('"' in text or text.lstrip().startswith("/")):
         return json_tree.parse(text, document)
     return yaml_tree.parse(text, document)
@@ -102,7 +117,8 @@ def _entries(root: Node) -> Iterator[Entry]:
 
 
 def _flattened(node: Map | Items, parent: bytes, depth: int, list_prefix: bytes | None = None) -> Iterator[Entry]:
-    if depth > tree.DEPTH_MAX:  # through aliases
+    """Yield an entry for each scalar and each empty collection below `node`. Its key joins the levels with /."""
+    if depth > tree.DEPTH_MAX:  # aliases can nest deeper than the parser has seen
         raise FileError(node.line, f"the file has more than {tree.DEPTH_MAX} levels")
     if list_prefix is None and isinstance(node, Items):
         list_prefix = parent

@@ -15,7 +15,7 @@ Match = tuple[bytes, list[bytes]]
 
 
 class Search:
-    """Revision 0 is the newest. The keys before `first` are skipped."""
+    """A search of the keys below a prefix at one revision, or at the newest for 0. Keys before `first` are skipped."""
 
     def __init__(self, client: SyncClient, pattern: Pattern, prefix: bytes, revision: int, first: bytes = b"") -> None:
         self._client = client
@@ -24,9 +24,9 @@ class Search:
         header = run(client, newest(start, revision))
         self.revision = revision or header.revision
         self.searched = 0
-        """The number of keys so far."""
+        """The number of keys that have been searched so far."""
         self.following = max(start, first)
-        """The `first` of a search that continues this one."""
+        """The key at which to continue: pass it as `first` to a search that continues this one."""
         self._stream = Stream(self.following, end, self.revision)
 
     def pages(self, limit: int | None = None) -> Iterator[list[Match]]:

@@ -10,20 +10,20 @@ DEPTH_MAX = 32
 NODES_MAX = 20_000_000
 
 BINARY_VALUE = "$base64"
-"""`{"$base64": "/w=="}` is a value that is not UTF-8."""
+"""The field name that marks a value that is not UTF-8, as in `{"$base64": "/w=="}`."""
 BINARY_KEY = "$base64:"
-"""`"$base64:/w=="` is such a key. YAML has the tag `!!binary` for both."""
+"""The prefix that marks a key that is not UTF-8, as in `"$base64:/w=="`. YAML has the tag `!!binary` instead."""
 
 YAML_HEAD = '# Written by kvorumctl export. Keep the line "# end", which shows that the file is complete.'
 YAML_END = "# end"
 
 _NULL = ("null", "Null", "NULL", "~")
 _BOOLEAN_OR_NUMBER = re.compile("true|True|TRUE|[0-9]+")
-"""Those that can pass for base64."""
+"""Matches the unquoted booleans and numbers that could be mistaken for base64."""
 
 
 EXCERPT = "\0"
-"""The place of a FileError's excerpt in its problem."""
+"""The placeholder in a FileError's `problem` that its excerpt replaces."""
 
 
 class FileError(ValueError):
@@ -45,7 +45,7 @@ class FileError(ValueError):
 class Scalar(NamedTuple):
     line: int
     text: str | bytes
-    """bytes if the file has marked it as binary."""
+    """The text of the scalar, or bytes if the file has marked it as binary."""
     is_unquoted: bool = False
 
     @property
@@ -59,7 +59,7 @@ class Items(NamedTuple):
 
 
 class Map(NamedTuple):
-    """`pairs` are in the file's order, and can repeat a key."""
+    """A JSON object or a YAML mapping. `pairs` are in the file's order, and can repeat a key."""
 
     line: int
     pairs: list[tuple[Scalar, Node]]
@@ -74,7 +74,10 @@ class Document(NamedTuple):
 
 
 def check_choice(first_lines: list[int], number: int | None, format: str) -> None:
-    """Checks that `number`, which counts from 1, selects one of the documents that begin at `first_lines`."""
+    """Raise FileError unless `number` selects one of the documents that begin at `first_lines`.
+
+    `number` counts from 1. None selects the only document.
+    """
     count = len(first_lines)
     if not count:
         raise FileError(0, "the file is empty")
@@ -86,7 +89,7 @@ def check_choice(first_lines: list[int], number: int | None, format: str) -> Non
 
 
 class Limits:
-    """Counts the nodes that a parser creates."""
+    """Counts the nodes that a parser creates, and refuses a file that has too many or is nested too deeply."""
 
     def __init__(self) -> None:
         self._nodes = 0
@@ -100,7 +103,7 @@ class Limits:
 
 
 def base64_field(scalar: Scalar) -> bytes:
-    """Go writes no bytes as null, and those four letters are also valid base64."""
+    """Decode a field in base64. null is empty: Go writes no bytes that way, and the word is also valid base64."""
     if scalar.is_null:
         return b""
     if scalar.is_unquoted and isinstance(scalar.text, str) and _BOOLEAN_OR_NUMBER.fullmatch(scalar.text):
@@ -109,7 +112,7 @@ def base64_field(scalar: Scalar) -> bytes:
 
 
 def from_base64(line: int, text: str | bytes) -> bytes:
-    """Line breaks and spaces are ignored."""
+    """Decode base64, ignoring line breaks and spaces. Bytes are already decoded. Raises FileError for `line`."""
     if isinstance(text, bytes):
         return text
     try:

@@ -17,9 +17,12 @@ Pairs = Iterable[tuple[bytes, bytes]]
 
 _PLAIN = re.compile(r"(?:[^\W\d]|/)[\w./:@=+,?&%()~ -]*(?<![ :])")
 _NOT_TEXT_ELSEWHERE = {"y", "n", "yes", "no", "on", "off", "true", "false", "null"}
-"""Other programs read these as booleans or as null, unless they are quoted."""
+"""The words that other YAML parsers read as booleans or as null, unless they are quoted."""
 _SIMPLE_KEY_MAX = 200
-"""A key of more than 1024 bytes needs YAML's explicit form."""
+"""The most characters of a key in the form `key: value`.
+
+A longer key gets YAML's explicit form `? key`, which a key of more than 1024 bytes needs.
+"""
 
 
 def json_parts(pairs: Pairs) -> Iterator[str]:
@@ -56,7 +59,7 @@ def _text(raw: bytes) -> str | None:
 
 
 def _key_text(key: bytes) -> str | None:
-    """None if the key must be written in base64, also if it would be mistaken for that form."""
+    """The key as text. None if it must be written in base64: it is not UTF-8, or would be mistaken for that form."""
     return None if key.startswith(tree.BINARY_KEY.encode()) else _text(key)
 
 

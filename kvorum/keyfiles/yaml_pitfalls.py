@@ -16,7 +16,7 @@ from kvorum.keyfiles.tree import EXCERPT, FileError, Map
 
 _SPACE = "[\xa0\xad\u1680\u2000-\u200b\u200e\u200f\u202a-\u202f\u205f\u2060\u3000\ufeff]"
 FALSE_SPACE = re.compile(_SPACE)
-"""These characters look like a space or like nothing, but YAML treats them as letters."""
+"""Matches the characters that look like a space or like nothing, but that YAML treats as letters."""
 _AT_EDGE = re.compile(f"^{_SPACE}|{_SPACE}$")
 _AS_SEPARATOR = re.compile(rf"^(?:-|\S+:){_SPACE}")
 _BESIDE_SYNTAX = re.compile(f"{_AT_EDGE.pattern}|:{_SPACE}| -{_SPACE}|{_SPACE}#")
@@ -29,7 +29,7 @@ def false_space_advice(character: str) -> str:
 
 
 class Pitfalls:
-    """Checks the events of one document. The methods raise FileError."""
+    """Checks the parser events of one document. Its methods raise FileError for a mistake, and collect warnings."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -51,7 +51,7 @@ class Pitfalls:
             self._check_spaces(event, is_key)
 
     def check_pair_in_braces(self, key: Any, name: str | bytes, value: Any) -> None:
-        """YAML reads `{host}` and `{a:1}` as a key with an empty value."""
+        """Refuse a key without a colon inside braces. YAML reads `{host}` and `{a:1}` as keys with empty values."""
         if not isinstance(value, yaml.ScalarEvent) or value.value or value.style or value.tag or value.anchor:
             return
         if not self._after(key.end_mark).lstrip().startswith(":"):
@@ -60,7 +60,10 @@ class Pitfalls:
             raise FileError(key.start_mark.line + 1, f"{problem}. {advice}", repr(name[:100]))
 
     def check_merges(self, node: Map, merges: list[Map]) -> None:
-        """`merges` are what each `<<` of the map offers. Parsers disagree on which of several takes precedence."""
+        """Warn if several `<<` of a map offer the same key: parsers disagree on which takes precedence.
+
+        `merges` has the pairs that each `<<` offers.
+        """
         own = {key.text for key, _ in node.pairs}
         inherited: set[str | bytes] = set()
         for merge in merges:
@@ -74,7 +77,7 @@ class Pitfalls:
         self._unused_anchors.pop(anchor, None)
 
     def finish(self) -> list[str]:
-        """Returns the warnings. They quote no value, because it may be a password."""
+        """Report the unused anchors, and return all warnings. They quote no value, because it may be a password."""
         problem = f"YAML reads the word after & as an anchor, and drops it, but no alias uses it. {_QUOTE}"
         for events in self._unused_anchors.values():
             for event in events:

@@ -13,16 +13,16 @@ from kvorum.keyfiles.tree import EXCERPT, Document, FileError, Items, Limits, Ma
 from kvorum.keyfiles.yaml_pitfalls import FALSE_SPACE, Pitfalls, false_space_advice
 
 ALIASED_NODES_MAX = 1_000_000
-"""The keys and values that all aliases together may repeat."""
+"""How many keys and values all aliases together may repeat."""
 
 _LOADER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 _STANDARD = "tag:yaml.org,2002:"
 _TYPES = ("str", "int", "float", "bool", "null", "timestamp", "map", "seq", "merge")
 _AS_TYPED = {None, "!", *(_STANDARD + name for name in _TYPES)}
 _FORBIDDEN = re.compile("[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\ufffe\uffff]")
-"""YAML refuses these characters, or turns them into line breaks."""
+"""Matches the characters that YAML refuses, or turns into line breaks."""
 _QUOTED_TEXT = re.compile(r"""(?:(?<=found )|(?<=character )|(?<=handle ))['"].*['"]""")
-"""What PyYAML's errors quote from the file if its C parser is missing."""
+"""Matches the text that PyYAML's errors quote from the file if its C parser is missing."""
 _BLANK_WITH_TAB = re.compile(r"^ *+\t[ \t]*+$", re.MULTILINE)
 _INDENTATION = re.compile(r"^ *+(?=.)", re.MULTILINE)
 
@@ -30,11 +30,11 @@ _INDENTATION = re.compile(r"^ *+(?=.)", re.MULTILINE)
 class _Anchored(NamedTuple):
     node: Node
     size: int
-    """Its number of nodes, with all aliases expanded."""
+    """The number of nodes in `node`, with all aliases expanded."""
 
 
 def parse(text: str, number: int | None) -> Document:
-    """Returns the document `number`, or the only one. Raises FileError."""
+    """Parse the text, and return its document `number`, or the only one. Raises FileError."""
     if forbidden := _FORBIDDEN.search(text):
         line = text.count("\n", 0, forbidden.start()) + 1
         escape = f"\\u{ord(forbidden[0]):04x}"
@@ -48,14 +48,17 @@ def parse(text: str, number: int | None) -> Document:
         document, first_lines = _Parser(_without_stray_tabs(text)).document(number or 1)
     except yaml.MarkedYAMLError as error:
         raise _file_error(error, text) from None
-    if is_export and not first_lines:  # of no keys
+    if is_export and not first_lines:  # an export of no keys
         first_lines = [1]
     tree.check_choice(first_lines, number, "YAML")
     return document
 
 
 def _without_stray_tabs(text: str) -> str:
-    """Empties the blank lines that have a tab, which PyYAML refuses, unless the tab is content of a block scalar."""
+    """The text with its blank lines emptied if they have a tab, which PyYAML refuses.
+
+    A tab that is content of a block scalar stays.
+    """
     if "\t" not in text or not _BLANK_WITH_TAB.search(text):
         return text
     emptied = _BLANK_WITH_TAB.sub("", text)
@@ -72,7 +75,7 @@ def _without_stray_tabs(text: str) -> str:
 
 
 def _indentation(text: str) -> int:
-    """Of the first line that has more than spaces."""
+    """The number of leading spaces in the first line that has more than spaces."""
     spaces = _INDENTATION.search(text)
     return len(spaces[0]) if spaces else 0
 
@@ -104,7 +107,10 @@ class _Parser:
         self._aliased_nodes = 0
 
     def document(self, number: int) -> tuple[Document, list[int]]:
-        """Also returns the first lines of all documents. The others need only be valid YAML."""
+        """Parse the document `number`. Returns it, and the first line number of every document.
+
+        The other documents need only be valid YAML.
+        """
         root: Node = Map(1, [])
         first_lines = []
         for event in self._events:
@@ -180,7 +186,7 @@ class _Parser:
 
 
 def _merged(line: int, maps: list[Node]) -> Map:
-    """YAML's `<<`: each key comes from the first map that has it."""
+    """Merge maps as YAML's `<<` does: each key comes from the first map that has it."""
     merged = Map(line, [])
     present: set[str | bytes] = set()
     for other in maps:

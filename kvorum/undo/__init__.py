@@ -49,7 +49,10 @@ class Plan(BasePlan):
         run(self._client, self._apply(skip_conflicts, progress))
 
     def _with_present(self, changes: Iterable[Change]) -> Iterator[tuple[Change, bytes | None]]:
-        """Each change, and for an update the value that it replaces. None if the base revision has been compacted."""
+        """Yield each change with the value that it replaces.
+
+        That value is None unless the change is an update, and also if the base revision has been compacted.
+        """
         rest = iter(changes)
         while page := list(islice(rest, LOOKUP_KEYS)):
             keys = [change.key for change in page if change.action == "update"]

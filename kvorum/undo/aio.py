@@ -19,14 +19,14 @@ __all__ = ["Plan"]
 
 
 class Plan(BasePlan):
-    """Like kvorum.undo.Plan. Close it, or use it in a `with`."""
+    """The writes that put a range back: kvorum.undo.Plan for asyncio. Close it, or use it in a `with`."""
 
     def __init__(self, client: AsyncClient, state_file: Path | None) -> None:
         super().__init__(state_file)
         self._client = client
 
     async def apply(self, *, skip_conflicts: bool = False, progress: Progress | None = None) -> None:
-        """Like kvorum.undo.Plan.apply(). A cancellation waits for the transaction in flight."""
+        """Make the writes, as kvorum.undo.Plan.apply() does. A cancellation waits for the transaction in flight."""
         await run(self._client, self._apply(skip_conflicts, progress))
 
 

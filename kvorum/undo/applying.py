@@ -41,8 +41,10 @@ Progress = Callable[[int, int], object]
 
 
 class Guarded(NamedTuple):
-    """The keys whose change is a conflict: all of [start, end), or only those that the plan has. In that case
-    no other key is read, apart from `start`."""
+    """The keys whose change by somebody else is a conflict: all of [start, end).
+
+    With `only_planned`, they are only the keys that the plan has. No other key is read then, apart from `start`.
+    """
 
     start: bytes
     end: bytes
@@ -66,7 +68,7 @@ def _changed(rows: list[Row]) -> Steps[list[tuple[Row, pb.KeyValue | None]]]:
 
 
 class Applier:
-    """One run of a plan."""
+    """Applies a plan to the cluster, in one run that begins where the last one has stopped."""
 
     def __init__(self, file: PlanFile, limits: batches.Limits, skip_conflicts: bool, guarded: Guarded) -> None:
         self._file = file
@@ -83,6 +85,7 @@ class Applier:
         return self._file.head
 
     def run(self, progress: Progress | None) -> Steps[None]:
+        """Write the plan's remaining rows. The range is checked before the first transaction and before the last."""
         file = self._file
         self._seen = (yield from newest(self._start)).revision
         yield from self.settle()
@@ -98,7 +101,7 @@ class Applier:
                 progress(done, total)
             if check_due and batch[-1].id == last:
                 check_due = False
-                yield from self.check()  # it can settle the batch
+                yield from self.check()  # this can find the batch already written, so the loop reads it again
             elif (yield from self._write(batch)):
                 after = batch[-1].id
                 done += len(batch)
@@ -120,7 +123,7 @@ class Applier:
         return list(takewhile(lambda row: row.id <= last, self._file.unwritten(first - 1)))
 
     def _write(self, batch: list[Row]) -> Steps[bool]:
-        """Send one transaction. False if the plan or the limits have been adjusted instead."""
+        """Send one transaction. Returns False if it wrote nothing, and the plan or the limits were adjusted instead."""
         file = self._file
         repeated = self._head.pending is not None
         if any(row.attached for row in batch):
@@ -176,7 +179,7 @@ class Applier:
     # ---- leases
 
     def _drop_leases(self, batch: list[Row], ended: set[int]) -> bool:
-        """Apply the plan's rule for ended leases to these rows. Returns whether any has changed."""
+        """Detach or skip the rows whose lease is in `ended`, as the plan says. Returns whether there were any."""
         rows = [leases.without_lease(row, self._head.detach) for row in batch if row.attached in ended]
         if rows:
             self._file.update(rows)
@@ -201,7 +204,10 @@ class Applier:
                 raise conflict
 
     def _discount_lost_writes(self) -> Steps[None]:
-        """Count the written keys as skipped that somebody has changed since, or whose lease has ended."""
+        """Mark a written row as skipped if somebody has changed its key since, or its lease has ended.
+
+        Unless conflicts are skipped, a changed key raises Conflict instead.
+        """
         written = self._file.rows(WRITTEN)
         while rows := list(islice(written, LOOKUP_KEYS)):
             lost = []
@@ -216,10 +222,14 @@ class Applier:
                 self._file.update(lost)
 
     def _first_conflict(self, revision: int) -> Steps[Conflict | None]:
+        """The conflict of the first guarded key that is not as the plan expects at `revision`, or None."""
         rows = self._file.rows()
 
         def expected() -> Steps[list[pb.KeyValue] | None]:
-            """`version` marks a key that may change freely, and `lease` one that may expire."""
+            """The next page of the plan's rows, as the keys that the cluster should have.
+
+            `version` marks a key that may change freely, and `lease` one that may expire.
+            """
             yield None
             return [
                 pb.KeyValue(
@@ -256,7 +266,10 @@ class Applier:
     # ---- a transaction whose outcome is unknown
 
     def settle(self) -> Steps[bool]:
-        """Record the pending transaction as done if it has taken effect. Otherwise it stays pending."""
+        """Record the pending transaction as done if it has taken effect, and return whether it has.
+
+        Otherwise it stays pending.
+        """
         batch = self._pending()
         if not batch:
             return False
@@ -279,7 +292,7 @@ class Applier:
             return False
 
     def _revision_of(self, batch: list[Row]) -> Steps[int]:
-        """The revision at which exactly these writes were made, or 0."""
+        """The revision at which exactly the writes of this batch were made, or 0 if they were not."""
         assert self._head.pending is not None
         before = self._head.pending[2]
         found = yield from batches.read(batch, 0)
@@ -310,6 +323,7 @@ class Applier:
         return now if not puts and not any(kv.mod_revision for kv in found) else 0
 
     def _written_at(self, batch: list[Row], revision: int) -> Steps[bool]:
+        """Whether `revision` has changed each of the batch's keys from its planned state to its planned result."""
         before, after = (yield from batches.read(batch, revision - 1)), (yield from batches.read(batch, revision))
         for row, old, new in zip(batch, before, after, strict=True):
             if (old.mod_revision, new.mod_revision) != (row.mod_revision, 0 if row.action == "delete" else revision):
@@ -317,6 +331,7 @@ class Applier:
         return (yield from self._have_values([row for row in batch if row.action != "delete"], revision, revision))
 
     def _have_values(self, rows: list[Row], mod_revision: int, revision: int) -> Steps[bool]:
+        """Whether the keys have their planned values and leases, and `mod_revision`, when read at `revision`."""
         for row in rows:
             value, meta = yield api.get(row.key, revision=revision)
             if value != self._file.value(row) or (meta.mod_revision, meta.lease_id) != (mod_revision, row.attached):

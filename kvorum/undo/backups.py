@@ -29,7 +29,7 @@ _PAGE_BYTES = 1 << 20
 
 
 class State(Protocol):
-    """A range at one revision (kvorum.backup.past). `cluster_id` is 0 if it is unknown."""
+    """A range of keys at one revision of a backup (kvorum.backup.past). `cluster_id` is 0 if it is unknown."""
 
     @property
     def revision(self) -> int: ...
@@ -49,13 +49,17 @@ class Backup(Protocol):
     def read(
         self, start: bytes, end: bytes | None, revision: int | None, time: float | None, live: bytes
     ) -> AbstractContextManager[State]:
-        """[start, end) at a revision, or else at a time. The history `live` is preferred. Raises UndoError."""
+        """Open the keys of [start, end) at a revision, or else at a time. Raises UndoError.
+
+        If the backup has several histories, the one with the ID `live` is preferred.
+        """
 
 
 class ArchiveBackup:
-    """`history` chooses one of the archive's histories. Raises ValueError if it is not the number of one.
+    """Reads past states from the archive of a continuous backup.
 
-    kvorum.backup is imported lazily, because most undos need no backup.
+    `history` chooses one of the archive's histories. Raises ValueError if it is not the number of one. kvorum.backup is
+    imported lazily, because most undos need no backup.
     """
 
     def __init__(
@@ -148,7 +152,10 @@ class SnapshotBackup:
 
 
 def live_history() -> Steps[bytes]:
-    """The ID of the cluster's history. Empty if the change feed is not available: it needs root, and new members."""
+    """The ID of the cluster's history.
+
+    Empty if the change feed is not available, because the user is not root or a member is too old.
+    """
     try:
         response: pb.ChangesResponse = yield changes.changes()
     except (errors.PermissionDenied, errors.ChangesUnsupported):
@@ -163,7 +170,10 @@ def live_history() -> Steps[bytes]:
 def load(
     stack: ExitStack, backup: Backup, start: bytes, end: bytes, revision: int | None, time: float | None, live: bytes
 ) -> Steps[State]:
-    """Backup.read() as a step, with the end of the range as in a request. `stack` closes the state."""
+    """Open a range of the backup in a Blocking step, and return its state, which `stack` closes.
+
+    `end` is as in a request: one zero byte is the end of the keyspace.
+    """
     reading = backup.read(start, None if end == b"\0" else end, revision, time, live)
     state: State = yield Blocking(reading.__enter__)
     stack.push(reading)

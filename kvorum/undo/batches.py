@@ -19,8 +19,9 @@ from kvorum.wire import Method
 __all__: list[str] = []
 
 EXAMINED_BYTES_MAX = 256 << 20
+"""How many stored bytes one transaction may compare and replace (docs/internals/protocol.md#limits)."""
 KEY_COST_BYTES = 512
-"""What a write may compare and replace, and what each key adds to that (docs/internals/protocol.md#limits)."""
+"""The bytes that each key counts towards EXAMINED_BYTES_MAX, in addition to its size."""
 
 
 class Limits(NamedTuple):
@@ -33,7 +34,10 @@ def operation(row: Row, value: bytes) -> pb.RequestOp:
 
 
 def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnResponse]:
-    """Writes the rows if none of their keys has changed. Its messages are built in place, which saves copies."""
+    """The request that writes the rows if none of their keys has changed.
+
+    Its messages are built in place, which saves copies.
+    """
     request = pb.TxnRequest()
     add_compare = request.compare.add
     add_operation = request.success.add
@@ -48,7 +52,7 @@ def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnRespo
 
 
 def request_bytes(key: bytes, value: bytes | None, mod_revision: int, lease: int) -> int:
-    """The share of a put, or without a value of a deletion, in the size of its transaction."""
+    """The bytes that a write and its comparison add to a transaction. A `value` of None means a deletion."""
     key_field = _field_bytes(len(key))
     compare = 2 + key_field + 1 + _varint_bytes(mod_revision)
     operation = key_field
@@ -60,7 +64,7 @@ def request_bytes(key: bytes, value: bytes | None, mod_revision: int, lease: int
 
 
 def _field_bytes(size: int) -> int:
-    """Of a protobuf field with `size` bytes of content."""
+    """The encoded size of a protobuf field with `size` bytes of content."""
     return size + 2 if size < 128 else size + 1 + _varint_bytes(size)
 
 
@@ -136,7 +140,10 @@ def check_permissions(batches: Iterable[list[Row]]) -> Steps[None]:
 
 
 def _permitted(rows: list[Row]) -> Steps[bool]:
-    """Permissions are checked for both branches, and without comparisons the failure branch never runs."""
+    """Whether the user may make these writes. Nothing is written.
+
+    Permissions are checked for both branches of a transaction, and without comparisons the failure branch never runs.
+    """
     try:
         yield api.transaction(failure=[operation(row, b"") for row in rows])
     except errors.PermissionDenied:
@@ -145,7 +152,7 @@ def _permitted(rows: list[Row]) -> Steps[bool]:
 
 
 def read(rows: list[Row], revision: int) -> Steps[list[pb.KeyValue]]:
-    """The keys without their values, all at one revision. A missing key is an empty KeyValue."""
+    """Read the rows' keys without their values, all at one revision. A missing key is an empty KeyValue."""
     request = api.transaction(success=[txn.get(row.key, keys_only=True, revision=revision) for row in rows])
     response: pb.TxnResponse = yield request._replace(read=pb.TxnResponse.FromString)  # type: ignore[arg-type]
     return [next(iter(one.response_range.kvs), pb.KeyValue()) for one in response.responses]

@@ -20,8 +20,11 @@ __all__: list[str] = []
 
 
 class Side:
-    """The selected keys at one end of a diff. They come from the cluster for as long as it has the revision: a
-    compaction can also overtake the reading. `stack` closes the backup."""
+    """The selected keys at one end of a diff.
+
+    They come from the cluster for as long as it has the revision, and then from the backup: a compaction can also
+    happen while they are read. `stack` closes the backup.
+    """
 
     def __init__(self, keys: Selection, backup: Backup | None, stack: ExitStack) -> None:
         self._start, self._end = keys.range
@@ -34,7 +37,10 @@ class Side:
     def open_cluster(
         self, revision: int | None, time: float | None, flag: str, warn: Callable[[str], None]
     ) -> Steps[None]:
-        """Find a revision, a time, or by default the newest state. `flag` is how the user gives a revision."""
+        """Prepare to read from the cluster at a revision, at a time, or by default at the newest state.
+
+        `flag` is how the user gives a revision, for the messages.
+        """
         if self._backup is not None:
             self._live = yield from backups.live_history()
         if time is not None:
@@ -53,7 +59,7 @@ class Side:
         return None
 
     def open_backup(self, revision: int | None, time: float | None) -> Steps[None]:
-        """The same without the cluster."""
+        """Prepare to read from the backup at a revision, at a time, or by default at its newest state."""
         assert self._backup is not None
         state = yield from backups.load(self._stack, self._backup, self._start, self._end, revision, time, self._live)
         self.revision, self._source = state.revision, backups.pages(state)

@@ -26,14 +26,17 @@ __all__: list[str] = []
 
 
 class DeletionPlan(Plan):
-    """Its `revision` is 0. If one transaction is not enough, the first apply() raises UndoError and deletes nothing."""
+    """The plan that deletes the selected keys. Its `revision` is 0.
+
+    If one transaction is not enough, the first apply() raises UndoError and deletes nothing.
+    """
 
     def __init__(self, client: SyncClient, keys: Selection) -> None:
         super().__init__(client, None)
         self._guarded = Guarded(*keys.range)
         self._is_too_large = False
         self.accepts_rewrites = False
-        """Whether the one transaction also deletes listed keys that have been updated since, such as heartbeats."""
+        """Whether the single transaction also deletes listed keys that were updated since, such as heartbeats."""
         try:
             run(client, self._make(keys))
         except BaseException:
@@ -57,7 +60,10 @@ class DeletionPlan(Plan):
         self.transactions = min(count, 1)
 
     def _fits_cluster(self) -> Steps[bool]:
-        """Also compares all names, because the deletion of the range would include a key that the plan lacks."""
+        """Whether the plan can belong to this cluster, and lists exactly the keys of its base revision.
+
+        All names are compared, because the deletion of the range would include a key that the plan lacks.
+        """
         if not (yield from super()._fits_cluster()):
             return False
         listed = (row.key for row in self._file.rows())
@@ -83,6 +89,7 @@ class DeletionPlan(Plan):
         yield from super()._apply(skip_conflicts, progress)
 
     def _delete_range(self) -> Steps[None]:
+        """Delete the whole range in one transaction, unless a key in it is newer than the plan."""
         start, end = self._keys.range
         after_plan = self.base_revision + 1
         unchanged = pb.Compare(key=start, range_end=end, result=pb.Compare.LESS)

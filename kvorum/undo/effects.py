@@ -24,8 +24,10 @@ ON CONFLICT (key) DO UPDATE SET
 
 
 class Effect(NamedTuple):
-    """A key's content before the first chosen change and after the last. `is_mixed` says that another revision has
-    changed it between two of them, and not back to `before`."""
+    """What the chosen revisions have done to one key: its content before their first change and after their last.
+
+    `is_mixed` says that another revision has changed the key between two of them, and not back to `before`.
+    """
 
     key: bytes
     before: bytes | None
@@ -46,13 +48,13 @@ class Effects:
         db.execute("CREATE TABLE effects (key BLOB PRIMARY KEY, before BLOB, after BLOB, is_mixed INT)")
 
     def add(self, changes: Iterable[Difference]) -> None:
-        """The changes of a key must come in the order of their revisions."""
+        """Merge changes into the effects on their keys. A key's changes must come in revision order."""
         rows = [(key, content(old), content(new)) for key, old, new in changes]
         self.has_writes |= bool(rows)
         self._db.executemany(_ADD, ((key, before, after) for key, before, after in rows if before != after))
 
     def __iter__(self) -> Iterator[Effect]:
-        """In key order, and without the keys whose changes cancel each other."""
+        """The effects in key order, without the keys whose changes cancel each other."""
         rows = self._db.execute("SELECT * FROM effects WHERE is_mixed OR before IS NOT after ORDER BY key")
         return map(Effect._make, rows)
 

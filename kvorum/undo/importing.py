@@ -34,7 +34,10 @@ _PAGE_KEYS = 1000
 
 @dataclass(frozen=True)
 class Wanted:
-    """`values` are by their whole keys, in order. `prune` deletes the other keys of the prefix, except `spared`."""
+    """The state that an import is to bring about.
+
+    `values` are by their whole keys, in key order. `prune` deletes the other keys of the prefix, except `spared`.
+    """
 
     prefix: bytes
     values: dict[bytes, bytes]
@@ -44,7 +47,10 @@ class Wanted:
 
     @cached_property
     def keys(self) -> Selection:
-        """Contains all that the import writes. Without a prefix, that is no more than the file's keys need."""
+        """A selection that contains every key that the import writes.
+
+        Without a prefix, it is the narrowest one that covers the file's keys.
+        """
         if self.prefix or self.prune or not self.values:
             return Selection(self.prefix)
         first, last = min(self.values), max(self.values)
@@ -53,12 +59,12 @@ class Wanted:
 
     @property
     def start(self) -> bytes:
-        """A key that the user must be able to read."""
+        """The import's first key, for requests that need a key which the user may read."""
         return next(iter(self.values), self.keys.start)
 
     @cached_property
     def guarded(self) -> Guarded:
-        """Without `prune`, the other keys of the prefix do not matter."""
+        """The keys whose change is a conflict: the whole prefix with `prune`, and otherwise only the file's keys."""
         if self.prune or not self.values:
             return Guarded(*txn.prefix_range(self.prefix), only_planned=not self.prune)
         return Guarded(min(self.values), max(self.values) + b"\0", only_planned=True)
@@ -81,13 +87,13 @@ class Wanted:
 
 
 class ImportPlan(Plan):
-    """Its `source` is the checksum of what is wanted, and its `revision` is 0."""
+    """The plan of an import. Its `source` is Wanted.checksum, and its `revision` is 0."""
 
     def __init__(self, client: SyncClient) -> None:
         super().__init__(client, None)
 
     def prepare(self, wanted: Wanted, *, dry_run: bool = False) -> None:
-        """Compare the file with the cluster. A dry run needs no permission to write."""
+        """Make the plan, by comparing the file with the cluster. A dry run needs no permission to write."""
         try:
             run(self._client, self._prepare_import(wanted, dry_run))
         except BaseException:
@@ -143,7 +149,10 @@ class ImportPlan(Plan):
         return max(rows, key=lambda row: row.request_bytes, default=None)
 
     def _find_raised_limit(self) -> Steps[None]:
-        """Try the size of the largest write, then double the size for as long as that saves transactions."""
+        """Find out whether etcd accepts larger requests than by default, and raise the plan's limit.
+
+        Tries the size of the largest write, and then doubles the size for as long as that saves transactions.
+        """
         unlimited = batches.pack(self._file.unwritten(), self._limits._replace(request_bytes=sys.maxsize))
         useful = max((sum(row.request_bytes for row in batch) for batch in unlimited), default=0)
         while self._limits.request_bytes < useful:
@@ -195,7 +204,10 @@ class ImportPlan(Plan):
 
 
 def _present(wanted: Wanted, revision: int) -> Pages:
-    """One range is the fastest to read. If the user may not read the keys between the file's, each is looked up."""
+    """The pages of the stored keys that the import is compared with, at `revision`.
+
+    One range is the fastest to read. If the user may not read the keys between the file's, each key is looked up.
+    """
     stream = Stream(wanted.guarded.start, wanted.guarded.end, revision)
     unread: Iterator[bytes] | None = None
 
@@ -216,7 +228,10 @@ def _present(wanted: Wanted, revision: int) -> Pages:
 
 
 def _row(id: int, pair: Difference, wanted: Wanted) -> Row:
-    """An update keeps the key's lease. A key that a prune leaves to its lease's owner has no `request_bytes`."""
+    """The plan's row for one key, from the pair of its value in the file and its present state.
+
+    An update keeps the key's lease. A key that a prune leaves to its lease's owner has no `request_bytes`.
+    """
     key, in_file, present = pair
     if present is None:
         assert in_file is not None

@@ -17,7 +17,7 @@ __all__: list[str] = []
 
 
 def granted_ttl(lease: int) -> Steps[int | None]:
-    """None if the lease has ended."""
+    """The TTL with which a lease was granted, or None if the lease has ended."""
     info: pb.LeaseTimeToLiveResponse = yield api.get_lease_info(lease, keys=False)
     return info.grantedTTL if info.TTL >= 0 or info.grantedTTL > 0 else None
 
@@ -38,7 +38,7 @@ class Ends:
         self._available = True
 
     def update(self) -> Steps[None]:
-        """Read the feed up to the present."""
+        """Read the change feed up to the present, and add the leases that have ended to `found`."""
         if not self._available:
             return
         try:
@@ -65,8 +65,10 @@ class Ends:
 
 
 def ended_since(revision: int) -> Steps[dict[int, bool]]:
-    """For each existing lease, whether another lease had its ID at `revision`, as far as Ends can tell. Empty if the
-    user may not list them."""
+    """For each existing lease, whether another lease had its ID at `revision`, as far as the change feed shows.
+
+    Empty if the user may not list the leases.
+    """
     try:
         existing = set((yield api.leases()))
     except errors.PermissionDenied:
@@ -77,7 +79,7 @@ def ended_since(revision: int) -> Steps[dict[int, bool]]:
 
 
 def without_lease(row: Row, detach: bool) -> Row:
-    """The row of a key whose lease has ended."""
+    """`row`, changed for a key whose lease has ended: with `detach` it is written without one, or else skipped."""
     return row._replace(lease_ended=True, action=row.action if detach else "lease-ended")
 
 
@@ -98,5 +100,8 @@ def sparing_owner(row: Row, present: pb.KeyValue | None) -> Row:
 
 
 def is_named_after(key: bytes, lease: int) -> bool:
-    """See kvorum.recipes.queue. Clients write a negative ID with or without a sign."""
+    """Whether the key is named after this lease, as in the queue of a lock or an election (kvorum.recipes.queue).
+
+    Clients write a negative ID with or without a sign.
+    """
     return re.search(rb"(?:^|/)0*(?:%x|%x)(?:[^0-9a-z/][^/]*)?\Z" % (lease, lease % 2**64), key) is not None

@@ -33,7 +33,7 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
     starts = [start for start, _ in ranges]
 
     def visit(stream: Stream) -> Steps[bool]:
-        """Returns whether the user may read the stream."""
+        """Call `on_key` for the stream's leftover keys. Returns whether the user may read the stream."""
         try:
             while (kvs := (yield from stream.page())) is not None:
                 for kv in kvs:
@@ -53,7 +53,10 @@ def find(lists: Iterable[bytes], wanted: Wanted, on_key: Callable[[bytes], None]
 
 
 def _range_of(prefix: bytes) -> Range:
-    """The keys inside a list. If the whole file is one, its prefix can lack the separator; then only numbers count."""
+    """The range of the keys inside the list whose elements have this prefix.
+
+    If the whole file is a list, the prefix can lack the separator. Then only keys that continue with a digit count.
+    """
     return txn.prefix_range(prefix) if prefix.endswith(b"/") else (prefix + b"0", prefix + b":")
 
 

@@ -22,7 +22,7 @@ _BESIDE_PUNCTUATION = re.compile(rb"^|(?<=[^0-9A-Za-z\x80-\xff])|(?=[^0-9A-Za-z\
 
 
 def better_prefixes(prefix: bytes, keys: Collection[bytes], pruned: Iterable[bytes]) -> list[bytes]:
-    """The prefixes that, in place of `prefix`, turn the most of `keys` into pruned keys.
+    """The prefixes under which the most of the file's `keys` would match keys that the import would prune.
 
     A prefix ends beside a separator, so the file's `url` matches neither prod/curl nor, below prod/, prod/db_url.
     """
@@ -39,8 +39,10 @@ def better_prefixes(prefix: bytes, keys: Collection[bytes], pruned: Iterable[byt
 
 
 def source_prefix(prefix: bytes, keys: Collection[bytes], pruned: Iterable[bytes]) -> Steps[bytes]:
-    """staging/ if the file has the stored key staging/url, so that prod/staging/url would replace prod/url. Otherwise
-    empty."""
+    """The prefix from which the file was evidently exported, if its keys still begin with it. Otherwise empty.
+
+    It is staging/ if the file has the stored key staging/url, so that prod/staging/url would replace prod/url.
+    """
     first = min(keys).removeprefix(prefix)
     last = max(keys).removeprefix(prefix)
     folders = list(filter(last.startswith, (first[: slash.end()] for slash in re.finditer(b"/", first))))

@@ -19,7 +19,7 @@ from kvorum.undo.results import UndoError
 __all__: list[str] = []
 
 SKEW_SECONDS = 3.0
-"""A larger difference between the cluster's clock and this machine's is reported."""
+"""The largest difference between the cluster's clock and this machine's that causes no warning."""
 EMPTY_REVISION = 1
 """The revision of a cluster before its first write."""
 
@@ -80,7 +80,7 @@ def is_before_first_write(seconds: float, key: bytes) -> Steps[bool]:
 
 
 def time_of(revision: int) -> Steps[float | None]:
-    """None if the cluster has no record of it."""
+    """The time at which a revision was written, or None if the cluster has no record of it."""
     try:
         found: list[float | None] = yield changes.revision_times([revision])
     except errors.Refused as error:

@@ -67,6 +67,7 @@ class UndoOptions(TypedDict, total=False):
 
 
 def target_of(prefix: txn.Key, options: UndoOptions) -> Target:
+    """Validate the options of an undo, and return its Target. Raises TypeError or ValueError."""
     if unknown := options.keys() - UndoOptions.__annotations__.keys():
         raise TypeError(f"unknown option {min(unknown)!r}")
     revision = options.get("to_revision")
@@ -126,7 +127,7 @@ class LeasedWrites(NamedTuple):
 
 
 class BasePlan:
-    """The plan's steps, for both clients."""
+    """The state and the steps of a Plan, shared by the synchronous and the asyncio version."""
 
     def __init__(self, state_file: Path | None) -> None:
         self._file = PlanFile(state_file)
@@ -142,6 +143,7 @@ class BasePlan:
         """How many transactions the remaining changes need."""
 
     def _prepare(self, target: Target, restart: bool, check_writes: bool = True) -> Steps[None]:
+        """Make the plan, or resume the state file's unless `restart` is set. Closes the plan after an error."""
         try:
             file = self._file
             revision, use_backup = yield from planning.revision_of(target)
@@ -181,12 +183,14 @@ class BasePlan:
         self._limits = batches.Limits(operations, request_bytes)
 
     def _check_transactions(self, *, check_writes: bool = True) -> Steps[None]:
+        """Count the transactions that remain. With `check_writes`, first check that the user may make them."""
         if check_writes:
             with suppress(errors.NoSpace):  # the plan can still be shown, and its first put fails for the same reason
                 yield from batches.check_permissions(batches.pack(self._file.unwritten(), self._limits))
         self.transactions = sum(1 for _ in batches.pack(self._file.unwritten(), self._limits))
 
     def _check_resumable(self, target: Target, revision: int) -> Steps[None]:
+        """Raise UndoError unless the state file's unfinished plan is for this cluster and this target."""
         head = self._head
         if not head.revision:
             raise UndoError(f"{self._file.path} has an unfinished import. To discard it, give --restart")
@@ -212,13 +216,19 @@ class BasePlan:
         raise UndoError(f"{self._file.path} has an unfinished undo {problem}. To discard it, give --restart")
 
     def _fits_cluster(self) -> Steps[bool]:
-        """False if the cluster is evidently another, or has been restored to an earlier state. Can raise Compacted."""
+        """Whether the plan can belong to this cluster. Can raise Compacted.
+
+        False if the cluster is evidently another, or has been restored to an earlier state.
+        """
         header = yield from newest(self._guarded.start)
         reached = max(self.base_revision, self.last_revision)
         return header.cluster_id == self._head.cluster_id and header.revision >= reached
 
     def _refuse_known_conflicts(self) -> None:
-        """Once the plan has been started, its conflicts are those that the caller chose to skip."""
+        """Raise ChangedAgain if the plan lists a conflict and has not been started.
+
+        Once the plan has been started, its conflicts are those that the caller chose to skip.
+        """
         if (
             not self._finished
             and not self._head.started
@@ -227,7 +237,7 @@ class BasePlan:
             raise ChangedAgain(row.key)
 
     def _accept_known_conflicts(self) -> None:
-        """apply() then skips the conflicts that the plan lists, but still stops at a new one."""
+        """Mark the plan as started, so that apply() skips the listed conflicts but still stops at a new one."""
         self._file.update(started=True)
 
     def _apply(self, skip_conflicts: bool, progress: Progress | None) -> Steps[None]:
@@ -248,7 +258,7 @@ class BasePlan:
 
     @property
     def _keys(self) -> Selection:
-        """Includes every key of the plan."""
+        """A selection that includes every key of the plan."""
         return Selection.decode(self._head.prefix)
 
     @property
@@ -269,7 +279,7 @@ class BasePlan:
         )
 
     def _unaccounted_key(self) -> bytes | None:
-        """A key that the plan may have written at a revision that `written_revisions` lacks."""
+        """A key that the plan may have written at a revision that `written_revisions` lacks, or None."""
         first, last, _ = self._head.pending or (0, 0, 0)
         deleted = f"done = {UNKNOWN_REVISION} AND action = 'delete'"
         pending = f"id BETWEEN {first} AND {last} AND {UNWRITTEN}"
@@ -307,7 +317,10 @@ class BasePlan:
 
     @property
     def verified(self) -> bool:
-        """False if nothing shows whether `source` is a backup of this cluster."""
+        """Whether the target is known to be a past state of this cluster.
+
+        False if nothing shows whether `source` is a backup of this cluster.
+        """
         return self._head.verified
 
     @property
@@ -331,7 +344,7 @@ class BasePlan:
         yield from self._changes(f"action != '{UNCHANGED}'")
 
     def _first_changes(self, count: int) -> list[Change]:
-        """Up to `count` of each action, in key order."""
+        """The first `count` changes of each action, in key order."""
         return sorted(
             change for action in self.counts for change in islice(self._changes(f"action = '{action}'"), count)
         )

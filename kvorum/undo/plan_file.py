@@ -27,11 +27,17 @@ WRITES = ("create", "update", "delete")
 UNCHANGED = "unchanged"
 UNWRITTEN = f"NOT done AND action IN {WRITES}"
 WRITTEN = f"done AND action IN {WRITES}"
-"""A row that is done has another action once its write is known to be gone."""
+"""The SQL condition for the rows that have been written.
+
+A row that is done gets another action once its write is known to be gone.
+"""
 UNKNOWN_REVISION = 1
-"""No write has this revision. Releases up to 0.6.0 mark every written row with it."""
+"""The value of Row.done for a row that was written at an unknown revision.
+
+No write has this revision. Releases up to 0.6.0 mark every written row with it.
+"""
 _PAGE_ROWS = 130
-"""Just more than a transaction has by default, because each one reads a new page."""
+"""How many rows one query reads. Each transaction reads a new page, so this is just above its default size."""
 
 _SCHEMA = f"""
 BEGIN;
@@ -47,30 +53,34 @@ COMMIT;
 
 @dataclass(frozen=True)
 class Head:
+    """The facts about a plan as a whole, and its progress. The file stores them as JSON."""
+
     cluster_id: int
     prefix: str  # Target.encode()
-    revision: int  # the target
+    revision: int  # the target revision
     base_revision: int  # the state that the plan was made from
     detach: bool
     source: str  # the backup that was read, if any
     verified: bool  # False if nothing shows that the backup belongs to this cluster
     started: bool = False
     pending: tuple[int, int, int] | None = None
-    """The first and last row of a transaction whose outcome is unknown, and a revision before it."""
-    last_revision: int = 0  # of the newest transaction
+    """The transaction whose outcome is unknown, if any: the IDs of its first and last row, and a revision before it."""
+    last_revision: int = 0  # the revision of the plan's newest transaction
     overwrite_live: bool | None = None
     """Whether keys of live leases are written. None in a plan of 0.2.0, which did not tell them from others."""
 
 
 class Row(NamedTuple):
+    """One key of a plan."""
+
     id: int  # ascends with the key
     key: bytes
     action: str  # an Action, or UNCHANGED
     mod_revision: int  # what the key has unless somebody else writes it; 0 if it does not exist
     lease: int
     lease_ended: bool
-    request_bytes: int  # its share of a transaction
-    stored_bytes: int  # of the key and the value that the write replaces
+    request_bytes: int  # the bytes that its write adds to a transaction
+    stored_bytes: int  # the size of the key and the value that the write replaces
     done: int = 0  # the revision that has written it, or UNKNOWN_REVISION
 
     @property
@@ -100,7 +110,9 @@ def _make_private(path: str) -> None:
 
 
 class PlanFile:
-    """`head` is None until a plan is complete. Without a `path`, the file is temporary.
+    """A plan's head, rows and values in an SQLite file. Without a `path`, the file is temporary.
+
+    `head` is None until the plan is complete.
 
     Raises:
       UndoError: the file is in use, is no plan, or cannot be read or written.
@@ -155,7 +167,7 @@ class PlanFile:
         self._saved_head = None
 
     def add(self, rows: Iterable[Row], values: Iterable[tuple[int, bytes]]) -> None:
-        """Add to an incomplete plan. save() makes it durable."""
+        """Add rows and their values to an incomplete plan. save() makes them durable."""
         with self._errors():
             self._db.executemany("INSERT INTO keys VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)", rows)
             self._db.executemany("INSERT INTO contents VALUES (?, ?)", values)
@@ -175,9 +187,11 @@ class PlanFile:
         self.save(replace(self.head, **fields), rows)
 
     def record(self, first: int, last: int, revision: int, *, is_own: bool = True) -> None:
-        """The pending transaction has written the unwritten rows from `first` to `last`. The next save() makes that
-        durable. Until then a crash leaves it pending, like one just before this call. Without `is_own`, the rows are
-        as planned at `revision`, which may be somebody else's."""
+        """Record that the pending transaction has written the unwritten rows from `first` to `last`.
+
+        The next save() makes that durable. Until then a crash leaves the transaction pending, like a crash just before
+        this call. Without `is_own`, the rows are as planned at `revision`, but somebody else may have written it.
+        """
         assert self.head is not None
         self._query(
             "UPDATE keys SET done = ?, mod_revision = CASE action WHEN 'delete' THEN 0 ELSE ? END "
@@ -203,7 +217,10 @@ class PlanFile:
         return self._query(f"SELECT max(id) FROM keys WHERE {UNWRITTEN}")[0][0] or 0
 
     def written_revisions(self) -> list[int]:
-        """Those that are known. A written put has its revision as the mod revision, in the files of every release."""
+        """The revisions that are known to have written the plan's rows, in order.
+
+        A written put has its revision as the mod revision, in the files of every release.
+        """
         sql = "SELECT DISTINCT max(done, mod_revision) AS revision FROM keys WHERE done AND revision > ? ORDER BY 1"
         return [revision for (revision,) in self._query(sql, UNKNOWN_REVISION)]
 
@@ -216,7 +233,7 @@ class PlanFile:
         return found[0][0] if found else b""
 
     def values(self, rows: list[Row]) -> list[bytes]:
-        """Like value(), for rows in key order."""
+        """The value to write for each of these rows, read in one query."""
         ids = ", ".join(str(row.id) for row in rows)
         by_id = dict(self._query(f"SELECT id, value FROM contents WHERE id IN ({ids})"))
         return [by_id.get(row.id, b"") for row in rows]

@@ -24,8 +24,8 @@ from kvorum.undo.selection import Selection
 __all__: list[str] = []
 
 ATTEMPTS = 5
-"""How often planning starts again because a compaction has overtaken it."""
-_LEASES_MAX = 100_000  # in the cache
+"""How many times planning is tried if a compaction removes a revision that it is reading."""
+_LEASES_MAX = 100_000  # the most leases in Planner's cache
 
 warn = logging.getLogger("kvorum").warning
 
@@ -41,17 +41,20 @@ class Target:
     backup: Backup | None
     overwrite_live: bool = False
     only_backup: bool = False
-    """The target is in a chosen history of the backup, so the cluster's revisions and times do not apply."""
+    """Whether the target is in a chosen history of the backup, where the cluster's revisions and times do not apply."""
     reverted: Revisions | None = None
-    """Only these are taken back. `revision` is the one before them."""
+    """The revisions to take back, if only chosen ones are. `revision` then is the one before the first of them."""
 
     def encode(self) -> str:
-        """Head.prefix. With the revisions in it, releases up to 0.6.0 refuse to resume such a plan."""
+        """The keys and the reverted revisions as a text, for Head.prefix.
+
+        With the revisions in it, releases up to 0.6.0 refuse to resume such a plan.
+        """
         return self.keys.encode() + (f"@{self.reverted}" if self.reverted else "")
 
 
 def revision_of(target: Target) -> Steps[tuple[int, bool]]:
-    """The target revision, and whether only the backup vouches for it."""
+    """The target revision, and whether it must be read from the backup because only the backup vouches for it."""
     if target.time is None:
         assert target.revision is not None
         return target.revision, target.only_backup
@@ -73,7 +76,7 @@ def revision_of(target: Target) -> Steps[tuple[int, bool]]:
 
 
 def open_backup(stack: ExitStack, target: Target, start: bytes, end: bytes, revision: int | None) -> Steps[State]:
-    """A range of the backup at `revision`, or else at the target's time."""
+    """Open a range of the target's backup at `revision`, or else at the target's time. `stack` closes it."""
     assert target.backup is not None
     time = target.time if revision is None else None
     live = yield from backups.live_history()
@@ -129,7 +132,7 @@ def is_compacted(key: bytes, revision: int) -> Steps[bool]:
 
 
 class Planner:
-    """One attempt. `state` is the target revision if it comes from a backup."""
+    """One attempt to make a plan. `state` has the keys at the target revision if they come from a backup."""
 
     def __init__(
         self,
@@ -152,7 +155,10 @@ class Planner:
         self._regranted: dict[int, bool] | None = None
 
     def run(self, at: int | None) -> Steps[None]:
-        """`at` is as for open_backup()."""
+        """Compare the range at the target revision with the range now, and write the plan to the file.
+
+        `at` is the revision at which to open the backup, or None for the target's time.
+        """
         target = self._target
         header = self._header
         state = self._state
@@ -177,7 +183,7 @@ class Planner:
         self.save()
 
     def save(self) -> None:
-        """Complete the plan."""
+        """Complete the plan by saving its head."""
         target = self._target
         header = self._header
         self._file.save(
@@ -194,6 +200,7 @@ class Planner:
         )
 
     def row(self, id: int, pair: Difference) -> Steps[Row]:
+        """The plan's row for one key, from the pair of its state at the target revision and its present state."""
         key, old, new = pair
         row = Row(id, key, UNCHANGED, new.mod_revision if new else 0, 0, False, 0, new.ByteSize() if new else 0)
         if not differs(pair):
@@ -215,6 +222,7 @@ class Planner:
         return row._replace(request_bytes=size, action="too-large" if size > self._request_bytes_max else row.action)
 
     def _has_ended(self, lease: int) -> Steps[bool]:
+        """Whether a lease of the target revision has ended, even if its ID has been granted again. Cached."""
         if lease not in self._ended:
             if self._state is None and self._regranted and lease in self._regranted:
                 return self._regranted[lease]
@@ -231,7 +239,7 @@ class Planner:
     # ---- does the backup belong to this cluster?
 
     def check_backup(self) -> Steps[None]:
-        """The checks of run(), for a plan whose rows are added by others."""
+        """Check that the backup belongs to this cluster, for a plan whose rows are added without run()."""
         if self._state is None:
             return
         merge = Merge(backups.pages(self._state), Stream(*self._target.keys.range, self._header.revision).page)
@@ -242,8 +250,11 @@ class Planner:
             yield from self._verify_backup(self._state, self._revision)
 
     def _compare_with_backup(self, pair: Difference) -> None:
-        """A key that is older than the target revision must be in the backup, and equal if it has not changed since.
-        This also accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID."""
+        """Raise UndoError if the backup contradicts this key of the cluster. If it agrees, it is verified.
+
+        A key that is older than the target revision must be in the backup, and equal if it has not changed since. This
+        also accepts a restored cluster, which has another ID, and rejects a new cluster with the same ID.
+        """
         key, old, new = pair
         if new is None or new.create_revision > self._revision:
             return
@@ -255,7 +266,10 @@ class Planner:
         self._verified = True
 
     def _verify_backup(self, state: State, at: int | None) -> Steps[None]:
-        """The range has no old key, so look for one among the first keys of the store."""
+        """Check that the backup belongs to this cluster, if the range has no key that is old enough to show it.
+
+        An equal cluster ID suffices. Otherwise this looks for such a key among the first keys of the store.
+        """
         if state.cluster_id and state.cluster_id == self._header.cluster_id:
             self._verified = True
             return

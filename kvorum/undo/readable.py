@@ -22,7 +22,7 @@ _SEPARATOR = b"/"
 
 
 def parts_of(keys: Selection) -> Steps[list[Selection]]:
-    """They do not overlap. Raises PermissionDenied if there is none."""
+    """The disjoint parts of a selection that the user may read. Raises PermissionDenied if there is none."""
     if (yield from _is_readable(keys)):
         return [keys]
     parts = [] if keys.exact else (yield from _parts_below(keys.key))
@@ -61,6 +61,10 @@ def _parts_below(prefix: bytes) -> Steps[list[Selection]]:
 
 
 def _parts_around(child: bytes, prefix: bytes) -> Steps[list[Selection]]:
+    """The readable parts for one child of `prefix`.
+
+    That is the child's shortest readable prefix, if it has one. Otherwise a folder is searched, and a key stands alone.
+    """
     if (yield from _is_readable(Selection(child))):
         length = len(prefix) + 1
         while length < len(child) and not (yield from _is_readable(Selection(child[:length]))):

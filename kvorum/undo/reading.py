@@ -18,17 +18,17 @@ from kvorum.undo.selection import Selection
 __all__: list[str] = []
 
 LOOKUP_KEYS = 128
-"""The default of --max-txn-ops."""
+"""How many keys one transaction looks up. It is the default of --max-txn-ops."""
 
 Pages = Callable[[], Steps[Iterable[pb.KeyValue] | None]]
-"""Returns the next keys of a range, or None after the last."""
+"""A function whose steps return the next keys of a range, or None after the last."""
 
 
 class Stream:
-    """The keys of [start, end) at a revision. After a lost connection it continues behind the last key."""
+    """Reads [start, end) at a revision, in pages. After a lost connection it continues after the last key."""
 
     def __init__(self, start: bytes, end: bytes, revision: int, *, keys_only: bool = False) -> None:
-        self.start = start  # of the keys that have not been returned
+        self.start = start  # the start of the range that has not been returned yet
         self._end = end
         self._revision = revision
         self._keys_only = keys_only
@@ -59,7 +59,7 @@ class Stream:
 
 
 def look_up(keys: Sequence[bytes], revision: int, *, keys_only: bool = False) -> Steps[list[pb.KeyValue | None]]:
-    """Each of the keys at a revision, or None. The keys between them are not read, and need no permission."""
+    """Read these keys at a revision. A missing key is None. No permission is needed for the keys between them."""
     found: list[pb.KeyValue | None] = []
     count = LOOKUP_KEYS
     while some := keys[len(found) : len(found) + count]:
@@ -139,7 +139,7 @@ def newest(start: bytes, *revisions: int) -> Steps[pb.ResponseHeader]:
 
 
 class Diff:
-    """The steps of diff(), for both clients."""
+    """The steps of diff(), shared by the synchronous and the asyncio client."""
 
     def __init__(self, prefix: txn.Key, from_revision: int, to_revision: int | None, exact: bool = False) -> None:
         check_revision(from_revision)

@@ -50,7 +50,7 @@ def _has_written(plan: PlanFile, revisions: Revisions) -> bool:
 
 
 def _unwritten(row: Row, value: bytes, mod_revision: int) -> Row:
-    """The row for a key that has `mod_revision` now."""
+    """`row`, marked as not written, for a key that has `mod_revision` now."""
     if row.action == "delete":
         size = batches.request_bytes(row.key, None, mod_revision, 0)
         return row._replace(done=0, mod_revision=mod_revision, request_bytes=size)

@@ -68,7 +68,7 @@ class Conflict(UndoError):
 
 
 class ChangedAgain(Conflict):
-    """The conflict was known when the plan was made."""
+    """A later revision has changed a key that is to be taken back. This was known when the plan was made."""
 
     def __init__(self, key: bytes) -> None:
         UndoError.__init__(self, f"a later revision has changed the key {name(key)} again")
@@ -76,5 +76,5 @@ class ChangedAgain(Conflict):
 
 
 def name(key: bytes) -> str:
-    """A key for an error message."""
+    """The key in quotes and in printable form, for an error message."""
     return f'"{printable(key, 1000)}"'

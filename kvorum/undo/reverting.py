@@ -34,7 +34,7 @@ from kvorum.undo.selection import Selection
 __all__: list[str] = []
 
 WATCH_SECONDS = 10.0
-"""After this silence of a watch, a read checks for an outage. The next watch gets twice as long."""
+"""How long a watch may be silent before a read checks for an outage. The next watch gets twice as long."""
 
 
 def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_max: int) -> Steps[bool]:
@@ -69,14 +69,14 @@ def make(file: PlanFile, target: Target, parts: list[Selection], request_bytes_m
 
 
 def _archived_spans(target: Target, chosen: Revisions, parts: list[Selection]) -> Steps[list[tuple[int, int]]]:
-    """The first of the chosen spans, which need the backup."""
+    """The spans of chosen revisions that must be read from the backup. They are the oldest ones."""
     spans = []
     for first, last in chosen.spans:
         if not target.only_backup and not (yield from planning.is_compacted(parts[0].start, first - 1)):
             break
         if target.backup is None:
             raise planning.needs_backup(first - 1)
-        if parts != [target.keys]:  # they can lack keys that are compacted
+        if parts != [target.keys]:  # the readable parts can lack keys that are compacted
             raise errors.PermissionDenied(
                 f"{errors.PermissionDenied.text}: with a backup, give a KEY or a --prefix that the user may read"
             )
@@ -92,7 +92,10 @@ def _open(stack: ExitStack, target: Target, revision: int) -> Steps[State]:
 
 
 def _compare(found: Effects, target: Target, first: int, last: int, before: State | None) -> Steps[None]:
-    """Add the effect of consecutive revisions. `before` is the state before them, if that is open already."""
+    """Add the effect of the revisions `first` to `last`, by comparing the states before and after them.
+
+    `before` is the state before them, if that is open already.
+    """
     with ExitStack() as stack:
         before = before or (yield from _open(stack, target, first - 1))
         if target.only_backup or (yield from planning.is_compacted(target.keys.start, last)):
@@ -109,9 +112,10 @@ def _is_written(pair: Difference) -> bool:
 
 
 def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int]]:
-    """Returns the chosen revisions that have written any of the keys.
+    """Add the effects of the chosen revisions on `keys`, from a watch. Returns the revisions that have written any.
 
-    Each watch is used for one response, so long gaps between the chosen revisions are not read."""
+    Each watch is used for one response, so long gaps between the chosen revisions are not read.
+    """
     seen: set[int] = set()
     start, end = keys.range
     seconds = WATCH_SECONDS
@@ -133,6 +137,7 @@ def _replay(found: Effects, keys: Selection, chosen: Revisions) -> Steps[set[int
 
 
 def _refuse_hidden(chosen: Revisions, seen: set[int]) -> None:
+    """Raise PermissionDenied if a chosen revision is not in `seen`: it has changed no key that the user may read."""
     for first, last in chosen.spans:
         for revision in range(first, last + 1):
             if revision not in seen:
@@ -152,8 +157,10 @@ def _change(event: pb.Event) -> Difference:
 
 
 def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:
-    """The keys that another revision has last written with the content that they had. If the history is compacted
-    there, that cannot be ruled out."""
+    """The keys whose newest write is not among the chosen revisions, and has only repeated their content.
+
+    A key also counts if the history before that write is compacted, because a repetition then cannot be ruled out.
+    """
     by_revision: dict[int, list[pb.KeyValue]] = defaultdict(list)
     for kv in kvs:
         if kv.mod_revision not in chosen and kv.version > 1:
@@ -173,6 +180,7 @@ def _repeated(kvs: list[pb.KeyValue], chosen: Revisions) -> Steps[set[bytes]]:
 def _add_rows(
     file: PlanFile, planner: Planner, found: Iterator[Effect], chosen: Revisions, base_revision: int
 ) -> Steps[None]:
+    """Add a row to the plan for each effect that is to be taken back. A key that has changed again is a conflict."""
     count = 0
     while page := list(islice(found, LOOKUP_KEYS)):
         rows = []

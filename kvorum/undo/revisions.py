@@ -17,13 +17,13 @@ _SPAN = re.compile(r"([1-9][0-9]{0,18})(?:-([1-9][0-9]{0,18}))?")
 
 @dataclass(frozen=True)
 class Revisions:
-    """`spans` are the first and the last revision of each consecutive run, in order. There is at least one."""
+    """A non-empty set of revisions. `spans` has the first and the last revision of each consecutive run, in order."""
 
     spans: tuple[tuple[int, int], ...]
 
     @classmethod
     def of(cls, given: int | str | Iterable[int]) -> Revisions:
-        """Raises ValueError."""
+        """Make the set from a number, several numbers, or a text such as "812,815-820". Raises ValueError."""
         if isinstance(given, bytes):
             raise TypeError(f"revisions are numbers or a str, not {given!r}")
         words = str(given).replace(",", " ").split() if isinstance(given, int | str) else map(str, given)
@@ -46,7 +46,7 @@ class Revisions:
         return self.spans[-1][1]
 
     def next_from(self, revision: int) -> int | None:
-        """The lowest one that is at least `revision`."""
+        """The lowest revision in the set that is at least `revision`, or None."""
         index = bisect_left(self.spans, revision, key=lambda span: span[1])
         return max(revision, self.spans[index][0]) if index < len(self.spans) else None
 

@@ -27,7 +27,7 @@ class Selection:
 
     @property
     def range(self) -> tuple[bytes, bytes]:
-        """The start and the exclusive end. An end of one zero byte is the end of the keyspace."""
+        """The start and the exclusive end of the selected keys. An end of one zero byte is the end of the keyspace."""
         return (self.key, self.key + b"\0") if self.exact else txn.prefix_range(self.key)
 
     @property
@@ -35,12 +35,15 @@ class Selection:
         return self.range[0]
 
     def encode(self) -> str:
-        """The form in a state file. Releases up to 0.4.0 compare it with their prefix in hexadecimal, so they resume
-        the plan of a prefix and refuse that of one key."""
+        """The selection as a text for a state file.
+
+        Releases up to 0.4.0 compare it with their prefix in hexadecimal, so they resume the plan of a prefix and refuse
+        that of one key.
+        """
         marker = _EXACT if self.exact else ""
         return marker + self.key.hex()
 
     @classmethod
     def decode(cls, text: str) -> Selection:
-        """Ignores the revisions that can follow an @."""
+        """Parse the result of encode(). The revisions that can follow an @ are ignored."""
         return cls(bytes.fromhex(text.removeprefix(_EXACT).partition("@")[0]), text.startswith(_EXACT))

@@ -25,9 +25,9 @@ __all__: list[str] = []
 
 FIRST_WINDOW = 128
 KEPT_BYTES = 8 << 20
-"""Of a window, apart from its newest revision."""
+"""The most memory for the changes of one window. Its newest revision is kept even if it is larger."""
 CHANGE_BYTES = 300
-"""What a change takes in memory beside its key and value."""
+"""The bytes of memory that a change takes in addition to its key and value."""
 TIMES_MAX = 1000
 PROGRESS_SECONDS = 0.25
 
@@ -38,7 +38,11 @@ class KeyChange(NamedTuple):
 
 
 class Revision(NamedTuple):
-    """`total` also counts the changes that are left out. `size` is the memory of the others, whose times are None."""
+    """The changes of one revision below the prefix.
+
+    `total` also counts the changes that are left out. `size` is the memory of the listed ones. Their own times are
+    None: `time` applies to all.
+    """
 
     number: int
     changes: list[KeyChange]
@@ -48,8 +52,10 @@ class Revision(NamedTuple):
 
 
 class Timeline:
-    """Iterate over it once. `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`,
-    and the changes of a revision to `changes_max`.
+    """Iterates once over the changes below a prefix, newest first.
+
+    `revision` is the newest to list, or 0 for the present. Values are cut to `value_bytes`, and the changes of a
+    revision to `changes_max`.
 
     Raises:
       FutureRevision, PermissionDenied.
@@ -69,7 +75,7 @@ class Timeline:
         self._value_bytes = value_bytes
         self._changes_max = changes_max
         self.compact_revision = 0
-        """Once the iteration has ended: the changes before this revision are gone."""
+        """The revision before which the history is compacted. It is known once the iteration has ended."""
 
     def __iter__(self) -> Iterator[KeyChange]:
         for revision in self.revisions():
@@ -77,7 +83,7 @@ class Timeline:
                 yield KeyChange(key, version._replace(time=revision.time))
 
     def revisions(self, check: Callable[[], None] = lambda: None) -> Iterator[Revision]:
-        """`check` is called before each window, and may raise."""
+        """Yield the revisions that have changes, newest first. `check` is called before each window, and may raise."""
         header = run(self._client, newest(self._start, self._revision))
         last = self._revision or header.revision
         width = FIRST_WINDOW
