@@ -7,15 +7,16 @@ from collections.abc import Iterable
 from kvorum import etcd_pb2 as pb
 
 PIN = "#"
-"""`URL#ID` is the member with this hexadecimal ID, behind the load balancer at URL."""
+"""The separator in `URL#ID`, which means the member with this hexadecimal ID behind the load balancer at URL."""
 
 
 def addresses(
     hello: pb.HelloResponse, members: Iterable[pb.Member], via: str, *, client_urls: bool = False
 ) -> dict[int, list[str]]:
-    """For each member, in the order to try: its native address, its client URLs, and `via` as a balancer.
+    """The addresses of each member by its ID, in the order to try.
 
-    The last two apply only if `via` is a client URL. With `client_urls`, the client URLs always apply.
+    They are its native address, its client URLs, and `via` as a load balancer. `via` is the endpoint that has returned
+    `hello`. The last two kinds apply only if it is a client URL. With `client_urls`, the client URLs always apply.
     """
     natives = {one.member_id: [one.native] for one in hello.members if one.native}
     urls = {member.ID: list(member.clientURLs) for member in members}
@@ -36,12 +37,12 @@ def addresses(
 
 
 def is_grpc(hello: pb.HelloResponse) -> bool:
-    """Whether this response has come from kvorum._connections.grpc, which lists the member without a native address."""
+    """Whether this Hello has come over gRPC: kvorum._connections.grpc lists the member without a native address."""
     return bool(hello.members) and not any(one.native for one in hello.members)
 
 
 def is_etcd(hello: pb.HelloResponse) -> bool:
-    """Whether kvorum._connections.grpc has made this response up for a server that has only etcd's methods."""
+    """Whether the server has only etcd's methods, so that kvorum._connections.grpc has made this Hello up."""
     return is_grpc(hello) and not hello.name
 
 

@@ -11,8 +11,10 @@ from kvorum.overview.survey import Survey
 
 
 class Rates(NamedTuple):
-    """The calls and the seconds of one user or address, per second. `seconds` is None if only members of an older
-    release have seen it."""
+    """The load of one user or address: its calls per second, and the seconds that they use per second.
+
+    `seconds` is None if only members of an older release have seen this caller.
+    """
 
     name: bytes
     calls: float
@@ -20,8 +22,10 @@ class Rates(NamedTuple):
 
 
 class Callers(NamedTuple):
-    """`total` is in calls per second. The lists are ranked by time, and then by calls. `missing` names the members that
-    responded, but without their callers."""
+    """The busiest users and addresses of a cluster, ranked by time and then by calls.
+
+    `total` is in calls per second. `missing` names the members that responded, but without their callers.
+    """
 
     total: float
     users: list[Rates]

@@ -105,6 +105,7 @@ def _quorum(survey: Survey) -> Iterator[Problem]:
 
 
 def _silent(survey: Survey) -> Iterator[Problem]:
+    """Report the members that have not started, were not reached, or do not respond."""
     for one in survey.members:
         if not one.has_started and (one.is_founder or survey.all_wait):
             what = "It has not announced itself to the members that answer: it may be down, or running and waiting."
@@ -174,7 +175,10 @@ def _alarms(survey: Survey) -> Iterator[Problem]:
 
 
 def _obstacles(one: Seen, status: pb.StatusResponse) -> Iterator[Problem]:
-    """Why --auto-reclaim does not clear a NOSPACE alarm. For a cause without a known code, the member's own words."""
+    """The reasons why --auto-reclaim does not clear a NOSPACE alarm.
+
+    A cause without a known code is given in the member's own words.
+    """
     known = [texts for code, texts in _OBSTACLES.items() if one.metrics.get(f"kvorum_reclaim_blocked_by_{code}")]
     said = [text.removeprefix(_NO_SPACE) for text in status.errors if text.startswith(_NO_SPACE)]
     for cause, remedy in known or [(text, f'See "Recover from a NOSPACE alarm" in {RUNBOOK}.') for text in said]:
@@ -261,7 +265,7 @@ _STRAIN = {
     "reads": ("Its reads are late: a tenth of them wait over {:.2f} s.", _BUSY),
     "rejections": ("It is overloaded, and rejects {:,.1f} requests per second.", _BUSY),
 }
-"""By the causes of cluster/apply/strain.py. Members before 0.3.0 report none."""
+"""The problem and the remedy for each cause in cluster/apply/strain.py. Members before 0.3.0 report none."""
 
 
 def _strain(survey: Survey) -> Iterator[Problem]:
@@ -355,6 +359,7 @@ def _settings(survey: Survey) -> Iterator[Problem]:
 
 
 def _clocks(survey: Survey) -> Iterator[Problem]:
+    """Report the clocks that differ from the members' median, or else a median that differs from this machine's."""
     known = [(one, *one.clock_seconds) for one in survey.members if one.clock_seconds is not None]
     if not known:
         return

@@ -5,4 +5,4 @@ from __future__ import annotations
 from typing import Final
 
 NOT_READY: Final = "kvorum: this member is not ready: "
-"""The reason follows it. Released clients recognize the error by this text."""
+"""The start of the error's text, which the reason follows. Released clients recognize the error by it."""

@@ -14,13 +14,13 @@ from kvorum.overview.survey import Seen, Survey
 
 
 class Answer(IntEnum):
-    """The values are exit codes. NO and ONLY_VOTER differ from those of all errors."""
+    """Whether a member can stop, as an exit code. NO and ONLY_VOTER differ from the exit codes of all errors."""
 
     YES = 0
     UNKNOWN = 1
     NO = 10
     ONLY_VOTER = 11
-    """No, and waiting cannot change that."""
+    """The member cannot stop because it is the only voter. Waiting does not change that."""
 
 
 class Verdict(NamedTuple):
@@ -70,7 +70,7 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
 
 
 def spare_voters(survey: Survey) -> int:
-    """The healthy voters beyond the quorum, so the number that can fail. Negative if they are no quorum."""
+    """How many voters can fail: the number of healthy ones beyond the quorum. Negative if they are too few."""
     voters = [one for one in survey.members if not one.is_learner]
     return sum(not _ailment(one) for one in voters) - (len(voters) // 2 + 1)
 

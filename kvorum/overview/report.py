@@ -12,7 +12,7 @@ from kvorum.overview.tables import Change, prefix_changes, role
 
 
 def report(before: Survey, now: Survey) -> dict[str, object]:
-    """`before` is an earlier survey of the same cluster."""
+    """The JSON object for the survey `now`. Rates are measured since `before`, a survey of the same cluster."""
     earlier = {one.id: one for one in before.members}
     callers = busiest_callers(now)
     return {

@@ -25,21 +25,23 @@ from kvorum.overview.addresses import PIN, addresses, is_etcd, is_grpc
 from kvorum.wire import PROTOCOL, Method
 
 Ask = Callable[[str, Method, bytes], bytes]
-"""Calls a method at one endpoint and returns the encoded response. Must be thread-safe and have a timeout. Raises
-KvorumError."""
+"""A function that calls a method at one endpoint, with an encoded request, and returns the encoded response.
+
+It must be thread-safe and have a timeout. It raises KvorumError.
+"""
 
 _HELLO = pb.HelloRequest(protocol=PROTOCOL).SerializeToString()
 _LINEARIZABLE = pb.MemberListRequest(linearizable=True).SerializeToString()
 _RECHECKS_MAX = 3
-"""Replacing a member changes the member list three times in a row."""
+"""How often differing member lists are read again. Replacing a member changes the list three times in a row."""
 
 
 class Entry(NamedTuple):
-    """A member. It was reached if it has an endpoint and no error."""
+    """A member in the roster. It was reached if it has an endpoint and no error."""
 
     member: pb.Member
     endpoint: str
-    """Empty if the member has not published an address, and the user has named none."""
+    """The member's address. Empty if the member has not published one, and the user has named none."""
     error: str = ""
     """Why the endpoint does not reach the member."""
     misdirected: bool = False
@@ -49,7 +51,7 @@ class Entry(NamedTuple):
     alternatives: tuple[str, ...] = ()
     """The addresses to try if a new connection to the endpoint leads elsewhere, as behind a balancer."""
     is_founder: bool = False
-    """Whether it is known to be one of the cluster's initial members."""
+    """Whether the member is known to be one of the cluster's initial members."""
 
 
 class Roster(NamedTuple):
@@ -68,7 +70,10 @@ class _Node(NamedTuple):
     hello: pb.HelloResponse
     members: pb.MemberListResponse
     refusal: errors.KvorumError | None = None
-    """Why `members` is empty: etcd's learners do not serve MemberList, and Hello needs no login."""
+    """The error of MemberList, if that has failed and `members` is therefore empty.
+
+    Hello can succeed all the same: etcd's learners do not serve MemberList, and Hello needs no login.
+    """
 
     @property
     def ids(self) -> tuple[int, int]:
@@ -76,14 +81,17 @@ class _Node(NamedTuple):
 
     @property
     def failure(self) -> errors.KvorumError | None:
-        """The refusal, unless the node is a learner of etcd."""
+        """The error of MemberList, unless the node is a learner of etcd, which never serves it."""
         is_learner = self.refusal and is_etcd(self.hello) and self.refusal.code is errors.Code.FAILED_PRECONDITION
         return None if is_learner else self.refusal
 
     @property
     def instance(self) -> str:
-        """Equal on all routes to one running node; "" if unknown. etcd and kvorum up to 0.5.0 have no instance id, so
-        the name and the client URLs that they list for themselves stand in."""
+        """An ID of the running node, which is equal on all routes to it. "" if it is unknown.
+
+        etcd and kvorum up to 0.5.0 have no instance id, so the name and the client URLs that they list for themselves
+        stand in.
+        """
         if self.hello.instance_id:
             return self.hello.instance_id
         id = self.ids[1]
@@ -125,6 +133,7 @@ class RollCall:
         return roster
 
     def _roster(self, nodes: _Nodes) -> Roster:
+        """Build the roster from the responses in `nodes`, and query the addresses that are still needed."""
         via, first = self._first(nodes)
         cluster_id = self._cluster_id = first.ids[0]
         routes = addresses(first.hello, first.members.members, via, client_urls=self._client_urls)
@@ -158,8 +167,9 @@ class RollCall:
         return Roster(cluster_id, entries, outsiders, splits)
 
     def _splits(self, routes: dict[int, list[str]], nodes: _Nodes, first: _Node) -> tuple[str, ...]:
-        """Compare the nodes at the user's endpoints with each other, and with those that `first` knows in their place.
+        """A sentence for each member ID that several running nodes claim.
 
+        Compares the nodes at the user's endpoints with each other, and with those that `first` knows in their place.
         Other advertised addresses do not count: beside a tunnel, they may lead to an unrelated node with default ids.
         """
         endpoints = list(self._given)
@@ -177,7 +187,10 @@ class RollCall:
         return tuple(found)
 
     def _twins(self, claimants: dict[str, _Node]) -> list[str]:
-        """An endpoint of each instance, if there are several that still respond after all of them have responded."""
+        """One endpoint for each different running node among `claimants`, which claim to be the same member.
+
+        Empty unless at least two of them respond a second time, which rules out a restart of one node.
+        """
         instances: dict[str, str] = {}
         for endpoint, node in claimants.items():
             if node.instance:
@@ -199,6 +212,7 @@ class RollCall:
         return list(map(_member_ids, own)) != list(map(_member_ids, updated))
 
     def _updated(self, node: _Node) -> _Node:
+        """The node with a current member list. Unchanged if it does not respond, or another node does."""
         try:
             status = pb.StatusResponse.FromString(self._ask(node.endpoint, Method.STATUS, b""))
             request = _LINEARIZABLE if status.leader and not status.isLearner else b""  # otherwise it would only wait
@@ -213,7 +227,7 @@ class RollCall:
     def _reach(
         self, members: dict[int, pb.Member], routes: dict[int, list[str]], nodes: _Nodes, first: _Node
     ) -> list[Entry]:
-        """Try each member's addresses in turn. If none works, its entry has the failure of the first."""
+        """An entry for each member, with the first of its addresses that works, or else the first failure."""
         entries = {id: Entry(member, "") for id, member in members.items()}
         given = _responding(self._given, nodes).values()
         instances = {node.ids: node.instance for node in reversed(given) if node.instance and not node.failure}
@@ -245,6 +259,7 @@ class RollCall:
         return _Node(endpoint, hello, pb.MemberListResponse.FromString(members))
 
     def _first(self, nodes: _Nodes) -> tuple[str, _Node]:
+        """The address and the node whose member list the roster follows. Raises the last error if there is none."""
         failure: Exception = ValueError("no endpoint is given")
         for address, node in nodes.items():
             if isinstance(node, errors.KvorumError):
@@ -263,7 +278,10 @@ class RollCall:
 
 
 def _entry(member: pb.Member, endpoint: str, nodes: _Nodes, first: _Node, instance: str) -> Entry:
-    """`instance` is that of the node which the user has named as this member, or ""."""
+    """The member's entry, from the response at `endpoint`.
+
+    `instance` is the instance ID of the node that the user has named as this member, or "".
+    """
     node = nodes[_address(endpoint)]
     if isinstance(node, errors.KvorumError):
         return Entry(member, endpoint, node.text)
@@ -286,7 +304,7 @@ def _responding(endpoints: Iterable[str], nodes: _Nodes) -> dict[str, _Node]:
 
 
 def _is_listed_elsewhere(node: _Node, first: _Node) -> bool:
-    """Whether the two know different addresses for the member that `node` claims to be."""
+    """Whether `node` and `first` know different addresses for the member that `node` claims to be."""
     id = node.ids[1]
     natives = {one.native for each in (node, first) for one in each.hello.members if one.member_id == id}
     urls = {",".join(one.clientURLs) for each in (node, first) for one in each.members.members if id == one.ID}

@@ -40,16 +40,16 @@ class Seen:
         self.status: pb.StatusResponse | None = None
         self.error = ""
         self.misdirected = False
-        """Whether its endpoint leads to a different node."""
+        """Whether the member's endpoint leads to a different node."""
         self.disagreement = ""
-        """How its own member list differs from that of the survey."""
+        """How the member's own member list differs from that of the survey."""
         self.callers: pb.CallersResponse | None = None
         self.callers_error: errors.KvorumError | None = None
         self.read_error = ""
         self.read_seconds = 0.0
         """How long a linearizable read took. 0 if there was none."""
         self.read_revision = 0
-        """The revision of that read. 0 if it is unknown."""
+        """The revision that the linearizable read returned. 0 if it is unknown."""
         self.at = 0.0
         """When the status arrived, by this machine's monotonic clock."""
         self.clock_seconds: tuple[float, float] | None = None
@@ -62,15 +62,19 @@ class Seen:
 
     @property
     def waits(self) -> bool:
-        """Whether it waits for its admission or for its cluster's data."""
+        """Whether the member waits for its admission or for its cluster's data."""
         return bool(self.metrics.get("kvorum_member_waiting"))
 
 
 class Survey:
-    """`outsiders` has a sentence for each endpoint that the user named and whose node is not a member. `committed` is
-    the cluster's commit index before any status was requested. The statuses are from different moments, so comparing
-    them with each other would show a lag that does not exist. `splits` has a sentence for each proof that nodes with
-    this cluster's IDs do not form one cluster."""
+    """The state of all members of a cluster.
+
+    `outsiders` has a sentence for each endpoint that the user named and whose node is not a member. `splits` has a
+    sentence for each proof that nodes with this cluster's IDs do not form one cluster.
+
+    `committed` is the cluster's commit index before any status was requested. The statuses are from different moments,
+    so comparing them with each other would show a lag that does not exist.
+    """
 
     def __init__(
         self,
@@ -152,7 +156,7 @@ class Surveyor:
         return Survey(roster.cluster_id, members, roster.outsiders, committed, splits)
 
     def _first_status(self, seen: Seen) -> pb.StatusResponse:
-        """Empty if the member does not respond."""
+        """The member's status before the survey proper, for comparison. Empty if the member does not respond."""
         if seen.endpoint and not seen.error:
             try:
                 return pb.StatusResponse.FromString(self._ask(seen.endpoint, Method.STATUS, b""))
@@ -161,7 +165,7 @@ class Surveyor:
         return pb.StatusResponse()
 
     def _rival_leaders(self, before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
-        """Describes members that have served their reads under different leaders."""
+        """A list with a sentence if members have served their reads under different leaders, or else empty."""
         followers = {status.leader: one for one, status in before.items() if status.leader and one.read_seconds}
         if len(followers) < 2:
             return []
@@ -177,6 +181,7 @@ class Surveyor:
         return (now.header.member_id, now.raftTerm, now.leader) == (seen.id, before.raftTerm, before.leader)
 
     def _look(self, seen: Seen) -> None:
+        """Fill `seen` with the member's status, its clock skew, its callers and the result of a linearizable read."""
         if not seen.endpoint or seen.error:
             return
         began = time.monotonic()
@@ -225,9 +230,9 @@ class Surveyor:
 
 
 def _missed_revisions(before: Mapping[Seen, pb.StatusResponse]) -> list[str]:
-    """Describes reads that lack a revision which a member had before them.
+    """A list with a sentence if a linearizable read lacks a revision that a member had before it, or else empty.
 
-    A waiting member may hold a backup that it is about to discard, also between its two statuses.
+    Waiting members do not count: one may hold a backup that it is about to discard, also between its two statuses.
     """
     held = [
         (min(status.header.revision, one.status.header.revision), one.endpoint)

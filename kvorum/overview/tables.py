@@ -22,7 +22,7 @@ CALLERS_MAX = 5
 
 
 class Table(NamedTuple):
-    """The first column names the row. An unknown value is "-"."""
+    """A table of text cells. The first column names the row. An unknown value is "-"."""
 
     header: Sequence[str]
     rows: Sequence[Sequence[str]]
@@ -34,7 +34,7 @@ class View(NamedTuple):
     problems: Sequence[Problem]
     tolerance: str
     combined: Table
-    """For a web page: the main figures of `members`, with each member's address, version and uptime."""
+    """The table for a web page: the main figures of `members`, with each member's address, version and uptime."""
     members: Table
     load: Table
     native: Table
@@ -42,7 +42,7 @@ class View(NamedTuple):
     users: Table
     addresses: Table
     notes: Sequence[str]
-    """Why callers or their times are missing."""
+    """Sentences that say why callers or their times are missing."""
 
 
 MEMBERS = ("MEMBER", "ROLE", "LAG", "READ ms", "FSYNC ms", "APPLY ms", "DATA", "QUOTA", "DISK FREE")
@@ -60,7 +60,10 @@ COMBINED = ("MEMBER", "ROLE", "ADDRESS", "VERSION", "UPTIME", *LEGEND)
 
 
 def view(before: Survey, now: Survey, *, hex: bool = False) -> View:
-    """`before` is an earlier survey of the same cluster. `hex`: show prefixes in hexadecimal."""
+    """The texts and tables for the survey `now`. Rates are measured since `before`, a survey of the same cluster.
+
+    With `hex`, prefixes are shown in hexadecimal.
+    """
     earlier = {one.id: one for one in before.members}
     changes = [Change(earlier.get(one.id), one) for one in now.members]
     callers = busiest_callers(now)
@@ -173,7 +176,7 @@ def _member_row(now: Survey, change: Change) -> list[str]:
 
 
 def _combined_row(now: Survey, change: Change) -> list[str]:
-    """Members before 0.3.0 report neither their version nor their start."""
+    """A member's row in View.combined. Members before 0.3.0 report neither their version nor their start time."""
     one = change.now
     member = _member_row(now, change)
     version = next((labels.get("version") for _, labels, _ in setup.labelled(one, "kvorum_version")), None)

@@ -10,12 +10,15 @@ _HOUR = 3600
 _DAY = 86400
 
 LAG_ENTRIES = 5000
-"""A member that is further behind may need a snapshot (--snapshot-catchup-entries)."""
+"""How many log entries a member may be behind. Beyond that, it may need a snapshot (--snapshot-catchup-entries)."""
 LAG_SECONDS = 10
-"""A member is also behind if it lacks a write that is older. A switch to a standby would lose all writes since."""
+"""How old a write may be that a member still lacks. A switch to a standby would lose all writes since."""
 HANG_SECONDS = 15
-"""Every process runs its event loop at least once per heartbeat interval. Prometheus sees that a loop has not run
-between two scrapes, so this is also the interval of ops/prometheus/prometheus.yml."""
+"""How long an event loop may stand still before its process counts as hung.
+
+Every process runs its event loop at least once per heartbeat interval. Prometheus sees that a loop has not run between
+two scrapes, so this is also the interval of ops/prometheus/prometheus.yml.
+"""
 
 DISK_QUANTILE = 0.99
 WAL_FSYNC_SECONDS = 0.5
@@ -34,7 +37,10 @@ RECENT_MINUTES, ELECTIONS, RESTARTS = 15, 4, 3
 QUOTA_SHARE = 0.8
 QUOTA_URGENT_SHARE = 0.95
 DISK_SPARE_BYTES = 512 << 20
-"""A disk is reported when less is left until its member refuses writes or lacks the space for a peer's snapshot."""
+"""The margin below which a disk is reported.
+
+It is the free space that is left until the member refuses writes or lacks the space for a peer's snapshot.
+"""
 DISK_EARLY_SHARE, DISK_EARLY_BYTES = 0.1, 20 * 10**9
 """The alert also gives early notice of a disk with less than both free, although its member lacks nothing yet."""
 
@@ -49,4 +55,7 @@ OBSERVER_CLOCK_SECONDS = 10
 BACKUP_SECONDS, BACKUP_URGENT_SECONDS = 120, 300
 """The age of the newest restorable point of a continuous backup."""
 DAILY_SNAPSHOT_SECONDS = 27 * _HOUR
-"""A day, and an hour each for the timer's random delay, the end of daylight saving time, and the snapshot itself."""
+"""The age at which the newest daily snapshot is overdue.
+
+It is a day, and an hour each for the timer's random delay, the end of daylight saving time, and the snapshot itself.
+"""

@@ -12,11 +12,14 @@ from kvorum.overview import setup
 from kvorum.overview.survey import Seen, Survey
 
 Release = tuple[int, ...]
-"""The first two numbers of a version; empty if it is not reported."""
+"""A release as the first two numbers of its version. It is empty if the member does not report it."""
 
 
 def oldest_release(survey: Survey) -> tuple[str, list[str]]:
-    """With the members on which that depends. "" if it is unknown: members before 0.7.0 do not report their format."""
+    """The oldest release that the cluster can go back to, and the names of the members that hold its format.
+
+    The release is "" if it is unknown: members before 0.7.0 do not report their format.
+    """
     readers = [_reported(one, "kvorum_oldest_reader", "now") for one in survey.members]
     if not any(readers) or survey.conflicts:
         return "", []
@@ -27,7 +30,7 @@ def oldest_release(survey: Survey) -> tuple[str, list[str]]:
 
 
 def describe(survey: Survey) -> str:
-    """A sentence, or "" if the release is unknown."""
+    """A sentence that says to which release the cluster can go back, or "" if that is unknown."""
     release, holders = oldest_release(survey)
     if not release:
         return ""
@@ -40,6 +43,7 @@ def describe(survey: Survey) -> str:
 
 
 def is_requested(survey: Survey) -> bool:
+    """Whether any member has --compatible-with."""
     return any(_reported(one, "kvorum_compatible_with", "release") for one in survey.members)
 
 
@@ -50,6 +54,7 @@ def missed_release(one: Seen) -> str:
 
 
 def _held_at(one: Seen) -> Release:
+    """The release at whose format this member holds the cluster. Empty if it has not published that yet."""
     if not one.metrics.get("kvorum_member_published"):
         return ()
     return _reported(one, "kvorum_compatible_with", "release") or _reported(one, "kvorum_version", "version")

@@ -34,13 +34,13 @@ __all__ = ["Barrier", "DoubleBarrier"]
 
 
 class BaseBarrier:
-    """The barrier's steps, for both clients."""
+    """The steps of a Barrier, shared by the synchronous and the asyncio version."""
 
     def __init__(self, name: Key) -> None:
         self._key = to_bytes(name)
 
     def _hold(self, lease: AnyLease | None) -> api.Request[bool]:
-        """The write is sent once (kvorum.recipes.writes)."""
+        """The request that closes the barrier. It is not safe to repeat, so it is sent once (kvorum.recipes.writes)."""
         return api.put_if_not_exists(self._key, b"", lease)
 
     def _release(self) -> Steps[None]:
@@ -92,7 +92,10 @@ class _Participant(QueueEntry):
         self._ticket = b""  # its key, once redeem() has begun
 
     def _prefers_plain_name(self) -> bool:
-        """Never: no other attempt has the same keys, so they can be deleted without a comparison."""
+        """Always False, so that the key gets a random suffix.
+
+        Then no other attempt has the same keys, and they can be deleted without a comparison.
+        """
         return False
 
     @property
@@ -100,7 +103,7 @@ class _Participant(QueueEntry):
         return self._waiting + (self._ticket or self.key).removeprefix(self._prefix)
 
     def redeem(self) -> Steps[bool]:
-        """Replace the ticket with the key that counts. False if either was deleted."""
+        """Replace the ticket with the key under waiting/, which counts as entered. False if either was deleted."""
         self._ticket = self.key
         key = self._waiting_key
         exchange = [txn.delete(self.key), txn.put(key, b"", self.lease)]
@@ -113,14 +116,14 @@ class _Participant(QueueEntry):
         return True
 
     def _delete(self, namespace: bytes, timeout: float | None = None) -> api.Request[Any]:
-        """The request that deletes both keys, because the exchange may be in doubt."""
+        """The request that deletes both the ticket and the key under waiting/, because redeem() may be in doubt."""
         deletions = [txn.delete(namespace + key) for key in (self._ticket or self.key, self._waiting_key)]
         existed = txn.create(namespace + self.key) == self.revision
         return api.transaction([existed], deletions, deletions, timeout=timeout)
 
 
 class BaseDoubleBarrier:
-    """The participant's steps, for both clients."""
+    """The steps of a DoubleBarrier, shared by the synchronous and the asyncio version."""
 
     def __init__(self, keeper: Keeper, name: Key, count: int, lease: KeptLease) -> None:
         prefix = queue_prefix(name)
@@ -133,7 +136,7 @@ class BaseDoubleBarrier:
         self._entry: QueueEntry | None = None
 
     def _entering(self, timeout: float | None) -> tuple[Steps[bool], Callable[[], None]]:
-        """The steps of enter(), and their `undo`."""
+        """The steps of enter(), and the function that run() calls to undo them after an error."""
         entries: list[QueueEntry] = []
 
         def undo() -> None:
@@ -166,7 +169,7 @@ class BaseDoubleBarrier:
                 return False
 
     def _remove_entry(self) -> Steps[None]:
-        """Delete what is left of the latest attempt. After an error, the renewer does it."""
+        """Delete the keys that are left of the latest attempt to enter. After an error, the lease renewer does it."""
         if (entry := self._entry) is not None and entry.revision:
             try:
                 yield from entry.leave()
@@ -174,7 +177,10 @@ class BaseDoubleBarrier:
                 entry.abandon()
 
     def _attend(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
-        """Join, and wait for the others. False also if the entry ends."""
+        """Join, and wait until all participants have entered. False at the time `until`, or if the entry ends.
+
+        `first` is the first attempt of this enter(). A ready key counts if it was written after that one had joined.
+        """
         yield from entry.join(b"")
         if entry.ending.lost:
             raise LeaseNotFound("the lease is no longer renewed")
@@ -185,7 +191,7 @@ class BaseDoubleBarrier:
                 entry.guard(entry.revision)
                 return (yield from self._wait_ready(first.revision, until, entry.ending))
             opened, responses = yield from Write(self._open(entry, there.header.revision)).resolve()
-            yield None
+            yield None  # a cancellation during the write is raised here
             if opened:
                 return True
             exists, ready = responses
@@ -213,8 +219,12 @@ class BaseDoubleBarrier:
             revision = found.header.revision + 1
 
     def _leave(self, until: float) -> Steps[bool]:
-        """The ready key stays until all have left, because a participant whose watch was compacted must read it.
-        Keys that were written after this participant has left belong to the next round."""
+        """Delete this participant's key, wait until all others have left, and delete the ready key.
+
+        Returns False at the monotonic time `until`. The ready key stays until all have left, because a participant
+        whose watch was compacted must read it. Keys that were written after this participant has left belong to the
+        next round.
+        """
         if (entry := self._entry) is not None and entry.revision:
             try:
                 if not entry.ending.happened:  # by the time of a repeated delete, the next round may have begun
@@ -251,6 +261,5 @@ class DoubleBarrier(BaseDoubleBarrier):
         return run(self._client, *self._entering(timeout))
 
     def leave(self, timeout: float | None = None) -> bool:
-        """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
-        regardless."""
+        """Leave, and wait until all participants have left. After `timeout` seconds, stop waiting and return False."""
         return run(self._client, within(timeout, self._leave), abandoning(self._entry))

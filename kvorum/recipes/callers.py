@@ -31,7 +31,7 @@ _thread_caller: ContextVar[_ThreadCaller] = ContextVar("kvorum lock caller")
 
 
 def thread_caller() -> Caller:
-    """This thread. Each job of asyncio.to_thread() has its own context, and so is another caller."""
+    """The Caller for this thread. Each job of asyncio.to_thread() has its own context, and so is another caller."""
     caller = _thread_caller.get(None)
     if caller is None or caller.thread is not threading.current_thread():
         _thread_caller.set(caller := _ThreadCaller())
@@ -39,8 +39,11 @@ def thread_caller() -> Caller:
 
 
 def pool_job() -> ref[object] | None:
-    """The running job, if a ThreadPoolExecutor has chosen this thread for it among several. Programs acquire in one job
-    and release in another, so the thread's earlier jobs must not count. Python has no public way to ask for this."""
+    """The job that this thread is running for a ThreadPoolExecutor with several workers, or None.
+
+    Programs acquire in one job and release in another, so the thread's earlier jobs must not count. Python has no
+    public way to ask for the job, so it is read from the call stack.
+    """
     frame: FrameType | None = sys._getframe()
     while frame is not None:
         if frame.f_code.co_name == "_worker" and frame.f_globals.get("__name__") == "concurrent.futures.thread":

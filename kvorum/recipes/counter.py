@@ -24,7 +24,7 @@ __all__ = ["Counter"]
 
 
 class BaseCounter:
-    """The counter's steps, for both clients."""
+    """The steps of a Counter, shared by the synchronous and the asyncio version."""
 
     def __init__(self, name: Key) -> None:
         self._key = to_bytes(name)
@@ -49,7 +49,7 @@ class BaseCounter:
             text, meta = responses[0][0] if responses[0] else (None, None)
 
     def _may_have_become(self, number: int, revision: int) -> Steps[bool]:
-        """False if the history shows that the key's first change after `revision` did not write `number`."""
+        """Whether the key's first change after `revision` has written `number`. Also true if that is unknown."""
         until = yield CallDeadline(monotonic())
         try:
             changes = yield WatchOnce(self._key, until, {"start_revision": revision + 1})
@@ -67,7 +67,7 @@ class Counter(BaseCounter):
 
     @property
     def value(self) -> int:
-        """The number. Raises ValueError if the key holds something else."""
+        """The counter's current value. Raises ValueError if the key holds no number."""
         return run(self._client, self._value())
 
     def add(self, amount: int = 1) -> int:

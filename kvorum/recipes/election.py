@@ -46,7 +46,7 @@ class Leader(NamedTuple):
 
 
 class BaseElection:
-    """The election's state and steps, for both clients."""
+    """The state and the steps of an Election, shared by the synchronous and the asyncio version."""
 
     def __init__(
         self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], object] | None
@@ -114,6 +114,7 @@ class BaseElection:
         return self._standing().is_mine
 
     def _standing(self) -> QueueEntry:
+        """The queue entry with which this candidate was elected. Raises NotLeading if there is none."""
         entry = self._entry
         if entry is None or not entry.granted:
             raise NotLeading("not elected")
@@ -124,7 +125,7 @@ class BaseElection:
         return api.get_prefix_response(self._prefix, limit=1, sort_order="ascend", sort_target="create")
 
     def _await_leader(self) -> Steps[pb.RangeResponse]:
-        """The range with the leader's key. Waits if there is no leader."""
+        """Wait until there is a leader, and return the RangeResponse with its key."""
         key, end = prefix_range(self._prefix)
         while True:
             found: pb.RangeResponse = yield self._look()
@@ -158,8 +159,7 @@ class Election(BaseElection):
         self._client = client
 
     def campaign(self, value: Key, timeout: float | None = None) -> bool:
-        """Become a candidate with this value and wait until it leads. After `timeout` seconds, withdraw and return
-        False.
+        """Campaign with this value and wait until elected. After `timeout` seconds, withdraw and return False.
 
         Raises NotLeading: the lease ended while waiting.
         """
@@ -188,7 +188,7 @@ class Election(BaseElection):
         return leader_of(self.leader_response())
 
     def leader_response(self) -> pb.RangeResponse:
-        """Like leader(), but returns the RangeResponse, with one key or none."""
+        """The RangeResponse that has the current leader's key, or no key if there is no leader."""
         return self._client.call(self._look())
 
     @generator_function
@@ -201,7 +201,7 @@ class Election(BaseElection):
 
     @generator_function
     def observe_response(self) -> Generator[pb.RangeResponse, None, None]:
-        """Like observe(), but yields a RangeResponse with one key each."""
+        """Yield the same leaders and values as observe(), each as a RangeResponse with one key."""
         return GuardedGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
 
     def _observe(self, observed: Observed, convert: Callable[[pb.RangeResponse], Any]) -> Iterator[Any]:
@@ -254,7 +254,10 @@ def proclaimed_in(response: WatchResponse) -> tuple[list[pb.RangeResponse], bool
 
 
 class Observed:
-    """What an observer has yielded last. It reads the leader again after a compaction or an exception."""
+    """Remembers the leader's key and value that an observer has yielded last, so that none is yielded twice.
+
+    An observer reads the leader again after a compaction or an exception.
+    """
 
     _kv: pb.KeyValue | None = None
 

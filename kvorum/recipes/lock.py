@@ -37,10 +37,10 @@ class LockLost(Exception):
 
 
 class Holder:
-    """What a Hold and a Lock tell about an acquisition, for both clients."""
+    """The properties of an acquisition, shared by Hold and Lock in their synchronous and asyncio versions."""
 
     def _entry(self) -> QueueEntry | None:
-        """The acquisition. Raises OwnerUnknown."""
+        """The queue entry of the acquisition, or None. Raises OwnerUnknown if a Lock cannot tell which is meant."""
         raise NotImplementedError
 
     def is_acquired(self) -> bool:
@@ -71,6 +71,7 @@ def _required(entry: QueueEntry | None) -> QueueEntry:
 
 
 def checking(entry: QueueEntry | None) -> Steps[None]:
+    """The steps of check(): ask the cluster whether the entry still exists, and raise LockLost if not."""
     try:
         yield from _required(entry).confirm()
     except EntryLost as lost:
@@ -103,8 +104,10 @@ class Hold(SyncHolder):
         return self._own
 
     def release(self) -> bool:
-        """Release the lock. False if it had been lost or released. After an error, the release is finished in the
-        background."""
+        """Release the lock. False if it had been lost or released.
+
+        After an error, the release is finished in the background.
+        """
         return run(self._client, self._own.leave(), self._own.abandon)
 
     def __enter__(self) -> Hold:
@@ -119,7 +122,7 @@ class Hold(SyncHolder):
 
 
 class BaseLock(Holder):
-    """The lock's state and steps, for both clients."""
+    """The state and the steps of a Lock, shared by the synchronous and the asyncio version."""
 
     def __init__(
         self, keeper: Keeper, name: Key, ttl: int, lease: KeptLease | None, on_lost: Callable[[Any], object] | None
@@ -162,12 +165,18 @@ class BaseLock(Holder):
         return self._on_lost and self._on_lost(holder)
 
     def _acquiring(self, entry: QueueEntry, timeout: float | None) -> Steps[bool]:
-        """Call this in the caller's own context. The steps may run in another task."""
+        """The steps of acquire(), for the thread or task that calls this method.
+
+        Call it in the caller's own context. The steps may run in another task.
+        """
         self._owners.act_for(ref(caller := self._caller()))
         return self._acquire(entry, timeout, caller)
 
     def _acquire(self, entry: QueueEntry, timeout: float | None, caller: Caller) -> Steps[bool]:
-        """A task that `caller` has started for this may wait for a lock that `caller` holds."""
+        """Wait for the lock on behalf of `caller`. Raises RuntimeError if `caller` would wait for itself.
+
+        A task that `caller` has started for this may wait for a lock that `caller` holds.
+        """
         if caller is self._caller() and (earlier := self._owners.own(caller)) is not None and earlier.holds:
             raise RuntimeError("this lock is held already")
         self._owners.begin(entry, caller)
@@ -177,7 +186,7 @@ class BaseLock(Holder):
             self._owners.end(entry, caller)
 
     def _release(self, entry: QueueEntry | None, caller: Caller) -> Steps[bool]:
-        """Without an entry, a release that has failed is repeated."""
+        """Release the entry's lock. False if it had been lost. Without an entry, repeat a release that has failed."""
         self._leaving = entry = _required(entry or self._leaving)
         self._owners.releasing(entry, caller)
         released = yield from entry.leave()

@@ -41,29 +41,37 @@ class OwnerUnknown(RuntimeError):
 
 @dataclass
 class _Attempt:
+    """One attempt to acquire a Lock, with its caller and its pool job. `began` orders it among other events."""
+
     caller: ref[Caller]
     job: ref[object] | None
     began: int
     deputy_of: ref[Caller] | None
-    """Its caller has released this caller's lost acquisition, and replaces it, as an `on_lost` does."""
+    """The caller whose lost acquisition this attempt replaces, if any.
+
+    This attempt's own caller has released that acquisition, as an `on_lost` callback does.
+    """
     is_contested: bool = False
-    """Another attempt has failed while this one had the lock."""
+    """Whether another attempt has failed while this one had the lock."""
     has_rival: bool = False
-    """It has waited for another attempt, or another has waited for it."""
+    """Whether this attempt has waited for another one, or another has waited for it."""
 
     @property
     def is_orphan(self) -> bool:
-        """A caller that has acquired and then ended has left the lock to another."""
+        """Whether the attempt's thread or task has ended, and so has left the release to another caller."""
         caller = self.caller()
         return caller is None or caller.done()
 
 
 class _Exclusion(NamedTuple):
+    """The record that a caller has failed to acquire, or has released, and so may not use another's acquisition."""
+
     since: int
     job: ref[object] | None
     has_lost: bool
 
     def covers(self, attempt: _Attempt, excluded: ref[Caller]) -> bool:
+        """Whether the exclusion keeps its caller, `excluded`, from using the acquisition of `attempt`."""
         if self.job is not None and self.job != pool_job():
             return False  # the thread now works for someone else
         if self.has_lost:  # the caller may still believe that it has the lock
@@ -85,7 +93,7 @@ class Owners:
         self._deputies: WeakKeyDictionary[Caller, ref[Caller]] = WeakKeyDictionary()
 
     def act_for(self, caller: ref[Caller] | None) -> None:
-        """Let this context, and the tasks that it starts from now on, act for `caller`, or for themselves."""
+        """Let this context, and the tasks that it starts from now on, act for `caller`. None: for themselves."""
         principals = WeakKeyDictionary(_principals.get({}))
         if caller is None:
             principals.pop(self, None)
@@ -96,6 +104,7 @@ class Owners:
     # ---- attempts
 
     def begin(self, entry: QueueEntry, caller: Caller) -> None:
+        """Record a new attempt of `caller`, and forget the attempts that have failed or were released."""
         for other, attempt in self._attempts.copy().items():
             if attempt.caller() is caller and other.granted and not other.holds:
                 other.abandon()  # a caller need not release its lost lock before it acquires again
@@ -109,7 +118,7 @@ class Owners:
                 attempt.has_rival = True
 
     def end(self, entry: QueueEntry, caller: Caller) -> None:
-        """The attempt has succeeded or failed."""
+        """Record the outcome of an attempt. If it has failed, its caller is excluded."""
         if entry.granted:
             self._deputies.pop(caller, None)
             return
@@ -119,7 +128,11 @@ class Owners:
             attempt.is_contested = True
 
     def releasing(self, entry: QueueEntry, caller: Caller) -> None:
-        """An owner whose acquisition was passed on intact may in turn be passed another's."""
+        """Record that `caller` is releasing the entry, and update who is excluded.
+
+        If `caller` releases another owner's intact acquisition, that owner has passed it on. It is not excluded,
+        because it may in turn be passed another's.
+        """
         if not entry.granted or (attempt := self._attempts.get(entry)) is None:
             return
         owner = attempt.caller()
@@ -140,7 +153,7 @@ class Owners:
     # ---- the rule
 
     def own(self, caller: Caller) -> QueueEntry | None:
-        """What the caller has acquired and not released. It may be lost."""
+        """The acquisition that the caller itself has made and not released, if any. It may be lost."""
         return self._latest_of(ref(caller))
 
     def find(self, caller: Caller, *, uncontested: bool = False) -> QueueEntry | None:
@@ -161,7 +174,10 @@ class Owners:
         return None if uncontested and (attempt.is_contested or attempt.has_rival) else entry
 
     def orphan_for(self, caller: Caller) -> QueueEntry | None:
-        """A thread that has released its own lost acquisition may also release that of a successor that has ended."""
+        """The only unreleased acquisition, if its owner has ended and `caller` may release it in its place.
+
+        Only a thread that has released its own lost acquisition may do that for its successor.
+        """
         unreleased = self._unreleased()
         if self._deputies.get(caller) != ref(caller) or len(unreleased) != 1:
             return None
@@ -186,8 +202,11 @@ class Owners:
         self._blocks.append(ref(caller))
 
     def of_block(self, caller: Caller) -> QueueEntry | None:
-        """What the end of a `with` block releases. A block that ends in another thread is taken for the oldest: if
-        there are several, that one has lost the lock."""
+        """The acquisition that the end of the caller's `with` block releases.
+
+        A block that ends in another thread is assumed to be the oldest open one: if there are several, that one has
+        lost the lock.
+        """
         block = self._block_of(caller)
         return self.find(caller) if block is None else self._latest_of(block)
 

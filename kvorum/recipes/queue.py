@@ -1,5 +1,4 @@
-"""A wait queue: the keys under a prefix, in the order of their creation. Each owner watches only the key before its
-own.
+"""A wait queue: the keys under a prefix, in order of creation. Each owner watches only the key before its own.
 
     prefix/1a   created 7   <- first: its owner holds the lock, or leads
     prefix/3f   created 9   <- watches prefix/1a
@@ -48,14 +47,14 @@ from kvorum.txn import Key, to_bytes
 __all__: list[str] = []
 
 WITHDRAW_SECONDS = 2.0
-"""How long a failed wait tries to remove its entry before it leaves that to the renewer."""
+"""How long a failed wait tries to remove its entry before it leaves that to the lease renewer."""
 DOUBT_SECONDS = 120.0
-"""How long a join without a response may still be applied."""
+"""How long the cluster may still apply a write that creates an entry's key, after its response was lost."""
 
 _TAG = re.compile(rb"lock:[0-9a-f]{16}")
 
 _claims: dict[bytes, QueueEntry] = {}
-"""The keys that entries of this process use."""
+"""The keys that are in use in this process, each with its entry."""
 
 
 class EntryLost(Exception):
@@ -63,7 +62,7 @@ class EntryLost(Exception):
 
 
 class QueueEntry:
-    """One attempt to get a place: `key` under `prefix`, created at `revision`. The lowest revision is first.
+    """One attempt to get a place in a queue: `key` under `prefix`, created at `revision`. The lowest revision is first.
 
     Args:
       lease: None grants a lease of `ttl` seconds, which ends with the entry.
@@ -84,7 +83,10 @@ class QueueEntry:
         self.key = b""
         self.revision = 0
         self.left_at = 0
-        """The revision of leave(). If its response is lost, an estimate that the owner has stored here stays."""
+        """The revision at which leave() deleted the key.
+
+        The owner may store an estimate here beforehand, which stays if the response is lost.
+        """
         self.ending = Ending()
         self.granted = False
         """Whether the entry has become the first, and its owner has not given it up. It may be lost."""
@@ -137,11 +139,11 @@ class QueueEntry:
         return False
 
     def guard(self, seen: int) -> None:
-        """Lose the entry if its key is deleted after the revision `seen`."""
+        """Watch the entry's key, and mark the entry as lost if the key is deleted after the revision `seen`."""
         self._keeper.guard(self._whole_key, self.revision, seen, self.ending)
 
     def join(self, value: Key) -> Steps[None]:
-        """Create the key, with a suffix if its plain name is taken."""
+        """Join the queue by creating the entry's key. It is named after the lease, with a suffix if that is taken."""
         self._joined_value = to_bytes(value)
         if self._lease is None:
             self._lease = yield from Write(Grant(self._ttl)).resolve()
@@ -157,7 +159,10 @@ class QueueEntry:
                 yield from self._create(value)
 
     def _prefers_plain_name(self) -> bool:
-        """Whether this process has granted the lease. The others leave the name without a suffix to that one."""
+        """Whether the key should be named after the lease alone, without a random suffix.
+
+        That name is left to the process that has granted the lease.
+        """
         return isinstance(self._lease, LeaseHandle) and not self._lease_ending.is_inherited
 
     def _create(self, value: Key) -> Steps[None]:
@@ -218,9 +223,9 @@ class QueueEntry:
         return Write(api.transaction([condition], [txn.put(self.key, value, self.lease)], [txn.get(self.key)]))
 
     def _wait(self, until: float) -> Steps[int]:
-        """Returns a revision at which the entry was the first, or 0 at the monotonic time `until`.
+        """Wait until the entry is the first, and return a revision at which it was.
 
-        The wait outlasts an outage of the cluster as long as the lease does.
+        Returns 0 at the monotonic time `until`. The wait outlasts an outage of the cluster as long as the lease does.
         """
         while self._alive:
             try:
@@ -246,7 +251,7 @@ class QueueEntry:
         raise EntryLost(f"the lease of {self.key!r} ended while waiting")
 
     def confirm(self) -> Steps[int]:
-        """Returns the revision of the check. Raises EntryLost unless the entry exists on a lease that is renewed."""
+        """Raise EntryLost unless the entry exists on a lease that is renewed. Returns the revision of the check."""
         found: pb.RangeResponse = yield api.get_response(self.key)
         if not found.kvs or found.kvs[0].create_revision != self.revision:
             self.ending.lose()
@@ -276,7 +281,7 @@ class QueueEntry:
         return bool(deleted or (write.doubt and had_lease)) and not self.ending.lost
 
     def withdraw(self) -> Steps[None]:
-        """Remove whatever exists of the entry. If that fails, the renewer does it."""
+        """Remove the entry's key, and its lease if it has its own. If that fails, the lease renewer does it."""
         self._give_up()
         try:
             if self._owns_lease and self._lease is not None:
@@ -287,11 +292,11 @@ class QueueEntry:
                 yield from Write(self._delete(b"", WITHDRAW_SECONDS)).resolve()
                 self._removed = True
         except (KvorumError, ClientClosed):
-            pass  # see below
+            pass  # abandon() leaves the removal to the lease renewer
         self.abandon()
 
     def abandon(self) -> None:
-        """Have the renewer remove whatever exists of the entry. Does not wait."""
+        """Have the lease renewer remove the entry's key, and its lease if it has its own. Does not wait."""
         self._give_up()
         if self._removed or self._lease is None:
             return
@@ -309,6 +314,10 @@ class QueueEntry:
         self._keeper.finish(cleanup)
 
     def _delete_when_created(self) -> Cleanup:
+        """The cleanup that deletes the key whenever a join without a response creates it late.
+
+        It ends when all such joins have been seen, or DOUBT_SECONDS after its first response.
+        """
         key = self._whole_key
         is_from_join = [txn.lease(key) == self.lease.id, txn.value(key) == self._joined_value]
         request = api.transaction([*is_from_join, txn.create(key) != self.revision], [txn.delete(key)])
@@ -339,11 +348,12 @@ class QueueEntry:
             self._lease.let_go()
 
     def _free_lease_if_lost(self) -> None:
-        """A program need not release a lock that it has lost."""
+        """Stop renewing the entry's own lease if the entry is lost. A program need not release a lost lock."""
         if self._owns_lease and self.ending.lost:
             self.lease.let_go()
 
     def _detach(self) -> None:
+        """Stop following the lease, and free the key's claim. With a join in doubt, it stays until the lease ends."""
         self._lease_ending.forget(self.ending.lose)
         if self._joins_in_doubt:
             self._lease_ending.listen(self._unclaim)
@@ -360,12 +370,15 @@ class QueueEntry:
 
 
 def is_lock_value(value: bytes) -> bool:
-    """Whether a key with this value can be a lock's: it is empty or a tag."""
+    """Whether a key with this value can be a lock's: the value is empty or a random tag."""
     return not value or _TAG.fullmatch(value) is not None
 
 
 def abandoning(entry: QueueEntry | None) -> Callable[[], None] | None:
-    """The `undo` of a call (kvorum.recipes.steps). It must not touch an entry that a later call has made."""
+    """The function that abandons this entry, as the `undo` for kvorum.recipes.steps.run(). None without an entry.
+
+    It is bound to the entry, because it must not touch one that a later call has made.
+    """
     return None if entry is None else entry.abandon
 
 

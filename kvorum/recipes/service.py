@@ -28,7 +28,7 @@ RETRY_SECONDS = 1.0
 
 
 class BaseService:
-    """The service's steps, for both clients."""
+    """The steps of a Service, shared by the synchronous and the asyncio version."""
 
     def __init__(self, name: Key, root: Key) -> None:
         self.prefix = to_bytes(root) + to_bytes(name) + b"/"
@@ -48,8 +48,7 @@ class Service(BaseService):
     def register(self, address: Key, *, metadata: Key = b"", ttl: int = 10) -> Instance:
         """Register an instance until it is closed or its process dies. Clients see its address and `metadata`.
 
-        The instance registers again if its key or its lease is lost. Clients stop seeing a dead one after `ttl`
-        seconds.
+        The instance registers again if its key or its lease is lost. A dead one disappears after `ttl` seconds.
         """
         return Instance(self._client, self.prefix + to_bytes(address), metadata, ttl)
 
@@ -58,17 +57,19 @@ class Service(BaseService):
         return run(self._client, self._instances())
 
     def view(self) -> View:
-        """Like instances(), but as a View that a watch keeps up to date."""
+        """A View from the address of each live instance to its metadata, which a watch keeps up to date."""
         return View(self._client, self.prefix)
 
 
 def listing(keeper: Keeper, key: bytes, metadata: Key, ttl: int) -> Steps[LeaseHandle]:
-    """Register an instance with a new lease. It counts as lost if the key is deleted, and is revoked if this is
-    interrupted."""
+    """Register an instance with a new lease, and return the lease.
+
+    The lease counts as lost if the key is deleted, and is revoked if the registration is interrupted.
+    """
     lease: LeaseHandle = yield from Write(Grant(ttl)).resolve()
     try:
         put = yield from Write(api.put(key, metadata, lease)).resolve()
-        yield None
+        yield None  # a cancellation during the put is raised here
         keeper.guard(keeper.prefix + key, 0, put.header.revision, lease._ending)
     except GeneratorExit:
         lease.let_go()
@@ -87,7 +88,7 @@ def log_failure(key: bytes, error: KvorumError, before: KvorumError | None) -> K
 
 
 class Instance:
-    """One registered instance."""
+    """One registered instance of a service. Returned by Service.register()."""
 
     def __init__(self, client: SyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client = client
@@ -102,7 +103,10 @@ class Instance:
         self._client._keeper.on_loss(self._lease._ending, self._lost)
 
     def _lost(self) -> None:
-        """Register again in a new thread, because that can take long and the threads for callbacks are few."""
+        """Register again after the loss of the lease.
+
+        This starts a new thread, because it can take long and the threads for callbacks are few.
+        """
         threading.Thread(target=self._again, name="kvorum-service", daemon=True).start()
 
     def _again(self) -> None:
@@ -120,7 +124,7 @@ class Instance:
                 self._closed.wait(RETRY_SECONDS)
 
     def close(self) -> None:
-        """Remove the instance."""
+        """Remove the instance from the service."""
         self._closed.set()
         run(self._client, end(self._lease), self._lease.let_go)
 

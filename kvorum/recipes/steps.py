@@ -46,28 +46,31 @@ logger = logging.getLogger("kvorum.recipes")
 PAUSE_SECONDS = 0.1
 """The delay before a recipe repeats a request in an outage."""
 WAKE_SECONDS = 0.2
-"""How often a wait for an event looks at its ending. Python also delivers an asynchronous exception only then."""
+"""How often a wait for a watch event checks whether its Ending has happened.
+
+Python also delivers an asynchronous exception only then.
+"""
 
 
 class Grant(NamedTuple):
-    """Grant a lease of `ttl` seconds and keep it alive."""
+    """A step that grants a lease of `ttl` seconds and keeps it alive."""
 
     ttl: int
     timeout: float | None = None
 
 
 class WatchOnce(NamedTuple):
-    """Start a watch and wait for its first response, until the monotonic time `until`."""
+    """A step that starts a watch and waits for its first response, until the monotonic time `until`."""
 
     key: bytes
     until: float
     options: WatchOptions
     ending: Ending | None = None
     requests_progress: bool = False
-    """While no event comes, ask for a progress notification, which then is the response."""
+    """Whether to ask for a progress notification while no event comes. That then is the response."""
 
     def slices(self) -> Iterator[float]:
-        """The seconds to wait, in parts."""
+        """Yield the timeouts of successive waits, each at most WAKE_SECONDS, until `until` or the `ending`."""
         while self.ending is None or not self.ending.happened:
             left = max(0.0, self.until - monotonic())
             yield min(left, WAKE_SECONDS)
@@ -76,7 +79,10 @@ class WatchOnce(NamedTuple):
 
 
 class NextPart:
-    """Read on in the response to a streaming request: yield the same object for each part. Drop it to stop early."""
+    """A step that reads the next part of a streamed response.
+
+    Yield the same object for each part. Drop it to stop early.
+    """
 
     def __init__(self, request: Request[Any]) -> None:
         self.request = request
@@ -84,7 +90,7 @@ class NextPart:
 
 
 class Blocking(NamedTuple):
-    """Call a function that may block for long. The asyncio client calls it in a thread."""
+    """A step that calls a function that may block for long. The asyncio client calls it in a thread."""
 
     function: Callable[[], Any]
 
@@ -95,15 +101,15 @@ class Pause(NamedTuple):
 
 class Deadline(NamedTuple):
     at: float = math.inf
-    """A value of time.monotonic()."""
+    """The time by which all later steps must have ended, as a value of time.monotonic()."""
 
     @classmethod
     def of(cls, timeout: float) -> Deadline:
-        """For a method that begins now, and waits `timeout` seconds for other clients."""
+        """The deadline of a method that begins now and waits `timeout` seconds for other clients, plus some grace."""
         return cls(monotonic() + with_grace(timeout))
 
     def limit(self, seconds: float) -> float:
-        """A step's timeout, shortened if necessary."""
+        """A step's timeout of `seconds`, shortened if it would end after the deadline."""
         return min(seconds, max(self.at - monotonic(), 0.001))
 
     def limited(self, request: Request[T], default_seconds: float) -> Request[T]:
@@ -111,7 +117,10 @@ class Deadline(NamedTuple):
 
 
 class CallDeadline(NamedTuple):
-    """Ask when a call that `began` at this monotonic time times out. A `timeout` of None is the client's."""
+    """A step that asks when a call times out that `began` at this monotonic time.
+
+    A `timeout` of None is the client's.
+    """
 
     began: float
     timeout: float | None = None
@@ -125,8 +134,10 @@ Steps = Generator[Step, Any, T]
 
 
 def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps[bool]:
-    """Run `wait`, which is given the monotonic time at which to return False. An outage that lasts until then raises
-    its error, because False would tell the application that another client is in the way."""
+    """Run the steps of `wait` with a timeout. `wait` gets the monotonic time at which to give up and return False.
+
+    An outage that lasts until then raises its error: False would claim that another client is in the way.
+    """
     if timeout is None:
         return (yield from wait(math.inf))
     began = monotonic()
@@ -135,7 +146,10 @@ def within(timeout: float | None, wait: Callable[[float], Steps[bool]]) -> Steps
 
 
 def is_outage(error: KvorumError) -> bool:
-    """Whether the client has retried a call until its timeout. Other errors come at once, and would come again."""
+    """Whether the error means that the client has retried a call until its timeout.
+
+    Other errors come at once, and would come again.
+    """
     return error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 

@@ -7,8 +7,7 @@
 The view always shows the complete state at one revision (`revision`), so changes of one revision appear together. It
 lags behind the cluster by the watch latency, or by the length of an outage. After a write of your own, wait(revision)
 waits until the view shows it. If its watch fails, as after a compaction or a restore, the view reads all keys again. If
-the cluster refuses that, or the view cannot follow for another reason, every read raises. Closing its client
-closes it.
+the cluster refuses that, or the view cannot follow for another reason, every read raises. It is closed with its client.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ Changed = Callable[[Changes], object]
 
 
 class _State(Mapping[bytes, bytes]):
-    """The keys at one revision. It never changes."""
+    """An immutable mapping of the view's keys at one revision."""
 
     def __init__(self, kvs: dict[bytes, pb.KeyValue], revision: int) -> None:
         self.kvs = kvs
@@ -57,14 +56,17 @@ class _State(Mapping[bytes, bytes]):
 
 
 def _calling_instruction() -> tuple[int, ...]:
-    """Identifies the bytecode instruction that has called the caller."""
+    """A value that identifies the bytecode instruction that has called this function's caller."""
     frame = sys._getframe(1).f_back
     return () if frame is None else (id(frame), id(frame.f_code), frame.f_lasti)
 
 
 class _Copy(threading.local):
-    """dict(view) and {**view} iterate over keys() and then look each key up, in one bytecode instruction. So the
-    lookups of that instruction read the state whose keys it has got."""
+    """The state that this thread is copying with dict(view) or {**view}, so that the copy shows one revision.
+
+    Both iterate over keys() and then look each key up, in one bytecode instruction. So the lookups of that instruction
+    read the state whose keys it has got.
+    """
 
     instruction: tuple[int, ...] = ()
     state = _State({}, 0)
@@ -115,7 +117,7 @@ class _AnyKeyLookups(Container[Key]):
 
 
 class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
-    """The state of a view, for both clients."""
+    """The state of a View, shared by the synchronous and the asyncio version."""
 
     def __init__(self, prefix: Key, on_change: Changed | None) -> None:
         self._prefix = to_bytes(prefix)
@@ -128,7 +130,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         self._process = _waiting.process()
 
     def _load(self, found: pb.RangeResponse) -> Changes:
-        """Replace the contents with the keys that were read."""
+        """Replace the contents with the keys that were read. Returns the changes, which are none for the first read."""
         cut = len(self._prefix)
         before = self._state
         fresh = {kv.key[cut:]: kv for kv in found.kvs}
@@ -141,6 +143,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         return {"start_revision": self._state.revision + 1, "progress_notify": True}
 
     def _follow(self, what: WatchResponse) -> Changes:
+        """Apply the events of a watch response to the contents, and return the changes."""
         fresh = dict(self._state.kvs)
         changed: Changes = {}
         cut = len(self._prefix)
@@ -156,6 +159,7 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         return changed
 
     def _current(self) -> _State:
+        """The present state. Unless the view is closed, raises if it has failed or belongs to the parent of a fork."""
         if not self._closed:
             if self._process is not _waiting.process():
                 raise RuntimeError("this view was made before the process forked, so it is not updated in the child")
@@ -189,11 +193,11 @@ class BaseView(_AnyKeyLookups, Mapping[bytes, bytes]):
         return _Keys(self)
 
     def values(self) -> ValuesView[bytes]:
-        """Like keys(), for the values."""
+        """The values. The result follows the view, as that of a dict does, and each iteration shows one revision."""
         return _Values(self)
 
     def items(self) -> ItemsView[bytes, bytes]:
-        """Like keys(), for the pairs of key and value."""
+        """The pairs of key and value. The result follows the view, and each iteration shows one revision."""
         return _Items(self)
 
     def __getitem__(self, key: Key) -> bytes:
@@ -249,7 +253,7 @@ class View(BaseView):
             self._cancel()
 
     def _reload(self) -> None:
-        """Read all keys again as soon as a node responds. Raises ClientClosed if that has ended the watch."""
+        """Read all keys again as soon as a node responds. Raises ClientClosed if the client has been closed."""
         while not self._closed:
             try:
                 self._responses, self._cancel = self._read()
@@ -260,7 +264,7 @@ class View(BaseView):
             time.sleep(RETRY_SECONDS)
 
     def _announce(self, changed: Changes) -> None:
-        """The callbacks run before the waiters are woken, so they have run when wait() returns."""
+        """Call the callbacks with the changes, and then wake the waiters. So they have run when wait() returns."""
         if not changed:
             return
         for callback in self._callbacks:
@@ -275,8 +279,7 @@ class View(BaseView):
     def wait(self, revision: int, timeout: float | None = None) -> bool:
         """Wait until the view shows all changes up to `revision`. False after `timeout` seconds, or if it is closed.
 
-        Use the revision of a write under the prefix. For any other revision, the view may have to wait for the next
-        change.
+        Use the revision of a write under the prefix. For any other, the view may have to wait for the next change.
         """
         return self.wait_for(lambda _: self._announced >= revision, timeout)
 

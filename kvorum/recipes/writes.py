@@ -31,7 +31,7 @@ __all__: list[str] = []
 
 
 class Write:
-    """A write that is safe to repeat."""
+    """A write that is safe to repeat. resolve() sends it again if its response is lost."""
 
     def __init__(self, step: api.Request[Any] | Grant) -> None:
         self._step = step
@@ -41,7 +41,10 @@ class Write:
         """The error of the first attempt, if its outcome is unknown."""
 
     def resolve(self) -> Steps[Any]:
-        """Returns the first response. With a `doubt`, a comparison may have failed because of an earlier attempt."""
+        """Send the write, repeat it while its outcome is unknown, and return the first response.
+
+        If `doubt` is set afterwards, a comparison may have failed because of an earlier attempt.
+        """
         began = monotonic()
         try:
             return (yield from self._attempt(self._step))
@@ -70,8 +73,11 @@ class Write:
 
 
 def resolving_until(doubt: Ambiguous, began: float, timeout: float | None = None) -> Steps[float]:
-    """The monotonic time until which to resolve a write sent at `began`. The timeout starts again, because noticing a
-    member's failure can take most of it. Raises `doubt` if it has passed already, or if the error has another cause."""
+    """The monotonic time until which to repeat a write that was sent at `began` and has failed with `doubt`.
+
+    The timeout starts again, because noticing a member's failure can take most of it. Raises `doubt` if the timeout has
+    passed already, or if the error is not that of a failed member or connection.
+    """
     if not _is_transient(doubt) or monotonic() >= (yield CallDeadline(began, timeout)):
         raise doubt
     until: float = yield CallDeadline(monotonic(), timeout)

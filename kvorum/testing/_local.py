@@ -18,7 +18,7 @@ from kvorum._shared.program import find_server
 from kvorum.sync.client import Client
 
 LOG_LINES = 20
-"""The end of the log that an error shows."""
+"""How many of the log's last lines an error shows."""
 
 
 class ClusterError(RuntimeError):
@@ -44,7 +44,7 @@ class _Launcher:
         return os.pread(self._log.fileno(), os.fstat(self._log.fileno()).st_size, 0).decode(errors="replace")
 
     def expect(self, start: str, what: str) -> str:
-        """The rest of the next line that begins with `start`."""
+        """Wait for an output line that begins with `start`, and return its rest. `what` names the action in errors."""
         assert self._process.stdout
         deadline = time.monotonic() + self._timeout
         with selectors.DefaultSelector() as selector:
@@ -72,7 +72,10 @@ class _Launcher:
         self.expect("ok", text)
 
     def close(self) -> None:
-        """A forked child of the test may hold the pipe open, so this does not rely on its end."""
+        """Stop the launcher with SIGTERM, and wait for it.
+
+        Closing its standard input would not suffice, because a forked child of the test may hold the pipe open.
+        """
         with self._process:
             self._process.terminate()
 
@@ -81,7 +84,7 @@ class _Launcher:
 
 
 class Member:
-    """One member. `endpoint` is for kvorum's clients, and `etcd_endpoint` for etcd's."""
+    """One member of a test cluster. `endpoint` is for kvorum's clients, and `etcd_endpoint` for etcd's."""
 
     def __init__(self, launcher: _Launcher, name: str, endpoint: str, etcd_endpoint: str) -> None:
         self._launcher = launcher

@@ -1,5 +1,4 @@
-"""The recipes of kvorum.recipes for the asyncio client. Names, arguments and errors are the same; the methods are
-awaited.
+"""The recipes of kvorum.recipes for asyncio. Names, arguments and errors are the same; the methods are awaited.
 
     async with await Lock(client, "locks/report", ttl=10).take() as hold: ...
     async with Election(client, "leader", ttl=5) as election:
@@ -58,7 +57,10 @@ __all__ = [
 
 
 class Election(BaseElection):
-    """Like kvorum.recipes.Election. The event loop calls `on_lost`, which may be `async`."""
+    """A leader election, as one candidate or observer sees it: kvorum.recipes.Election for asyncio.
+
+    The event loop calls `on_lost`, which may be `async`.
+    """
 
     def __init__(
         self,
@@ -73,8 +75,7 @@ class Election(BaseElection):
         self._client = client
 
     async def campaign(self, value: Key, timeout: float | None = None) -> bool:
-        """Become a candidate with this value and wait until it leads. After `timeout` seconds, withdraw and return
-        False.
+        """Campaign with this value and wait until elected. After `timeout` seconds, withdraw and return False.
 
         Raises NotLeading: the lease ended while waiting.
         """
@@ -102,7 +103,7 @@ class Election(BaseElection):
         return leader_of(await self.leader_response())
 
     def leader_response(self) -> Coroutine[Any, Any, pb.RangeResponse]:
-        """Like leader(), but returns the RangeResponse, with one key or none."""
+        """The RangeResponse that has the current leader's key, or no key if there is no leader."""
         return self._client.call(self._look())
 
     @async_generator_function
@@ -115,7 +116,7 @@ class Election(BaseElection):
 
     @async_generator_function
     def observe_response(self) -> AsyncGenerator[pb.RangeResponse, None]:
-        """Like observe(), but yields a RangeResponse with one key each."""
+        """Yield the same leaders and values as observe(), each as a RangeResponse with one key."""
         return GuardedAsyncGenerator(partial(self._observe, Observed(), lambda found: found), restarts=True)
 
     async def _observe(
@@ -148,7 +149,7 @@ class Election(BaseElection):
 
 
 class Barrier(BaseBarrier):
-    """Like kvorum.recipes.Barrier."""
+    """A barrier that is closed as long as its key exists: kvorum.recipes.Barrier for asyncio."""
 
     def __init__(self, client: AsyncClient, name: Key) -> None:
         super().__init__(name)
@@ -168,7 +169,10 @@ class Barrier(BaseBarrier):
 
 
 class DoubleBarrier(BaseDoubleBarrier):
-    """Like kvorum.recipes.DoubleBarrier. A task that is cancelled while it enters has not entered."""
+    """One of `count` participants that begin and end together: kvorum.recipes.DoubleBarrier for asyncio.
+
+    A task that is cancelled while it enters has not entered.
+    """
 
     def __init__(self, client: AsyncClient, name: Key, count: int, lease: KeptLease) -> None:
         super().__init__(client._keeper, name, count, lease)
@@ -179,20 +183,22 @@ class DoubleBarrier(BaseDoubleBarrier):
         return await run(self._client, *self._entering(timeout))
 
     async def leave(self, timeout: float | None = None) -> bool:
-        """Leave, and wait until all participants have left. False after `timeout` seconds; the caller has left
-        regardless."""
+        """Leave, and wait until all participants have left. After `timeout` seconds, stop waiting and return False."""
         return await run(self._client, within(timeout, self._leave), abandoning(self._entry))
 
 
 class Counter(BaseCounter):
-    """Like kvorum.recipes.Counter. If a task is cancelled during add(), the addition may or may not be applied."""
+    """A number that many clients add to: kvorum.recipes.Counter for asyncio.
+
+    If a task is cancelled during add(), the addition may or may not be applied.
+    """
 
     def __init__(self, client: AsyncClient, name: Key) -> None:
         super().__init__(name)
         self._client = client
 
     async def value(self) -> int:
-        """The number. Raises ValueError if the key holds something else."""
+        """The counter's current value. Raises ValueError if the key holds no number."""
         return await run(self._client, self._value())
 
     async def add(self, amount: int = 1) -> int:
@@ -201,7 +207,7 @@ class Counter(BaseCounter):
 
 
 class Service(BaseService):
-    """Like kvorum.recipes.Service."""
+    """Service discovery: kvorum.recipes.Service for asyncio."""
 
     def __init__(self, client: AsyncClient, name: Key, *, root: Key = "services/") -> None:
         super().__init__(name, root)
@@ -210,8 +216,7 @@ class Service(BaseService):
     async def register(self, address: Key, *, metadata: Key = b"", ttl: int = 10) -> Instance:
         """Register an instance until it is closed or its process dies. Clients see its address and `metadata`.
 
-        The instance registers again if its key or its lease is lost. Clients stop seeing a dead one after `ttl`
-        seconds.
+        The instance registers again if its key or its lease is lost. A dead one disappears after `ttl` seconds.
         """
         instance = Instance(self._client, self.prefix + to_bytes(address), metadata, ttl)
         await instance._register()
@@ -222,12 +227,12 @@ class Service(BaseService):
         return await run(self._client, self._instances())
 
     def view(self) -> View:
-        """Like instances(), but as a View that a watch keeps up to date."""
+        """A View from the address of each live instance to its metadata, which a watch keeps up to date."""
         return View(self._client, self.prefix)
 
 
 class Instance:
-    """One registered instance. Returned by Service.register()."""
+    """One registered instance of a service. Returned by Service.register()."""
 
     def __init__(self, client: AsyncClient, key: bytes, metadata: Key, ttl: int) -> None:
         self._client = client
@@ -244,7 +249,7 @@ class Instance:
         self._client._keeper.on_loss(lease._ending, self._lost)
 
     def _lost(self) -> None:
-        """Register again, unless the instance was closed since the loss."""
+        """Start a task that registers again after the loss of the lease, unless the instance was closed since."""
         if self._lease is not None:
             self._task = asyncio.get_running_loop().create_task(self._again())
 
@@ -260,7 +265,7 @@ class Instance:
                 await asyncio.sleep(RETRY_SECONDS)
 
     async def close(self) -> None:
-        """Remove the instance."""
+        """Remove the instance from the service."""
         try:
             if self._task is not None:
                 self._task.cancel()  # an interrupted registration undoes itself

@@ -26,9 +26,10 @@ _Find = Callable[[], QueueEntry | None]
 
 
 def _coroutine_function(function: F) -> F:
-    """Let `inspect` take a function that returns a coroutine for an `async def`. Frameworks await only those.
+    """Mark a function that returns a coroutine, so that `inspect` reports it as an `async def`.
 
-    A real `async def` could not see the task that calls it, because asyncio.wait_for() and shield() run it in another.
+    Frameworks await only such functions. A real `async def` could not see the task that calls it, because
+    asyncio.wait_for() and shield() run it in another.
     """
     if sys.version_info >= (3, 12):
         return inspect.markcoroutinefunction(function)
@@ -75,8 +76,10 @@ class Hold(AsyncHolder):
         return self._own
 
     async def release(self) -> bool:
-        """Release the lock. False if it had been lost or released. After an error, the release is finished in the
-        background."""
+        """Release the lock. False if it had been lost or released.
+
+        After an error, the release is finished in the background.
+        """
         return await run(self._client, self._own.leave(), self._own.abandon, shielded=True)
 
     async def __aenter__(self) -> Hold:
@@ -87,7 +90,10 @@ class Hold(AsyncHolder):
 
 
 class Lock(BaseLock, AsyncHolder):
-    """Like kvorum.recipes.Lock. Tasks may share it. The event loop calls `on_lost`, which may be `async`."""
+    """A distributed lock: kvorum.recipes.Lock for asyncio.
+
+    Tasks may share it. The event loop calls `on_lost`, which may be `async`.
+    """
 
     def __init__(
         self,

@@ -49,6 +49,10 @@ async def run(
 
 
 async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: float | None) -> T:
+    """Run the steps, and defer a cancellation as the module's docstring describes.
+
+    `patience` is how many seconds a shielded step may still take after a cancellation. None sets no limit.
+    """
     cancelled: asyncio.CancelledError | None = None
     resume: Callable[[Any], Step] = steps.send
     what: Any = None

@@ -22,7 +22,10 @@ __all__ = ["View"]
 
 
 class View(BaseView):
-    """Like kvorum.recipes.View. `async with` or start() reads all keys."""
+    """A read-only mapping of the keys under a prefix, kept up to date by a watch: kvorum.recipes.View for asyncio.
+
+    `async with` or start() reads all keys.
+    """
 
     def __init__(self, client: AsyncClient, prefix: Key, *, on_change: Changed | None = None) -> None:
         super().__init__(prefix, on_change)
@@ -60,7 +63,7 @@ class View(BaseView):
         self._wake()
 
     async def _reload(self) -> AsyncWatch:
-        """Read all keys again as soon as a node responds. Raises ClientClosed if that has ended the watch."""
+        """Read all keys again as soon as a node responds. Raises ClientClosed if the client has been closed."""
         while True:
             try:
                 return await self._read()
@@ -89,8 +92,7 @@ class View(BaseView):
     async def wait(self, revision: int, timeout: float | None = None) -> bool:
         """Wait until the view shows all changes up to `revision`. False after `timeout` seconds, or if it is closed.
 
-        Use the revision of a write under the prefix. For any other revision, the view may have to wait for the next
-        change.
+        Use the revision of a write under the prefix. For any other, the view may have to wait for the next change.
         """
         return await self.wait_for(lambda _: self._announced >= revision, timeout)
 
