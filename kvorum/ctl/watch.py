@@ -96,7 +96,8 @@ def _watch_arguments(context: click.Context) -> WatchArguments:
     """
     params = context.params
     words = _words(params["words"])
-    key, end = words[0], words[1] if len(words) == 2 else None
+    key = words[0]
+    end = words[1] if len(words) == 2 else None
     if params["prefix"] and end is not None:
         raise Failure(Exit.BAD_ARGS, EXCLUSIVE)
     if params["prefix"]:

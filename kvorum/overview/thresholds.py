@@ -27,12 +27,18 @@ READ_QUANTILE = 0.9
 READ_DELAY_SECONDS = 0.25
 REJECTIONS_PER_SECOND = 0
 ROUND_TRIP_SECONDS = 0.15
-FAILED_CALLS_SHARE, FAILED_CALLS_RATE_MIN = 0.05, 0.1
-"""The share counts only above this many calls per second."""
+FAILED_CALLS_SHARE = 0.05
+"""The share of the calls that may fail."""
+FAILED_CALLS_RATE_MIN = 0.1
+"""The number of calls per second above which FAILED_CALLS_SHARE applies."""
 FILE_DESCRIPTORS_SHARE = 0.8
 
-RECENT_MINUTES, ELECTIONS, RESTARTS = 15, 4, 3
-"""This many leader changes, or restarts of one process, within that time are too many."""
+RECENT_MINUTES = 15
+"""The period over which leader changes and process restarts are counted."""
+ELECTIONS = 4
+"""The number of leader changes within RECENT_MINUTES that is too many."""
+RESTARTS = 3
+"""The number of restarts of one process within RECENT_MINUTES that is too many."""
 
 QUOTA_SHARE = 0.8
 QUOTA_URGENT_SHARE = 0.95
@@ -41,19 +47,25 @@ DISK_SPARE_BYTES = 512 << 20
 
 It is the free space that is left until the member refuses writes or lacks the space for a peer's snapshot.
 """
-DISK_EARLY_SHARE, DISK_EARLY_BYTES = 0.1, 20 * 10**9
-"""The alert also gives early notice of a disk with less than both free, although its member lacks nothing yet."""
+DISK_EARLY_SHARE = 0.1
+"""The free share of a disk below which the alert gives early notice, although the member lacks nothing yet."""
+DISK_EARLY_BYTES = 20 * 10**9
+"""The free space from which a disk gets no early notice, even if it is below DISK_EARLY_SHARE."""
 
-CERTIFICATE_SECONDS, CERTIFICATE_SHARE = 30 * _DAY, 0.2
-"""A certificate is due when its remaining validity is below both this time and this share of its lifetime."""
+CERTIFICATE_SECONDS = 30 * _DAY
+"""The remaining validity below which a certificate is due, if it is also below CERTIFICATE_SHARE."""
+CERTIFICATE_SHARE = 0.2
+"""The remaining share of its lifetime below which a certificate is due, if it is also below CERTIFICATE_SECONDS."""
 CERTIFICATE_URGENT_SECONDS = _DAY
 
 CLOCK_SECONDS = 1
 OBSERVER_CLOCK_SECONDS = 10
 """How far the members' clocks may be from that of kvorumctl or Prometheus, which may run on a less exact machine."""
 
-BACKUP_SECONDS, BACKUP_URGENT_SECONDS = 120, 300
-"""The age of the newest restorable point of a continuous backup."""
+BACKUP_SECONDS = 120
+"""How old the newest restorable point of a continuous backup may be before the backup counts as behind."""
+BACKUP_URGENT_SECONDS = 300
+"""The age of the newest restorable point from which the dashboard's backup tile is red."""
 DAILY_SNAPSHOT_SECONDS = 27 * _HOUR
 """The age at which the newest daily snapshot is overdue.
 

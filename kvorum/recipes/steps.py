@@ -175,7 +175,8 @@ def _run(client: SyncClient, steps: Steps[T]) -> T:
             return returned
         deadline = step if isinstance(step, Deadline) else deadline
         try:
-            resume, what = steps.send, _do(client, step, deadline)
+            resume = steps.send
+            what = _do(client, step, deadline)
         except BaseException as error:
             resume = steps.throw
             what = error

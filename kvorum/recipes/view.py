@@ -79,7 +79,9 @@ class _Keys(KeysView[bytes]):
     def __iter__(self) -> Iterator[bytes]:
         state = self._mapping._current()
         copy = self._mapping._copy
-        copy.instruction, copy.state, copy.lookups_left = _calling_instruction(), state, len(state)
+        copy.instruction = _calling_instruction()
+        copy.state = state
+        copy.lookups_left = len(state)
         return iter(state)
 
 

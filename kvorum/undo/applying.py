@@ -324,7 +324,8 @@ class Applier:
 
     def _written_at(self, batch: list[Row], revision: int) -> Steps[bool]:
         """Whether `revision` has changed each of the batch's keys from its planned state to its planned result."""
-        before, after = (yield from batches.read(batch, revision - 1)), (yield from batches.read(batch, revision))
+        before = yield from batches.read(batch, revision - 1)
+        after = yield from batches.read(batch, revision)
         for row, old, new in zip(batch, before, after, strict=True):
             if (old.mod_revision, new.mod_revision) != (row.mod_revision, 0 if row.action == "delete" else revision):
                 return False

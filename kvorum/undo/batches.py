@@ -47,7 +47,9 @@ def transaction(rows: list[Row], values: list[bytes]) -> api.Request[pb.TxnRespo
             add_operation().request_delete_range.key = row.key
         else:
             put = add_operation().request_put
-            put.key, put.value, put.lease = row.key, value, row.attached
+            put.key = row.key
+            put.value = value
+            put.lease = row.attached
     return api.Request(Method.TXN, request.SerializeToString(), pb.TxnResponse.FromString, False, None)
 
 

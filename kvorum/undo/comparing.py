@@ -62,7 +62,8 @@ class Side:
         """Prepare to read from the backup at a revision, at a time, or by default at its newest state."""
         assert self._backup is not None
         state = yield from backups.load(self._stack, self._backup, self._start, self._end, revision, time, self._live)
-        self.revision, self._source = state.revision, backups.pages(state)
+        self.revision = state.revision
+        self._source = backups.pages(state)
 
     def page(self) -> Steps[Iterable[pb.KeyValue] | None]:
         if isinstance(self._source, Stream):

@@ -363,5 +363,6 @@ class BasePlan:
     def close(self) -> None:
         """Release the plan. Its state file is removed, unless apply() has begun and not finished."""
         if not self._closed:
-            self._closed, head = True, self._file.head
+            self._closed = True
+            head = self._file.head
             self._file.close(remove=self._finished or head is None or not head.started)

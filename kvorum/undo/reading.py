@@ -43,7 +43,8 @@ class Stream:
                 end = None if self._end == self.start + b"\0" else self._end
                 request = txn.range_request(self.start, end, revision=self._revision, keys_only=self._keys_only)
                 self._parts = NextPart(api.stream(request))
-            parts, self._parts = self._parts, None  # any exception ends the stream
+            parts = self._parts
+            self._parts = None  # any exception ends the stream
             try:
                 part: pb.RangeResponse | None = yield parts
             except (errors.Unavailable, errors.Ambiguous):
