@@ -64,13 +64,13 @@ def _health(settings: Settings, target: Target) -> Health:
     error = ""
     try:
         with target.client(settings) as client:
-            error = _unwell(client)
+            error = _health_error(client)
     except errors.KvorumError as failure:
         error = failure.text
     return Health(settings.protocols.shown(target.endpoint), not error, perf_counter_ns() - begun, error)
 
 
-def _unwell(client: Client) -> str:
+def _health_error(client: Client) -> str:
     """The reason why a node is unhealthy, or "" if it is healthy."""
     # A user's lack of permission has gone through consensus like any other response, so the node is healthy.
     with contextlib.suppress(errors.PermissionDenied):

@@ -68,10 +68,10 @@ def edit(settings: Settings, name: bytes) -> None:
             doubt = " It may have been saved." if isinstance(error, errors.Ambiguous) else ""
             is_gone = isinstance(error, editing.Changed) and not error.revision
             keep_lease = bool(before.lease) and not is_gone
-            raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_rescue(copy, value, name, keep_lease)}") from None
+            raise Failure(Exit.ERROR, f"{error.text}.{doubt}\n{_keep_edit(copy, value, name, keep_lease)}") from None
         except KeyboardInterrupt:
             print(
-                f"\nInterrupted. It may have been saved.\n{_rescue(copy, value, name, bool(before.lease))}",
+                f"\nInterrupted. It may have been saved.\n{_keep_edit(copy, value, name, bool(before.lease))}",
                 file=sys.stderr,
             )
             raise
@@ -151,7 +151,7 @@ def _read_copy(copy: Path, original: bytes) -> bytes:
     return value[:-1]
 
 
-def _rescue(copy: Path, value: bytes, key: bytes, keep_lease: bool) -> str:
+def _keep_edit(copy: Path, value: bytes, key: bytes, keep_lease: bool) -> str:
     """The message for an edit that was not saved: where it is kept, and the command that stores it.
 
     That command stores the file as it is, so this function cuts the editor's newline off the file.

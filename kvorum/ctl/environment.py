@@ -18,7 +18,7 @@ PREFIXES = ("KVORUMCTL_", "ETCDCTL_")
 """The prefixes of the variables that kvorumctl reads. The first has precedence."""
 MEMBER_FILE = "/etc/kvorum/kvorumctl.env"
 _OF_MEMBER = ("endpoints", "user", "curve_server_key", "curve_client_key")
-_OF_COMMANDS = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
+_COMMAND_VARIABLES = ("CLUSTER", "WATCH_KEY", "WATCH_RANGE_END")
 
 
 def variables(name: str) -> list[str]:
@@ -66,7 +66,7 @@ def meant_for_kvorumctl(environment: Mapping[str, str], settings: Iterable[str])
 
 def unused(environment: Mapping[str, str], settings: Iterable[str]) -> Iterator[str]:
     """Yield a warning for each variable without effect. `settings` are the names of the supported global flags."""
-    names = [name.upper() for name in (*settings, *_OF_COMMANDS)]
+    names = [name.upper() for name in (*settings, *_COMMAND_VARIABLES)]
     known = {variable for name in names for variable in variables(name)}
     for variable, value in sorted(environment.items()):
         if not value or not variable.startswith(PREFIXES) or variable in known:

@@ -144,9 +144,9 @@ def completion(shell: str) -> None:
     """
     from click import shell_completion
 
-    made = shell_completion.get_completion_class(shell)
-    assert made is not None
-    print(made(cli, {}, "kvorumctl", COMPLETE).source())
+    completion_class = shell_completion.get_completion_class(shell)
+    assert completion_class is not None
+    print(completion_class(cli, {}, "kvorumctl", COMPLETE).source())
 
 
 def main(argv: Sequence[str] | None = None) -> int:

@@ -94,8 +94,8 @@ def make_mirror(
     secured = tls != Tls() or not dest_insecure_transport
     options = settings.protocols.options._replace(tls=tls)
     protocols = Protocols(options, secured, secured, settings.protocols.has_curve)
-    there = replace(settings, endpoints=words[0].split(","), protocols=protocols)
-    with settings.connected() as source, there.client_of(login, there.endpoints) as destination:
+    dest_settings = replace(settings, endpoints=words[0].split(","), protocols=protocols)
+    with settings.connected() as source, dest_settings.client_of(login, dest_settings.endpoints) as destination:
         mirror = Mirror(source, destination, os.fsencode(prefix), os.fsencode(new_prefix), max_txn_ops)
         with mirror.reported():
             mirror.follow(rev or mirror.copy() + 1)

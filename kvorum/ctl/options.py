@@ -35,7 +35,7 @@ from kvorum.sync.client import Client
 
 F = TypeVar("F", bound=Callable[..., Any])
 
-_OF_THE_SERVER = {("snapshot", "restore"), ("backup", "restore")}
+_SERVER_COMMANDS = {("snapshot", "restore"), ("backup", "restore")}
 _FLAGS_GIVEN = "the global flags on the command line"
 _ENDPOINTS_GIVEN = "the endpoints are given"
 _TIMEOUT_GIVEN = "the command timeout is given"
@@ -68,7 +68,7 @@ class Settings:
     """The endpoints of the last of several --endpoints flags. They are tried first: older releases used only them."""
     _tls_variables: list[str] = field(default_factory=list)
     """The TLS variables to warn of if an endpoint turns out to be a native port."""
-    _asking: threading.Lock = field(default_factory=threading.Lock)
+    _login_lock: threading.Lock = field(default_factory=threading.Lock)
 
     @cached_property
     def _login(self) -> passwords.User | None:
@@ -112,13 +112,13 @@ class Settings:
 
     def client(self, endpoint: str) -> Client:
         """A client that uses only this endpoint. This method is thread-safe."""
-        with self._asking:  # prompt for the password only once
+        with self._login_lock:  # prompt for the password only once
             login = self._login
         return self._open([endpoint], login)
 
     def working_client(self, endpoints: list[str]) -> Client:
         """A client of --user that starts at a working endpoint and can fail over. Thread-safe."""
-        with self._asking:
+        with self._login_lock:
             login = self._login
         return self.client_of(login, endpoints)
 
@@ -214,7 +214,7 @@ class Group(GoFlags, click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        if (self.name, args[0]) in _OF_THE_SERVER and not ctx.resilient_parsing:
+        if (self.name, args[0]) in _SERVER_COMMANDS and not ctx.resilient_parsing:
             raise Failure(Exit.ERROR, "a restore runs on each member's machine: use `kvorum snapshot restore`")
         return super().resolve_command(ctx, args)
 

@@ -19,8 +19,8 @@ from kvorum.undo.mistaken_prefix import better_prefixes, source_prefix
 from kvorum.undo.results import name
 
 _SUGGESTIONS_MAX = 3
-_OF_THE_PLAN = ("dry_run", "exit_code", "live_leases", "skip_conflicts")
-_OF_THE_FILE = ("document", "with_leases")
+_PLAN_OPTIONS = ("dry_run", "exit_code", "live_leases", "skip_conflicts")
+_FILE_OPTIONS = ("document", "with_leases")
 
 
 def refuse_mistake(client: Client, plan: ImportPlan, wanted: Wanted, *, has_only_lists: bool) -> None:
@@ -54,7 +54,7 @@ def _use_another_prefix(given: bytes, others: list[bytes]) -> str:
     arguments = []
     if file != "-":
         arguments.append(f"./{file}" if file.startswith("-") else file)
-    options = _given_options(*_OF_THE_PLAN, *_OF_THE_FILE)
+    options = _given_options(*_PLAN_OPTIONS, *_FILE_OPTIONS)
     lines = [f"It matches under another prefix. You probably meant{' one of these' if others[1:] else ''}:"]
     for other in others:
         prune = ["--prune"] if _can_prune(given, other) else []
@@ -77,7 +77,7 @@ def _can_prune(given: bytes, other: bytes) -> bool:
 
 def _copy(source: bytes, target: bytes) -> str:
     exporting = advice.command("export", *prefix_words(source))
-    importing = advice.command("import", *prefix_words(target), "--prune", *_given_options(*_OF_THE_PLAN))
+    importing = advice.command("import", *prefix_words(target), "--prune", *_given_options(*_PLAN_OPTIONS))
     return (
         f"The file's keys already have the prefix {name(source)}. Remove it from them, or copy its present keys:\n"
         f"  {exporting} | {importing}"

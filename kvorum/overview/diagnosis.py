@@ -30,7 +30,7 @@ def problems(survey: Survey) -> list[Problem]:
         *_second_cluster(survey),
         *_other_clusters(survey),
         *_quorum(survey),
-        *_silent(survey),
+        *_unreached(survey),
         *_processes(survey),
         *_damage(survey),
         *_alarms(survey),
@@ -104,7 +104,7 @@ def _quorum(survey: Survey) -> Iterator[Problem]:
         )
 
 
-def _silent(survey: Survey) -> Iterator[Problem]:
+def _unreached(survey: Survey) -> Iterator[Problem]:
     """Report the members that have not started, were not reached, or do not respond."""
     for one in survey.members:
         if not one.has_started and (one.is_founder or survey.all_wait):

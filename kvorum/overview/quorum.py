@@ -54,15 +54,17 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
     serves = any(one.status is not None and one.status.leader and not one.read_error for one in voters)
     others = [one for one in voters if one is not member]
     needed = len(voters) // 2 + 1
-    unfit = [one for one in others if _ailment(one) and not (serves and one.status is None and one.id in in_contact)]
+    unfit = [
+        one for one in others if _unfit_reason(one) and not (serves and one.status is None and one.id in in_contact)
+    ]
     remaining = len(others) - len(unfit)
-    reasons = [f"{one.name} {_ailment(one)}" for one in unfit]
+    reasons = [f"{one.name} {_unfit_reason(one)}" for one in unfit]
     count = f"the quorum is {needed} of {len(voters)} voters, and {remaining} would remain"
     if remaining >= needed:
         return Verdict(Answer.YES, f"{member.name} can stop: {count}.")
     if member.status is None:
         if serves or member.misdirected:  # a member that was not reached may be part of the quorum
-            return _unknown(member, [f"it {_ailment(member)}", *reasons])
+            return _unknown(member, [f"it {_unfit_reason(member)}", *reasons])
         return Verdict(Answer.YES, f"{member.name} can stop: it is down already.")
     if serves and remaining + sum(one.misdirected for one in unfit) >= needed:
         return _unknown(member, reasons)
@@ -72,14 +74,14 @@ def can_stop(survey: Survey, member_id: int, in_contact: Collection[int] = ()) -
 def spare_voters(survey: Survey) -> int:
     """How many voters can fail: the number of healthy ones beyond the quorum. Negative if they are too few."""
     voters = [one for one in survey.members if not one.is_learner]
-    return sum(not _ailment(one) for one in voters) - (len(voters) // 2 + 1)
+    return sum(not _unfit_reason(one) for one in voters) - (len(voters) // 2 + 1)
 
 
 def _unknown(member: Seen, reasons: list[str]) -> Verdict:
     return Verdict(Answer.UNKNOWN, f"It is unknown whether {member.name} can stop: {'; '.join(reasons)}.")
 
 
-def _ailment(voter: Seen) -> str:
+def _unfit_reason(voter: Seen) -> str:
     """Why the quorum cannot rely on this voter; "" if it can."""
     if not voter.has_started:
         return "has not joined the cluster yet" if voter.is_founder else "has never started"

@@ -154,7 +154,7 @@ class BaseDoubleBarrier:
             entries.append(entry)
             self._entry = entry
             try:
-                if (yield from self._attend(entry, entries[0], until)):
+                if (yield from self._join_and_wait(entry, entries[0], until)):
                     return True
                 if self._lease.lost:
                     raise LeaseNotFound("the lease has ended while waiting at the barrier")
@@ -176,7 +176,7 @@ class BaseDoubleBarrier:
             finally:
                 entry.abandon()
 
-    def _attend(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
+    def _join_and_wait(self, entry: _Participant, first: QueueEntry, until: float) -> Steps[bool]:
         """Join, and wait until all participants have entered. False at the time `until`, or if the entry ends.
 
         `first` is the first attempt of this enter(). A ready key counts if it was written after that one had joined.
@@ -186,11 +186,11 @@ class BaseDoubleBarrier:
             raise LeaseNotFound("the lease is no longer renewed")
         exists = yield from entry.redeem()
         while exists:
-            there = yield api.get_prefix_response(self._waiting, count_only=True)
-            if there.count < self._count:
+            entered = yield api.get_prefix_response(self._waiting, count_only=True)
+            if entered.count < self._count:
                 entry.guard(entry.revision)
                 return (yield from self._wait_ready(first.revision, until, entry.ending))
-            opened, responses = yield from Write(self._open(entry, there.header.revision)).resolve()
+            opened, responses = yield from Write(self._open(entry, entered.header.revision)).resolve()
             yield None  # a cancellation during the write is raised here
             if opened:
                 return True

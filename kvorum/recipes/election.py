@@ -80,7 +80,7 @@ class BaseElection:
                 entry.abandon()
 
     def _proclaim(self, value: Key) -> Steps[None]:
-        entry = self._standing()
+        entry = self._elected_entry()
         if not (entry.holds and (yield from entry.update(value))):
             entry.ending.lose()
             entry.abandon()
@@ -106,14 +106,14 @@ class BaseElection:
     @property
     def token(self) -> int:
         """The fencing token, which increases from leader to leader. Raises NotLeading unless elected."""
-        return self._standing().revision
+        return self._elected_entry().revision
 
     @property
     def mandate(self) -> pb.Compare:
         """A comparison that holds while this candidate leads, for a transaction that only the leader may do."""
-        return self._standing().is_mine
+        return self._elected_entry().is_mine
 
-    def _standing(self) -> QueueEntry:
+    def _elected_entry(self) -> QueueEntry:
         """The queue entry with which this candidate was elected. Raises NotLeading if there is none."""
         entry = self._entry
         if entry is None or not entry.granted:

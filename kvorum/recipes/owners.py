@@ -28,7 +28,7 @@ from kvorum.recipes.queue import QueueEntry
 
 __all__: list[str] = []
 
-_moments = itertools.count()
+_event_numbers = itertools.count()
 
 
 class OwnerUnknown(RuntimeError):
@@ -110,7 +110,7 @@ class Owners:
                 other.abandon()  # a caller need not release its lost lock before it acquires again
             if other.ending.happened and not other.granted:
                 self._attempts.pop(other, None)
-        self._attempts[entry] = _Attempt(ref(caller), pool_job(), next(_moments), self._deputies.get(caller))
+        self._attempts[entry] = _Attempt(ref(caller), pool_job(), next(_event_numbers), self._deputies.get(caller))
         self._exclude(caller)
         rivals = [attempt for other, attempt in self._attempts.copy().items() if not other.ending.happened]
         if len(rivals) > 1:
@@ -141,14 +141,14 @@ class Owners:
             self._exclude(caller, has_lost=has_lost)
             self.act_for(None)
         elif owner is not None and has_lost:
-            self._excluded[owner] = _Exclusion(next(_moments), attempt.job, has_lost=True)
+            self._excluded[owner] = _Exclusion(next(_event_numbers), attempt.job, has_lost=True)
         elif owner is not None:
             self._excluded.pop(owner, None)
         if has_lost:
             self._deputies[caller] = attempt.deputy_of or attempt.caller
 
     def _exclude(self, caller: Caller, *, has_lost: bool = False) -> None:
-        self._excluded[caller] = _Exclusion(next(_moments), pool_job(), has_lost)
+        self._excluded[caller] = _Exclusion(next(_event_numbers), pool_job(), has_lost)
 
     # ---- the rule
 

@@ -165,21 +165,21 @@ def run(client: SyncClient, steps: Steps[T], undo: Callable[[], None] | None = N
 
 def _run(client: SyncClient, steps: Steps[T]) -> T:
     resume = steps.send
-    what = None
+    outcome = None
     deadline = Deadline()
     while True:
         try:
-            step = resume(what)
+            step = resume(outcome)
         except StopIteration as done:
             returned: T = done.value
             return returned
         deadline = step if isinstance(step, Deadline) else deadline
         try:
             resume = steps.send
-            what = _do(client, step, deadline)
+            outcome = _do(client, step, deadline)
         except BaseException as error:
             resume = steps.throw
-            what = error
+            outcome = error
 
 
 def _do(client: SyncClient, step: Step, deadline: Deadline) -> Any:

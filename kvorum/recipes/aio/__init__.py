@@ -130,9 +130,9 @@ class Election(BaseElection):
             with suppress(Compacted):
                 async with self._client.watch_response(found.kvs[0].key, start_revision=start) as responses:
                     async for response in responses:
-                        said, gone = proclaimed_in(response)
-                        for one in filter(observed.is_new, said):
-                            yield convert(one)
+                        proclaimed, gone = proclaimed_in(response)
+                        for value in filter(observed.is_new, proclaimed):
+                            yield convert(value)
                         if gone:
                             break
 

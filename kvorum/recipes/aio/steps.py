@@ -55,11 +55,11 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
     """
     cancelled: asyncio.CancelledError | None = None
     resume: Callable[[Any], Step] = steps.send
-    what: Any = None
+    outcome: Any = None
     deadline = Deadline()
     while True:
         try:
-            step = resume(what)
+            step = resume(outcome)
         except StopIteration as done:
             if cancelled is not None:
                 raise cancelled from None
@@ -72,7 +72,7 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
         if cancelled is not None and (not shielded or isinstance(step, Pause)):
             shielded = True
             resume = steps.throw
-            what = cancelled
+            outcome = cancelled
             continue
         deadline = step if isinstance(step, Deadline) else deadline
         try:
@@ -84,20 +84,20 @@ async def _run(client: AsyncClient, steps: Steps[T], shielded: bool, patience: f
                         task.cancel()  # if it is not done
                     except asyncio.CancelledError as stop:
                         cancelled = stop
-                what = task.result()
+                outcome = task.result()
             else:
-                what = await _do(client, step, deadline)
+                outcome = await _do(client, step, deadline)
             resume = steps.send
         except GeneratorExit:  # the task is destroyed, and can await nothing more
             raise
         except BaseException as error:
             resume = steps.throw
-            what = error
+            outcome = error
             if isinstance(error, asyncio.CancelledError):
                 cancelled = error
             if cancelled is not None and not shielded:  # a write that failed while the task was cancelled
                 shielded = True
-                what = cancelled
+                outcome = cancelled
 
 
 def _changes(step: Step) -> bool:
