@@ -1,5 +1,5 @@
 """Links in Markdown files, and repository paths in documents, comments and messages, lead somewhere. So do the
-functions and classes that docs/internals/architecture.md names."""
+functions and classes that docs/internals/architecture.md and the pages of its subsystems name."""
 
 from __future__ import annotations
 
@@ -34,6 +34,16 @@ FORWARDING = [
     ROOT / f"docs/{name}.md" for name in ("backup", "configuration", "deploy", "install", "kubernetes", "recovery")
 ]
 """Released messages and files name these pages, which lead to today's."""
+ARCHITECTURE = ROOT / "docs/internals/architecture.md"
+RELEASED_ANCHORS = {
+    *("architecture", "processes", "how-a-node-starts", "a-tour-of-the-code", "design-choices"),
+    *("the-life-of-a-write", "client-sessions", "the-life-of-a-read", "sharing-among-clients"),
+    *("consensus", "a-crashed-leader", "membership", "readiness", "serving-or-leaving", "snapshots-between-members"),
+    *("members-that-lost-their-data", "the-store", "what-a-request-costs", "the-change-feed", "leases", "watches"),
+    *("the-gateway", "the-clients", "continuous-backup", "how-undo-works", "recovery-by-the-playbook", "security"),
+    *("traps", "glossary"),
+}
+"""The headings that the architecture has had in any release."""
 
 PATH = re.compile(
     rf"(?<![\w./$%<>{{}}*-])(?:{'|'.join(FOLDERS)})/(?:[\w.*-]+/)*"
@@ -135,7 +145,29 @@ def test_the_architecture_names_real_functions() -> None:
     steps = re.split(r"^\d+\. ", manual.section("A tour of the code"), flags=re.M)[1:]
     assert steps
     assert all(DEFINITION.search(step) for step in steps)
-    assert undefined_names(ROOT, texts()[ROOT / "docs/internals/architecture.md"]) == []
+    subsystems = [ARCHITECTURE.parent / link for link in LINK.findall(manual.section("Subsystems", "architecture"))]
+    for page in (ARCHITECTURE, *subsystems):
+        assert undefined_names(ROOT, texts()[page]) == [], page
+
+
+def test_the_architecture_ends_after_the_design_choices() -> None:
+    text = texts()[ARCHITECTURE]
+    assert re.findall(r"^##+ (.+)$", text, re.M)[-2:] == ["Design choices", "Subsystems"]
+    assert len(text.split()) <= 2000
+
+
+def test_released_anchors_of_the_architecture_stay() -> None:
+    """Each is still a heading, or stands beside the link to the page that has its text now."""
+    text = texts()[ARCHITECTURE]
+    assert anchors(ARCHITECTURE) >= RELEASED_ANCHORS
+    assert not re.search(r"</a>(?!<a id=|\[[^\]]+\]\([\w-]+\.md\))", text)
+
+
+def test_pages_link_to_the_subsystems_directly() -> None:
+    """The site's build resolves only links to headings, and fails on one to an explicit anchor."""
+    moved = re.findall(r'<a id="([^"]+)"', texts()[ARCHITECTURE])
+    link = re.compile(rf"architecture\.md#(?:{'|'.join(moved)})\)")
+    assert [path for path, text in texts().items() if link.search(text)] == []
 
 
 def test_a_name_that_a_file_only_uses_is_undefined(tmp_path: Path) -> None:
