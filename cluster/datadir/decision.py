@@ -1,6 +1,6 @@
 """Decides how a node starts, from the observation of its directories and from its settings.
 
-docs/internals/architecture.md shows the decision as a table, and tests/datadir/test_decision.py tries every combination
+docs/internals/startup.md shows the decision as a table, and tests/datadir/test_decision.py tries every combination
 of the inputs. A start carries it out (cluster/startup/opening.py); the other commands only ask. Three things remain to
 be found out afterwards, because they need other programs' data or other machines: whether etcd's files are complete
 (etcd/etcd_data.py), whether a cluster runs (cluster/ipc/join.py), and whether the peers admit an empty log

@@ -229,7 +229,7 @@ def test_a_damaged_epoch_is_never_guessed(tmp_path: Path, text: str | None) -> N
 
 
 def test_the_lock_of_a_child_lives_as_long_as_the_child(tmp_path: Path) -> None:
-    """docs/internals/architecture.md, T9: a process that has not completely ended must not write beside the next
+    """docs/internals/traps.md, T9: a process that has not completely ended must not write beside the next
     one."""
     data = DataDir.open(config(tmp_path))
     fd = data.lock_for("raft")

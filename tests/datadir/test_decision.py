@@ -62,7 +62,7 @@ def all_observations(stage):
 
 
 def without_member(seen, cluster, config):
-    """The rows of the table in docs/internals/architecture.md, of which the first that fits counts."""
+    """The rows of the table in docs/internals/startup.md, of which the first that fits counts."""
     joins = config is not None and config.initial_cluster_state == "existing"
     restores = config is not None and bool(config.initial_backup) and not joins
     has_segments = seen.wal not in (Wal.VACANT, Wal.NO_SEGMENTS)

@@ -295,7 +295,7 @@ def test_a_cancelled_call_is_told_of(channel: grpc.Channel, running: Service) ->
 
 
 def test_one_payload_reaches_all_streams_each_with_its_suffix(running: Service, channel: grpc.Channel) -> None:
-    """docs/internals/architecture.md: the common bytes first, each stream's own last; kept once."""
+    """docs/internals/gateway.md: the common bytes first, each stream's own last; kept once."""
     topic = channel.stream_stream("/test.Echo/Topic")
     calls = [topic(iter(queue.Queue().get, None), timeout=WAIT * 3) for _ in range(100)]
     running.until(lambda a: len(a.topic) == 100)

@@ -185,7 +185,7 @@ def test_a_name_that_only_the_page_cache_knew_is_durable_after_opening(tmp_path:
 def test_a_torn_record_that_was_cut_never_comes_back(tmp_path: Path) -> None:
     """Of a group of three records the first is torn, and its replacement has its size, index and term. The other two
     are valid and of the same segment, and lie right behind it. They must not be read again
-    (docs/internals/architecture.md, T4)."""
+    (docs/internals/traps.md, T4)."""
     disk = Disk()
     with watched(disk):
         journal, _ = open_journal(tmp_path / "first")
@@ -222,7 +222,7 @@ def test_a_torn_record_that_was_cut_never_comes_back(tmp_path: Path) -> None:
 
 def test_a_recycled_file_s_old_records_are_never_read(tmp_path: Path) -> None:
     """All records have one size, so that an old one lies exactly where the next new one will be
-    (docs/internals/architecture.md, T4)."""
+    (docs/internals/traps.md, T4)."""
     directory = tmp_path / "wal"
     makes_spares = True
 

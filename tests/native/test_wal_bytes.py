@@ -115,7 +115,7 @@ def test_an_earlier_segment_cut_anywhere_is_refused(log: Log, tmp_path: Path) ->
 
 def test_zeros_from_any_byte_on_are_a_torn_tail_only_in_the_last_segment(log: Log, tmp_path: Path) -> None:
     """Preallocated zeros look like the end. In a segment with a successor they are damage
-    (docs/internals/architecture.md, T4)."""
+    (docs/internals/traps.md, T4)."""
     for path, refused in ((log.files[-1], False), (log.files[0], True)):
         end, content = end_of(path), path.read_bytes()
         with copied(log.directory, tmp_path / "wal") as directory:

@@ -544,7 +544,7 @@ def _uses_broadcasts(seed: int, shells: Shells | None = None) -> bool:
 @SEEDS
 @pytest.mark.soak
 def test_a_watch_uses_broadcasts_at_once_and_stays_there(seed: int) -> None:
-    """docs/internals/architecture.md: a subscription is answered. Without the answer no event is lost, but the watch
+    """docs/internals/watches.md: a subscription is answered. Without the answer no event is lost, but the watch
     stays on its stream."""
     assert _uses_broadcasts(seed)
     assert not _uses_broadcasts(seed, Shells(watchd=AnswersNoSubscription))

@@ -1,4 +1,4 @@
-"""Members that apply the same log hold the same bytes (docs/internals/architecture.md, T5)."""
+"""Members that apply the same log hold the same bytes (docs/internals/traps.md, T5)."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def test_turns_and_sweeps_make_no_difference_to_the_bytes(
 
 @pytest.mark.integration
 def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
-    """The order of a set or a dictionary of bytes must not affect what is stored (docs/internals/architecture.md,
+    """The order of a set or a dictionary of bytes must not affect what is stored (docs/internals/traps.md,
     T5)."""
     found = {
         subprocess.run(
@@ -71,7 +71,7 @@ def test_the_hash_seed_makes_no_difference_to_the_bytes() -> None:
 @pytest.mark.parametrize(("seed", "step"), [(1, 24), *((seed, 3) for seed in range(4))])
 def test_a_crash_at_any_batch_changes_nothing_in_the_end(seed: int, step: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever prefix survives, applying the log from the applied index on gives the same answers and the same bytes
-    (docs/internals/architecture.md, T1)."""
+    (docs/internals/traps.md, T1)."""
     if seed % 2:
         few_are_many(seed // 2, monkeypatch, step=40)
     log = a_log(seed)

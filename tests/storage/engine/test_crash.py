@@ -1,5 +1,5 @@
 """After kill -9 of a process that writes to RocksDB, the store has an exact prefix of its writes
-(docs/internals/architecture.md, T1 and T8).
+(docs/internals/traps.md, T1 and T8).
 
 The child applies a log that only depends on the seed, as fast as it can, flushing now and then, with memtables so small
 that RocksDB flushes of its own accord, and reports each mark that is durable. The parent kills it at a random moment,

@@ -159,7 +159,7 @@ def test_what_was_flushed_is_there_after_reopening(tmp_path: Path) -> None:
 
 
 def test_rocksdb_writes_no_log_of_its_own(tmp_path: Path) -> None:
-    """docs/internals/architecture.md: the Raft log makes writes durable; a second one would cost as much as the
+    """docs/internals/store.md: the Raft log makes writes durable; a second one would cost as much as the
     write."""
     engine = RocksEngine(tmp_path / "s")
     written(engine, *((b"%d" % n, bytes(1000)) for n in range(100)))
@@ -170,7 +170,7 @@ def test_rocksdb_writes_no_log_of_its_own(tmp_path: Path) -> None:
 
 
 def test_a_store_in_use_is_refused(tmp_path: Path) -> None:
-    """A paused process that wakes up must not write beside its successor (docs/internals/architecture.md, T9)."""
+    """A paused process that wakes up must not write beside its successor (docs/internals/traps.md, T9)."""
     engine = RocksEngine(tmp_path / "s")
     with pytest.raises(StoreInUse):
         RocksEngine(tmp_path / "s")
@@ -235,7 +235,7 @@ def test_the_error_of_a_scan_does_not_keep_the_store_open(tmp_path: Path, reader
 
 def test_a_store_with_more_column_families_is_refused(tmp_path: Path) -> None:
     """Each column family is flushed at its own time, so after a crash they would be of different moments
-    (docs/internals/architecture.md, T1)."""
+    (docs/internals/traps.md, T1)."""
     db = Rdict(str(tmp_path / "s"), Options(raw_mode=True))
     db.create_column_family("other", Options(raw_mode=True))
     db.close()

@@ -503,7 +503,7 @@ def test_the_log_knows_what_makes_it_too_large(tmp_path: Path) -> None:
 
 
 def test_a_second_opener_is_refused_until_the_first_lets_go(tmp_path: Path) -> None:
-    """An old process that wakes up must not write beside its successor (docs/internals/architecture.md, T9)."""
+    """An old process that wakes up must not write beside its successor (docs/internals/traps.md, T9)."""
     journal, _ = open_journal(tmp_path / "wal")
     with pytest.raises(BlockingIOError, match="in use by another process"):
         open_journal(tmp_path / "wal")

@@ -250,7 +250,7 @@ def size(n: int) -> bytes:
 @pytest.mark.parametrize("depth", [30, 45, 50, 60, 100, 1000, 20000])
 def test_a_depth_bomb_is_a_clean_error(depth: int) -> None:
     """There is no recursion error and no crash at any depth, also without limits, as apply parses it
-    (docs/internals/architecture.md, T14)."""
+    (docs/internals/traps.md, T14)."""
     payload = bomb(depth)
     for max_txn_ops in (128, None):
         try:

@@ -33,7 +33,7 @@ def applied(keyspace: Keyspace, *datas: bytes) -> list[Outcome]:
 
 @pytest.mark.parametrize("index", [0, 1, 3, 4])
 def test_an_entry_out_of_order_ends_the_turn(engine: Engine, index: int) -> None:
-    """After a gap or a repetition the member would differ from the others (docs/internals/architecture.md, T9)."""
+    """After a gap or a repetition the member would differ from the others (docs/internals/traps.md, T9)."""
     keyspace = Keyspace(engine)
     applied(keyspace, entry(1, Put(key=b"k")))
     turn = keyspace.begin()
@@ -69,7 +69,7 @@ def test_an_empty_turn_writes_nothing(store: Store) -> None:
 
 
 def test_every_batch_carries_the_applied_index() -> None:
-    """etcd 3.5 lost data because it wasn't (docs/internals/architecture.md, T1). Sweeps write batches, too."""
+    """etcd 3.5 lost data because it wasn't (docs/internals/traps.md, T1). Sweeps write batches, too."""
 
     class Watched(MemoryEngine):
         def write(self, batch: Batch) -> None:
@@ -166,7 +166,7 @@ def test_one_bad_record_spoils_no_other(store: Store) -> None:
 )
 def test_an_entry_that_is_no_batch_does_nothing_everywhere(store: Store, data: bytes) -> None:
     """Every member gives the same answer, without an exception, and applies all of a record or nothing
-    (docs/internals/architecture.md, T5)."""
+    (docs/internals/traps.md, T5)."""
     assert applied(store.keyspace, data) == [Outcome(False, [])]
     assert (store.keyspace.applied, store.keyspace.revision, store.keys()) == ((1, 1), 1, [])
     assert store.put(b"k").header.revision == 2

@@ -1,5 +1,5 @@
 """Triggers the traps of this architecture in real processes: T1, T5, T6, T9, T14 and T15 in
-docs/internals/architecture.md.
+docs/internals/traps.md.
 
 T2, T3 and T8 are in test_disk.py, T7 is in test_watch.py, and T4 in tests/native, because it concerns only the log.
 """
@@ -187,7 +187,7 @@ def read_into(client: kvorum.Client, seen: list[bytes | None]) -> None:
 
 
 def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -> None:
-    """docs/internals/architecture.md: its store may be as old as the last flush. Neither a serializable read nor a
+    """docs/internals/requests.md: its store may be as old as the last flush. Neither a serializable read nor a
     watch from now on may begin there."""
     node = trio.leader()
     with tied(trio, node) as client:
@@ -211,7 +211,7 @@ def test_a_restarted_apply_process_shows_nothing_older(trio: FailpointCluster) -
 
 @pytest.mark.alone
 def test_a_leader_whose_apply_process_is_silent_hands_over(trio: FailpointCluster) -> None:
-    """T9, docs/internals/architecture.md: it could replicate, but not answer. Another member leads within the time of
+    """T9, docs/internals/traps.md: it could replicate, but not answer. Another member leads within the time of
     D5, and clients of the other nodes wait for less than an election timeout."""
     for _ in range(3):
         leader = trio.leader()

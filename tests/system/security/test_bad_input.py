@@ -499,7 +499,7 @@ def test_another_program_cannot_replace_a_member(trio: Cluster) -> None:
     off.
 
     A program that can reach the peer port and sends valid messages is still believed: this needs TLS
-    (docs/internals/architecture.md).
+    (docs/internals/peers.md).
     """
     cluster_id, members = ids(trio)
     here = members[0]
