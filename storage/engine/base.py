@@ -13,8 +13,8 @@ from typing import Protocol
 from storage.engine.blob_garbage import BlobBytes
 
 STEP_BYTES = 4 << 20
-"""The limit on key bytes in one step of incremental work. A row count is not enough, since a key can be as large as a
-request."""
+"""The limit on key bytes in one step of incremental work. A row count is not enough, since a key can be as
+large as a request."""
 
 
 def is_step_full(count: int, count_max: int, size: int) -> bool:
@@ -23,7 +23,7 @@ def is_step_full(count: int, count_max: int, size: int) -> bool:
 
 
 def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
-    """The next keys, for one step. The others stay in `keys`."""
+    """Take as many keys from `keys` as fit into one step. The others stay in the iterator."""
     found = []
     size = 0
     for key in keys:
@@ -35,7 +35,7 @@ def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
 
 
 def step_rows(rows: Iterator[tuple[bytes, bytes]], count_max: int) -> list[tuple[bytes, bytes]]:
-    """Like `step_keys`, for rows with small values."""
+    """Take as many rows from `rows` as fit into one step. Only their keys are measured, so the values must be small."""
     found = []
     size = 0
     for row in rows:
@@ -53,9 +53,9 @@ class Batch:
     def __init__(self) -> None:
         self.ranges: list[tuple[bytes, bytes]] = []
         self.rows: dict[bytes, bytes | None] = {}
-        """None: the key is deleted."""
+        """The new value of each key, or None if the key is deleted."""
         self.size = 0
-        """The bytes of all keys and values, also of those that were replaced."""
+        """The total size of all keys and values in bytes, including those that a later change in the batch replaced."""
 
     def put(self, key: bytes, value: bytes) -> None:
         self.rows[key] = value
@@ -66,8 +66,8 @@ class Batch:
         self.size += len(key)
 
     def delete_range(self, start: bytes, end: bytes) -> None:
-        """Delete the keys in [start, end) that are in the store, or in this batch already. The cost does not depend on
-        the number of those in the store."""
+        """Delete the keys in [start, end) that are in the store or already in this batch. The cost does not depend on
+        how many the store has."""
         self.rows = {key: value for key, value in self.rows.items() if not start <= key < end}
         self.ranges.append((start, end))
 
@@ -98,14 +98,15 @@ class Values(Protocol):
 
 
 class Rows(Protocol):
-    """An iterator over the pairs of a range, which can skip some without visiting them."""
+    """An iterator over the (key, value) pairs of a range, which can skip ahead without visiting the rows in between."""
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes]]: ...
 
     def __next__(self) -> tuple[bytes, bytes]: ...
 
     def seek(self, key: bytes) -> None:
-        """Continue at the first pair from `key` on, which must be above all but the last that was returned."""
+        """Continue at the first pair at or after `key`. `key` must be greater than all keys returned so far, except for
+        the last one."""
         ...
 
 
@@ -115,11 +116,12 @@ class Probe(Protocol):
 
     @property
     def has_stopped(self) -> bool:
-        """After `next_row` has returned None: whether more rows might follow."""
+        """Whether the probe stopped at deleted rows, so that more rows might follow. Valid after `next_row` has
+        returned None."""
         ...
 
     def next_row(self) -> tuple[bytes, bytes] | None:
-        """The next pair. After None, only a seek continues."""
+        """The next (key, value) pair, or None at the end or at a stop. After None, call `seek` before reading again."""
         ...
 
     def seek(self, key: bytes) -> None:
@@ -133,7 +135,8 @@ class Engine(Protocol):
     def get(self, key: bytes) -> bytes | None: ...
 
     def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
-        """With `brief`, the keys are `k` rows, and a large KeyValue can be returned as a brief (storage.key_values)."""
+        """The value of each key, or None where it is missing. With `brief`, the keys must be those of `k` rows, and a
+        large KeyValue can be returned as a brief (storage.key_values)."""
         ...
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
@@ -141,19 +144,22 @@ class Engine(Protocol):
         ...
 
     def rows(self, start: bytes, end: bytes, *, brief: bool = False) -> Rows:
-        """Like `scan`. For `brief`, see `get_many`."""
+        """A seekable iterator over the pairs in [start, end) as of this call. With `brief`, a large KeyValue can be
+        returned as a brief (storage.key_values)."""
         ...
 
     def targets(self) -> Callable[[bytes], bytes | None] | None:
-        """Looks up the KeyValue of a brief by its place, as of this call. None if there can be no briefs."""
+        """A function that looks up a brief's whole KeyValue by its `r` key, as of this call. None if the store can have
+        no briefs."""
         ...
 
     def scan_keys(self, start: bytes, end: bytes) -> Iterator[bytes]:
-        """Like `scan`, without fetching values."""
+        """The keys in [start, end) as of this call. No values are fetched."""
         ...
 
     def values(self, start: bytes, end: bytes, *, once: bool = False) -> Values:
-        """Like `scan`, without the keys. `once`: the range is large, so it must not push other data out of a cache."""
+        """The values in [start, end) as of this call. `once` marks a large range, which must not push other data out of
+        a cache."""
         ...
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
@@ -161,7 +167,7 @@ class Engine(Protocol):
         ...
 
     def probe(self, start: bytes, end: bytes) -> Probe:
-        """A probe of the rows below `end`, at `start`. It must not be used for `k` rows."""
+        """A Probe of the rows below `end`, positioned at `start`. It must not be used for `k` rows."""
         ...
 
     def write(self, batch: Batch) -> None:
@@ -169,13 +175,13 @@ class Engine(Protocol):
         ...
 
     def share_values(self, format: int) -> None:
-        """Allow this format's layout for storing a large value once, which changes no visible row. The caller has
-        written a state of that format, or fills a store that is unusable until it does."""
+        """Let the engine store each large value only once, in the layout of `format`. No visible row changes. The
+        caller must have written a state of that format, or be filling a store that is unusable until it does."""
         ...
 
     def convert_values(self) -> bool:
-        """Do one step of converting the values that were written before `share_values`. Returns False if none are
-        left."""
+        """Do one step of converting the values that were written before `share_values`.
+        Returns False if none are left."""
         ...
 
     def begin_flush(self, mark: int) -> None:
@@ -186,8 +192,8 @@ class Engine(Protocol):
         ...
 
     def flushed(self) -> int:
-        """The newest durable mark, 0 if there is none since opening. Raises OSError on every call once a flush has
-        failed."""
+        """The newest durable mark, 0 if there is none since opening. Raises OSError on every call once
+        a flush has failed."""
         ...
 
     def size_bytes(self) -> int:
@@ -199,7 +205,7 @@ class Engine(Protocol):
         ...
 
     def saved_table_bytes(self) -> int:
-        """By how much `size_bytes` would be larger if no table were compressed."""
+        """The bytes that the compression of tables saves: `size_bytes` would be larger by this much without it."""
         ...
 
     def mean_key_bytes(self) -> int:
@@ -211,9 +217,9 @@ class Engine(Protocol):
         ...
 
     def collect_garbage(self, data_bytes: int) -> bool:
-        """Call this regularly with the size of the data. It starts to reclaim the space of dead large values if there
-        are too many, and to remove deleted rows that slow down scans. Returns at once whether either is in progress.
-        Raises OSError."""
+        """Start to reclaim the space of dead large values if there are too many, and to remove deleted rows that slow
+        down scans. Call this regularly, with the size of the data. Returns at once, with whether either job is in
+        progress. Raises OSError."""
         ...
 
     def begin_defragment(self) -> None:

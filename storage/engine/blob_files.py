@@ -41,7 +41,7 @@ _BLOB_ERROR = re.compile(
     r"(?i)\bblob (?:file|log|record|crc|size|offset)|(?:reading|reading a|uncompress) blob|column family ID mismatch"
 )
 _TAGGED_ROWS = (row_keys.LATEST, row_keys.REVISIONS, *row_keys.PADDING_KEYS)
-"""The tables whose values begin with a byte below 0x80: a protobuf tag, or the 0 of padding."""
+"""The key prefixes of the rows whose values begin with a byte below 0x80: a protobuf tag, or the 0 of padding."""
 _FILE_NAME = re.compile(r"\d\.(?:blob|sst)")
 
 
@@ -49,9 +49,9 @@ class Listing(NamedTuple):
     """The blob files of one version of the store."""
 
     files: list[BlobFile]
-    """Oldest first."""
+    """The blob files, oldest first."""
     oldest: dict[str, int]
-    """For the name of each table that refers to blob files, the lowest of their numbers."""
+    """The number of the oldest blob file that each table refers to, by table name. Tables without one are left out."""
 
 
 def listing(description: str) -> Listing:
@@ -93,7 +93,7 @@ def verify(path: Path, fd: int) -> None:
 
 
 def is_uncompressed(path: Path) -> bool:
-    """False if the file is gone."""
+    """Whether the blob file's header says that it is uncompressed. False if the file is gone."""
     try:
         with open(path, "rb", buffering=0) as file:
             return file.read(len(_HEADER)) == _HEADER
@@ -102,8 +102,8 @@ def is_uncompressed(path: Path) -> bool:
 
 
 def saved_bytes(path: Path) -> int:
-    """How much larger the file would be without compression. It stops at a damaged record, and leaves the report to
-    `verify` and to the reads. Raises OSError."""
+    """The bytes that compression saves in a blob file. The count stops at a damaged record, which is left for `verify`
+    and the reads to report. Raises OSError."""
     saved = 0
     with open(path, "rb", _READ_BYTES) as file:
         if file.read(len(_LZ4_HEADER)) != _LZ4_HEADER:
@@ -130,7 +130,8 @@ def _varint(data: bytes) -> int:
 
 
 def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDamaged:
-    """`damage`, with the file's name if it is about a blob file. Reads the blob files for about `seconds` at most."""
+    """The error `damage`, extended by the damaged file's name if it is about a blob file. The search reads the blob
+    files for about `seconds` at most."""
     if not _BLOB_ERROR.search(str(damage)) or _FILE_NAME.search(str(damage)):
         return damage
     deadline = time.monotonic() + seconds
@@ -150,7 +151,7 @@ def located(store: Path, damage: StoreDamaged, seconds: float = inf) -> StoreDam
 
 
 def _first_damage(file: BinaryIO) -> int | None:
-    """The offset of the first part of a blob file that is damaged."""
+    """The offset of the first damaged part of a blob file, or None if the file is intact."""
     end = os.fstat(file.fileno()).st_size - _FOOTER.size
     header = file.read(len(_HEADER))
     if header not in (_HEADER, _LZ4_HEADER):
@@ -174,8 +175,8 @@ def _first_damage(file: BinaryIO) -> int | None:
 
 
 def _contradicts(header: bytes, body: bytes, key_size: int) -> bool:
-    """Whether an intact record proves the header wrong about compression. The length with which a compressed value
-    begins is at least LARGE_BYTES, so its first byte is at least 0x80."""
+    """Whether an intact record proves the file's header wrong about compression. A compressed value begins with its
+    original length as a varint. That is at least LARGE_BYTES, so the first byte is at least 0x80."""
     can_be_compressed = body[key_size : key_size + 1] >= b"\x80"
     if header == _LZ4_HEADER:
         return not can_be_compressed

@@ -14,13 +14,15 @@ from typing import NamedTuple
 from storage.sizes.disk import GARBAGE_SHARE
 
 GARBAGE_BYTES = 256 << 20
-"""The garbage that a small store may keep. Under ordinary overwrites, most files die before there is this much."""
+"""The bytes of garbage that a small store may keep. Under ordinary overwrites, most blob files become all garbage and
+are deleted before there is this much."""
 GARBAGE_BYTES_MIN = 16 << 20
 """The garbage that a store may keep on a disk that is nearly full."""
 SMALL_FILE_BYTES = 1 << 20
-"""What a file lacks of this size counts as garbage. That bounds the number of files, since any flush can add one."""
+"""The size below which a blob file's shortfall counts as garbage. That bounds the number of files, since any flush can
+add one."""
 STEP_BYTES = 512 << 20
-"""The most live data that is moved before the old files are deleted."""
+"""The most live data that one step of a collection moves before the old files are deleted."""
 
 
 class BlobFile(NamedTuple):
@@ -43,17 +45,19 @@ class BlobBytes(NamedTuple):
 
 
 def allowance(live_bytes: int, free_bytes: int) -> int:
-    """The garbage above which a collection begins. It is lower when disk space is short."""
+    """The bytes of garbage above which a collection begins. The threshold is lower when disk space is short."""
     return min(max(live_bytes, GARBAGE_BYTES), max(live_bytes // 8, free_bytes // GARBAGE_SHARE, GARBAGE_BYTES_MIN))
 
 
 def waste(files: int, size: int, garbage: int) -> int:
-    """The garbage of blob files with these totals, including the charge for small files."""
+    """The wasted bytes of `files` blob files of this total size: their garbage,
+    plus what they lack of SMALL_FILE_BYTES each."""
     return garbage + max(0, files * SMALL_FILE_BYTES - size)
 
 
 def last_to_collect(files: Sequence[BlobFile], tolerated: int) -> int:
-    """The number of the newest file that must go so that at most `tolerated` bytes of waste remain. 0 if none must."""
+    """The number of the newest file that must be rewritten, with all older ones, so that at most `tolerated` bytes of
+    waste remain. 0 if no file must."""
     left = 0
     for file in reversed(files):
         left += waste(1, file.size, file.garbage)

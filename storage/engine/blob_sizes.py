@@ -21,11 +21,12 @@ from storage.engine.blob_garbage import BlobBytes, BlobFile
 
 CHEAP_LISTING_SECONDS = 0.02
 PAUSE_FACTOR = 10
-"""The pause after a listing, as a multiple of its CPU time beyond CHEAP_LISTING_SECONDS."""
+"""The pause after listing the blob files, as a multiple of the listing's CPU time beyond CHEAP_LISTING_SECONDS."""
 
 
 class BlobSizes:
-    """`list_files` returns the store's present blob files, and is called in the thread."""
+    """Measures the uncompressed size of a store's blob files, in a thread of its own. That thread calls `list_files`
+    for the current blob files."""
 
     def __init__(self, store: Path, list_files: Callable[[], Sequence[BlobFile]]) -> None:
         self._store = store
@@ -55,11 +56,12 @@ class BlobSizes:
             self._job = self._thread.submit(self._measure)
 
     def wait(self) -> None:
-        """Measure now. Any thread may call this."""
+        """Run a measurement and wait for its end. Any thread may call this."""
         self._thread.submit(self._measure).result()
 
     def uncompressed(self, on_disk: BlobBytes) -> BlobBytes:
-        """What has gone since the measurement counts in proportion, and what is new with its size on disk."""
+        """Estimate the uncompressed sizes from the current sizes on disk and the last measurement. Bytes that have gone
+        since then are deducted in proportion, and new bytes count with their size on disk."""
         then, uncompressed = self._measured
         total = _scaled(on_disk.total, then.total, uncompressed.total)
         live = _scaled(on_disk.live, then.live, uncompressed.live)
@@ -90,7 +92,7 @@ class BlobSizes:
         self._measured = (on_disk, BlobBytes(total, live))
 
     def cancel(self) -> None:
-        """Every measurement from now on ends early."""
+        """Make the running measurement and all later ones end early."""
         self._closing = True
 
     def close(self) -> None:
@@ -98,6 +100,7 @@ class BlobSizes:
 
 
 def _scaled(now: int, then: int, uncompressed_then: int) -> int:
+    """Estimate the uncompressed size of `now` bytes on disk, given that `then` bytes were `uncompressed_then`."""
     if now >= then:
         return uncompressed_then + now - then
     return uncompressed_then * now // then

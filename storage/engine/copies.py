@@ -28,7 +28,8 @@ def data_files(store: Path) -> list[Path]:
 
 
 def assemble(store: Path, copy: Path, link: Callable[[Path, Path], None] = os.link) -> list[str]:
-    """Fill the empty directory `copy`. Returns the names of the files that are not data files. Raises OSError."""
+    """Fill the empty directory `copy` with one version of `store`. Returns the names of the files in it that are not
+    data files. Raises OSError."""
 
     def link_new_files() -> None:
         linked = set(os.listdir(copy))
@@ -46,7 +47,7 @@ def assemble(store: Path, copy: Path, link: Callable[[Path, Path], None] = os.li
 
 
 def _copy_manifest(store: Path, copy: Path) -> str:
-    """Returns its name."""
+    """Copy the current MANIFEST, and return its name. Tries again if the owner has replaced it meanwhile."""
     while True:
         name = manifest.current(store)
         try:
@@ -58,7 +59,7 @@ def _copy_manifest(store: Path, copy: Path) -> str:
 
 
 class PinnedCopy:
-    """A copy whose data files stay readable in this process, whatever the store's owner deletes.
+    """A copy of a store whose data files stay readable in this process, whatever the store's owner deletes.
 
     It is store/view.PID.N/, with symbolic links to descriptors of this process. Unlike hard links, these hold no disk
     space once the process has ended. `remove_pinned` removes the directories of a process that was killed.
@@ -91,8 +92,9 @@ class PinnedCopy:
 
 @contextmanager
 def isolated(path: Path, fd: int) -> Iterator[Path]:
-    """A temporary directory, named like a pinned copy, with only the data file that is open as `fd`. The store's owner
-    may have deleted it from `path`. Without /proc, the file is copied."""
+    """Provide a temporary directory that holds only the data file that is open as `fd`. The store's owner may have
+    deleted that file from `path`. The directory is named like a pinned copy. Without /proc, the file is copied instead
+    of linked."""
     directory = _new_directory(path.parent)
     try:
         if exists(_DESCRIPTORS):

@@ -38,8 +38,8 @@ class Cursor:
         self._options = options
 
     def has_stopped(self) -> bool:
-        """Whether the cursor has no row because of too many deletion markers. Raises OSError if an error has ended
-        it."""
+        """Whether the cursor has no row because it met too many deletion markers.
+        Raises OSError if an error ended the iteration."""
         try:
             self.raw.status()
         except Exception as error:
@@ -49,7 +49,8 @@ class Cursor:
         return False
 
     def check(self) -> None:
-        """For a cursor that never stops at markers: raises OSError if an error has ended it."""
+        """Raise OSError if an error ended the iteration. Only for a cursor that cannot have
+        stopped at deletion markers."""
         stopped = self.has_stopped()
         assert not stopped
 
@@ -65,13 +66,14 @@ class Handle(Protocol):
     def seek(self, key: bytes) -> None: ...
 
     def resume(self, last: bytes | None) -> bool:
-        """Call this when the cursor has no row. `last` is the last key that it had since its seek. Returns whether it
-        is at the next row now. Raises OSError if an error has ended it."""
+        """Move a cursor that has no row past the deletion markers that stopped it, and return whether it is at a row
+        now. `last` is the last key that the cursor had since its seek. Raises OSError if an error ended the iteration.
+        """
         ...
 
 
 class Pairs:
-    """storage.engine.base.Rows from the cursor's position on."""
+    """Iterates over the (key, value) pairs from the cursor's position on. Implements storage.engine.base.Rows."""
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None, brief: bool = False) -> None:
         self._cursor = cursor
@@ -109,7 +111,7 @@ class Pairs:
 
 
 class Keys:
-    """The keys from the cursor's position on."""
+    """Iterates over the keys from the cursor's position on."""
 
     def __init__(self, cursor: Cursor, handle: Handle) -> None:
         self._cursor = cursor
@@ -136,12 +138,12 @@ class Keys:
 
 
 class RowProbe:
-    """storage.engine.base.Probe from the cursor's position on."""
+    """Implements storage.engine.base.Probe, starting at the cursor's position."""
 
     def __init__(self, cursor: Cursor, handle: Handle) -> None:
         self._cursor = cursor
         self._handle = handle
-        self._was_returned = False  # the row at the cursor
+        self._was_returned = False  # whether next_row has returned the row at the cursor
         self.has_stopped = False
 
     def seek(self, key: bytes) -> None:
@@ -164,8 +166,11 @@ class RowProbe:
 
 
 class RowValues:
-    """storage.engine.base.Values of the rows from the cursor's position on. Fetching the keys too would take a third
-    longer. So only a cursor over `k` rows, whose values contain their keys, may stop at deletion markers."""
+    """Returns the values from the cursor's position on, in batches. Implements storage.engine.base.Values.
+
+    Fetching the keys too would take a third longer. Resuming needs a key, so only a cursor over `k` rows, whose values
+    contain their keys, may stop at deletion markers.
+    """
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None) -> None:
         self._cursor = cursor

@@ -20,7 +20,8 @@ KEY_BYTES_MAX = 4096
 
 
 class Gaps:
-    """Disjoint ranges [start, end), in order. The *weight* of each estimates the time that it saves."""
+    """The known gaps: disjoint ranges [start, end) without rows, in order. The *weight* of a gap estimates the time
+    that it saves."""
 
     def __init__(self) -> None:
         self._starts: list[bytes] = []
@@ -31,7 +32,7 @@ class Gaps:
         return len(self._starts)
 
     def skip(self, key: bytes) -> bytes:
-        """The end of the gap that has `key`, or else `key`."""
+        """The end of the gap that contains `key`, or `key` itself if it is in no gap."""
         at = bisect_right(self._starts, key)
         return self._ends[at - 1] if at and key < self._ends[at - 1] else key
 
@@ -50,7 +51,7 @@ class Gaps:
         self._replace(low, high, [(start, end)], weight + sum(self._weights[low:high]))
 
     def written(self, batch: Batch) -> None:
-        """Account for a batch that was written."""
+        """Update the gaps after a batch was written: a deleted range adds a gap, and a put splits one."""
         for start, end in batch.ranges:
             self.add(start, end, 0.0)
         if not self._starts:

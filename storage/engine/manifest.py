@@ -18,7 +18,8 @@ from storage.engine.blob_files import checksum
 from storage.protobuf import varint
 
 TABLE_BYTES, BLOB_BYTES = 128, 32
-"""At most about this much describes a table, besides its first and last key, and a blob file."""
+"""The approximate maximum size of the MANIFEST entry of a table (besides its first and last key),
+and of a blob file."""
 
 _BLOCK_BYTES = 32 << 10
 _HEAD = struct.Struct("<IHB")
@@ -36,7 +37,7 @@ def current(store: Path) -> str:
 
 
 def intact_records(content: bytes) -> list[bytes]:
-    """The records before the first damage."""
+    """The records in a MANIFEST's content, up to the first damage."""
     records = []
     record = b""
     at = 0
@@ -71,7 +72,8 @@ def encode(records: Iterable[bytes]) -> bytes:
 
 
 def preamble() -> bytes:
-    """A first record for a store that is only read. RocksDB demands the next file number, which the list lacks."""
+    """A record to put first in the MANIFEST of a store that is only read. It supplies the next file number, which
+    RocksDB requires and the list of files lacks."""
     return varint(_NEXT_FILE_NUMBER) + varint(1)
 
 

@@ -12,7 +12,8 @@ from typing import Final, NamedTuple
 RANGES_MAX: Final = 32
 SECONDS_MIN = 0.01
 BYTES_PER_SECOND: Final = 1 << 30
-"""How many bytes a second of waste justifies rewriting. That takes about ten seconds, but in the background."""
+"""How many bytes are worth rewriting for each second that scans have wasted. The rewrite takes about ten seconds, but
+runs in the background."""
 
 
 class Range(NamedTuple):
@@ -22,7 +23,7 @@ class Range(NamedTuple):
 
     @property
     def bytes_max(self) -> float:
-        """The size of the files that are worth rewriting."""
+        """The largest total size of files that is worth rewriting for this range."""
         return self.seconds * BYTES_PER_SECOND
 
 
@@ -32,6 +33,8 @@ class MarkerWaste:
         self._has_grown = False
 
     def add(self, start: bytes, end: bytes, bound: bytes, seconds: float) -> None:
+        """Record that deletion markers in [start, end) have cost a scan `seconds`.
+        `bound` is the end of the scan's range."""
         known = self._ranges.get(bound, Range(0.0, start, end))
         self._ranges[bound] = Range(known.seconds + seconds, min(known.start, start), max(known.end, end))
         self._has_grown = True
@@ -39,12 +42,13 @@ class MarkerWaste:
             del self._ranges[min(self._ranges, key=self._ranges.__getitem__)]
 
     def candidates(self) -> list[Range]:
-        """The ranges with the most waste first, if there is more since the last call."""
+        """The ranges that may be worth a compaction, with the most waste first. Empty if no waste was added since the
+        last call."""
         if not self._has_grown:
             return []
         self._has_grown = False
         return sorted([one for one in self._ranges.values() if one.seconds >= SECONDS_MIN], reverse=True)
 
     def forget(self, start: bytes, end: bytes) -> None:
-        """Forget the ranges that a compaction of this one has helped."""
+        """Forget the ranges that overlap [start, end], which is being compacted."""
         self._ranges = {bound: one for bound, one in self._ranges.items() if one.end < start or end < one.start}

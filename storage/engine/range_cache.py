@@ -19,23 +19,25 @@ from storage.engine.references import Lookup, briefly
 
 RANGES_MAX = 8
 RANGE_BYTES = 1 << 20
-"""The memory of one range: at most about 5,000 rows."""
+"""The memory limit of one cached range. It allows at most about 5,000 rows."""
 PARENT_SCANS, PARENT_BYTES = 16, 128 << 10
-"""A parent is loaded after this many scans, if it has at most this size. So a futile attempt is cheap."""
+"""The number of scans after which a parent range is loaded, and its size limit.
+The low limit makes a failed attempt cheap."""
 RETRY_SCANS = 10_000
-"""A range that did not fit is tried again after this many scans."""
+"""The number of scans after which a range that was too large is tried again."""
 IDLE_ROWS = 20_000
-"""A range is dropped after this many written rows without a scan, because each write must be compared with it."""
+"""The number of rows written without a scan of a cached range after which the range is dropped, because each write must
+be compared with it."""
 _ROW_BYTES: Final = 160
 _BOUND_BYTES_MAX: Final = 4096
 
 Bounds = tuple[bytes, bytes]
 Scan = Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
-"""Supplies the stored rows of a range."""
+"""A function that returns the stored rows of a range."""
 
 
 class CachedRange:
-    """The rows as they are stored."""
+    """The rows of one range in key order, as they are stored: references are not resolved."""
 
     def __init__(self, start: bytes, end: bytes) -> None:
         self.start, self.end = start, end
@@ -67,10 +69,11 @@ class CachedRange:
 class RangeCache:
     def __init__(self) -> None:
         self._ranges: dict[Bounds, CachedRange] = {}  # least recently used first
-        self._misses: dict[Bounds, int] = {}  # of the last ranges and parents; negative after one did not fit
+        self._misses: dict[Bounds, int] = {}  # of recent ranges and parents; negative if one was too large
 
     def get(self, start: bytes, end: bytes, scan: Scan) -> CachedRange | None:
-        """The range, if it is cached or should be now. It may change with the next write."""
+        """The rows of [start, end) from the cache, or None. Loads the range or its parent with `scan` once it has been
+        missed often enough. The next write may change the result."""
         found = self._containing(start, end)
         if found is None and len(start) + len(end) <= _BOUND_BYTES_MAX:
             found = self._missed((start, end), 2, RANGE_BYTES, scan)
@@ -85,14 +88,16 @@ class RangeCache:
         return found.part(start, end)
 
     def _containing(self, start: bytes, end: bytes) -> CachedRange | None:
-        """Removes it, so that it can be added as the most recent one."""
+        """Remove and return the cached range that contains [start, end), so that the caller can add it again as the
+        most recently used one."""
         for cached in self._ranges.values():
             if cached.start <= start and end <= cached.end:
                 return self._ranges.pop((cached.start, cached.end))
         return None
 
     def _missed(self, bounds: Bounds, scans: int, bytes_max: int, scan: Scan) -> CachedRange | None:
-        """Count a scan that the range would have served, and load it after this many."""
+        """Count a scan that the range `bounds` would have served. After `scans` of them, load the range and return it,
+        if it fits."""
         misses = self._misses.pop(bounds, 0) + 1
         if misses >= scans:
             found = _loaded(bounds[0], bounds[1], scan(bounds[0], bounds[1]), bytes_max)
@@ -105,7 +110,7 @@ class RangeCache:
         return None
 
     def written(self, batch: Batch) -> None:
-        """Account for a batch that was written."""
+        """Apply a written batch to the cached ranges, and drop those that have become too large or idle."""
         if batch.ranges:
             self._ranges.clear()
         for bounds, cached in list(self._ranges.items()):
@@ -121,7 +126,7 @@ class RangeCache:
 
 
 def _parent(start: bytes, end: bytes) -> Bounds | None:
-    """The rows of locks/ for those of locks/a/. None if there is no such prefix that has the whole range."""
+    """The bounds of the parent prefix, such as locks/ for locks/a/. None if no such prefix contains the whole range."""
     at = start.rfind(b"/", 0, len(start) - 1)
     if at < 0 or end > start[:at] + b"0":
         return None
@@ -140,7 +145,8 @@ def _loaded(start: bytes, end: bytes, rows: Iterator[tuple[bytes, bytes]], bytes
 
 
 class CachedRows:
-    """storage.engine.base.Rows of a cached range as it is now, with briefs for references."""
+    """Iterates over a cached range as it was at the iterator's creation,
+    with briefs for references. Implements storage.engine.base.Rows."""
 
     def __init__(self, cached: CachedRange, targets: Lookup | None) -> None:
         self._keys = cached.keys.copy()

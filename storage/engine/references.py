@@ -28,7 +28,7 @@ from storage.engine.rocks_errors import StoreDamaged
 SIZE: Final = 13
 """The length of a reference without its description."""
 STEP_ROWS, STEP_BYTES = 2000, 1 << 20
-"""The limits of one step of `convert`."""
+"""The most rows, and the most bytes, that one step of `convert` reads."""
 CONVERTED: Final = b""
 """The value of the conversion's cursor once all rows are converted."""
 
@@ -50,7 +50,8 @@ def target(get: Lookup, reference: bytes) -> bytes | None:
 
 
 def resolved(row: bytes | None, stored: bytes, targets: Lookup) -> bytes:
-    """The value of a row. Raises StoreDamaged if it is a reference for which `targets` has no KeyValue."""
+    """The value `stored` of the row with key `row`, or the KeyValue that it stands for if it is a reference. Raises
+    StoreDamaged if `targets` does not find that KeyValue."""
     if not is_reference(stored) or not row or row[0] != _LATEST:
         return stored
     return required(stored[:SIZE], targets)
@@ -66,14 +67,16 @@ def required(reference: bytes, targets: Lookup) -> bytes:
 
 
 def briefly(row: bytes, stored: bytes, targets: Lookup) -> bytes:
-    """Like `resolved`, for a `k` row, but a reference with a description becomes a brief."""
+    """The value `stored` of a `k` row, with a reference replaced by a brief. A reference without a description is
+    replaced by the whole KeyValue."""
     if not is_reference(stored):
         return stored
     return key_values.brief(row[1:], stored[SIZE:]) if len(stored) > SIZE else required(stored, targets)
 
 
 def resolve_all(rows: Sequence[bytes], values: list[bytes | None], targets: Lookup, brief: bool) -> None:
-    """Like `resolved` or `briefly`, in place."""
+    """Replace each reference in `values` by its KeyValue or, with `brief`, by the result of `briefly`. `rows` are the
+    keys of the values."""
     for at, stored in enumerate(values):
         if stored is not None and is_reference(stored):
             values[at] = briefly(rows[at], stored, targets) if brief else resolved(rows[at], stored, targets)
@@ -84,7 +87,8 @@ def _reference(row: bytes, kv: bytes, described: bool) -> bytes:
 
 
 def shared(batch: Batch, described: bool) -> Batch:
-    """The batch with a reference in each `k` row that repeats one of its large `r` rows. `batch` is not modified."""
+    """A batch in which each `k` row that repeats a large `r` row of the same batch is replaced by a reference to it.
+    `batch` is not modified."""
     rows = batch.rows
     large = row_keys.LARGE_BYTES
     found: dict[bytes, bytes | None] = {}
@@ -103,7 +107,8 @@ def shared(batch: Batch, described: bool) -> Batch:
 
 
 def cursor_row(described: bool) -> bytes:
-    """Each format has its own conversion."""
+    """The key of the row that holds the cursor of `convert`. The formats with and without descriptions
+    each have their own."""
     return row_keys.DESCRIBING if described else row_keys.SHARING
 
 
@@ -113,9 +118,8 @@ def convert(
     get: Lookup,
     described: bool,
 ) -> Batch:
-    """One step of replacing the large `k` rows, and the references, that were written in an earlier format. `stored`
-    are the unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible
-    row."""
+    """The batch for one step of converting large `k` rows and references from an earlier format. `stored` yields the
+    unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible row."""
     batch = Batch()
     size = 0
     for count, (row, kv) in enumerate(stored):

@@ -75,7 +75,8 @@ T = TypeVar("T")
 
 READAHEAD_BYTES = 256 << 10
 BLOB_OPTIONS = {"enable_blob_files": "true", "blob_file_size": str(32 << 20)}
-"""A blob file is the smallest unit of a garbage collection, so it must fit into the disk's reserve."""
+"""The RocksDB options that enable blob files. A blob file is the smallest unit of a garbage collection, so it must fit
+into the disk's reserve."""
 COMPRESSION_OPTIONS = {"blob_compression_type": "kLZ4Compression"}
 STOP_POLL_SECONDS = 0.0005
 STOP_RETRY_SECONDS = 0.1
@@ -88,7 +89,7 @@ class NotOurStore(ValueError):
 
 
 class RocksEngine:
-    """Opens the store in directory `path`, or creates it; the parent directory must exist.
+    """The Engine on RocksDB. Opens the store in directory `path`, or creates it; the parent directory must exist.
 
     Raises StoreInUse, StoreDamaged, NotOurStore, or OSError with RocksDB's text for any other reason.
     """
@@ -212,8 +213,9 @@ class RocksEngine:
         return self._handles.idle and self._flusher.idle and self._compactions.idle
 
     def _fit_manifest(self) -> None:
-        """After a rollover, raise the limit if it is too close to the list of files. That waits for a call at which
-        nothing uses the store and the disk has space. Until then, MANIFEST is only rolled over more often."""
+        """Raise the size limit of MANIFEST if, after a rollover, the list of files takes more than half of it. That
+        needs a reopening, so it waits for a call at which nothing uses the store and the disk has space. Until then,
+        MANIFEST is only rolled over more often."""
         if self._manifest_limit is None or not self._is_idle:
             return
         name = manifest.current(self._path)
@@ -242,7 +244,7 @@ class RocksEngine:
         self._set_options({"disable_auto_compactions": "false", **self._changed_options})
 
     def _stored(self, key: bytes) -> bytes | None:
-        """Like `get`, without resolving a reference."""
+        """The value of a row as it is stored, without resolving a reference."""
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
@@ -268,7 +270,7 @@ class RocksEngine:
         return values
 
     def _targets(self, start: bytes, end: bytes) -> Lookup | None:
-        """Like `targets`, for the references in [start, end)."""
+        """The result of `targets`, or None if [start, end) has no `k` rows and therefore no references."""
         return None if end <= row_keys.LATEST or start >= row_keys.LATEST_END else self.targets()
 
     def targets(self) -> Lookup | None:
@@ -285,7 +287,7 @@ class RocksEngine:
         return self._ranges.get(start, end, self._stored_rows)
 
     def _stored_rows(self, start: bytes, end: bytes) -> Rows:
-        """Like `rows`, without resolving references."""
+        """The rows of [start, end) as they are stored, without resolving references."""
         handle = self._cursor(start, end)
         return Pairs(handle.cursor, handle, None)
 
@@ -334,11 +336,13 @@ class RocksEngine:
         self.on_write(len(batch.rows), time.perf_counter() - began)
 
     def share_values(self, format: int) -> None:
-        """Begin to write references and blob files. The flush comes first, so that after any crash a store that has
-        either also has the format that says so. Descriptions need no flush: they are in later batches than their
-        format. Compression does not wait for one, because all members would stall at once and a full disk would fail
-        it. A crash before the next flush can thus leave a compressed file in format 6, which only a release that may no
-        longer be started would take for damage. Raises OSError."""
+        """Begin to write references and blob files, in the layout of `format`. Raises OSError.
+
+        The first call flushes, so that after any crash a store that has either also has the format that says so.
+        Descriptions need no flush: they are in later batches than their format. Compression does not wait for one,
+        because all members would stall at once and a full disk would fail it. A crash before the next flush can thus
+        leave a compressed file in format 6, which only a release that may no longer be started would take for damage.
+        """
         if not self._shares:
             self.flush()
         self._use_format(format, is_writable=True)
@@ -377,8 +381,11 @@ class RocksEngine:
         self._ranges.written(batch)
 
     def _submit(self, batch: Batch) -> None:
-        """Wait out a write stop here and not inside RocksDB. If the flush that a writer waits for there runs out of
-        space, RocksDB never wakes the writer. Each new attempt raises the flush's error instead."""
+        """Write the batch to RocksDB, and wait out a write stop here instead of inside RocksDB.
+
+        If the flush that a writer waits for inside RocksDB runs out of space, the writer is never woken. Here, each new
+        attempt raises the flush's error instead.
+        """
         options = self._unlogged_now
         while True:
             rows = WriteBatch(raw_mode=True)  # rocksdict consumes it
@@ -410,7 +417,7 @@ class RocksEngine:
         return self._flusher.flushed()
 
     def flush(self) -> None:
-        """Everything written is durable when this returns. Raises OSError."""
+        """Make everything written so far durable, and wait for that. Raises OSError."""
         _translated(lambda: self._db.flush(True))
         self._fit_manifest()
 
@@ -430,15 +437,16 @@ class RocksEngine:
         return self._compactions.uncompressed_blob_bytes()
 
     def rewriting_bytes(self) -> int:
-        """The disk space of the files that are not part of the store: unfinished ones, and replaced ones in use."""
+        """The disk space of the data files that are not part of the store: unfinished ones, and replaced ones that are
+        still in use."""
         return self._compactions.rewriting_bytes()
 
     def fit_compactions(self, free_bytes: int) -> None:
         """Adapt the compactions to the free space. Raises OSError.
 
-        While a usual one might not fit, they are small (storage/engine/rocks_options.py). While not even those fit,
-        the automatic ones are suspended, because they would only take the space of the flushes. Writes do not stall
-        meanwhile, and the free space bounds the growth of level 0.
+        While a normal compaction might not fit, compactions are kept small (storage/engine/rocks_options.py). While not
+        even small ones fit, automatic compactions are suspended, because they would only take the space of the flushes.
+        Writes do not stall meanwhile, and the free space bounds the growth of level 0.
         """
         self._compactions.fit(free_bytes)
 
@@ -454,14 +462,16 @@ class RocksEngine:
         return self._compactions.defragmented()
 
     def check(self) -> int:
-        """Call this regularly. Raises the error of an automatic flush or compaction that has stopped the store, or of a
-        reopening. Otherwise returns how many compactions have run out of space since the last call."""
+        """Check for background errors, and return how many compactions have run out of space since the last call. Call
+        this regularly. Raises the error of an automatic flush or compaction that has stopped the store,
+        or of a reopening."""
         failed = self._compactions.check()
         self._fit_manifest()
         return failed
 
     def _raise_if_stopped(self) -> None:
-        """The compaction thread calls this too, so it must not touch the cursors or the caches, which have no lock."""
+        """Raise the error that has stopped the store, if there is one, by making an empty write. The compaction thread
+        calls this too, so it must not touch the cursors or the caches, which have no lock."""
         self._submit(Batch())
 
     def tables(self) -> list[str]:
@@ -490,7 +500,7 @@ class RocksEngine:
 
 
 def _translated(act: Callable[[], T]) -> T:
-    """rocksdict raises bare Exceptions. Call `act`, and raise a typed error instead."""
+    """Call `act`, and raise a typed error in place of the bare Exception that rocksdict raises."""
     try:
         return act()
     except Exception as error:
@@ -498,7 +508,8 @@ def _translated(act: Callable[[], T]) -> T:
 
 
 def _opened(path: Path, act: Callable[[], T]) -> T:
-    """Like `_translated`. RocksDB does not always name the file when CURRENT or MANIFEST is damaged."""
+    """Call `act`, which opens the store at `path`, and raise typed errors. Damage outside a table is attributed to
+    CURRENT or MANIFEST, because RocksDB does not always name these files."""
     try:
         return _translated(act)
     except StoreDamaged as damage:
@@ -525,7 +536,7 @@ class _Flusher:
 
     @property
     def idle(self) -> bool:
-        """No flush is waiting, running or has failed."""
+        """Whether no flush is waiting or running, and none has failed."""
         with self._wake:
             return self._waiting is None and not self._running
 

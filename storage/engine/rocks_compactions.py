@@ -42,17 +42,21 @@ from storage.failpoint import hit
 from storage.sizes.disk import COMPACTION_BYTES, REWRITE_BYTES_MAX, DiskSizes
 
 DEFRAGMENTED_SHARE = 32
-"""A defragmentation leaves garbage of at most one part in this many, rather than rewrite all older files for it."""
+"""The garbage that a defragmentation may leave, as a divisor of the live size. Removing that rest would mean rewriting
+all older files."""
 TABLE_TRIES = 3
-"""A table escapes a compaction if it is moved meanwhile, or if RocksDB silently refuses for lack of space."""
+"""How often a collection tries to compact one table. A table escapes a compaction if it is moved meanwhile, or if
+RocksDB silently refuses for lack of space."""
 RETRY_SECONDS = 60.0
-"""The pause after a collection that ran out of space."""
+"""The pause after a garbage collection that ran out of disk space."""
 _RAW_SIZE = re.compile(r"raw (?:key|value) size=(\d+)")
 _MEAN_KEY_SIZE = re.compile(r"raw average key size=(\d+)")
 
 
 class Compactions:
-    """Use it from one thread only. The compaction thread also calls both functions, so they must be thread-safe.
+    """Runs the manual compactions of one store, and adapts the automatic ones to the free disk space.
+
+    Use it from one thread only. The compaction thread also calls the two functions below, so they must be thread-safe.
 
     Args:
       set_options: changes options of the open store.
@@ -75,9 +79,9 @@ class Compactions:
         self._defragment: Future[None] | None = None
         self._collection: Future[None] | None = None
         self._collect_after = 0.0
-        self._interrupted = False  # the collection gives way to a defragmentation
+        self._interrupted = False  # whether the collection must give way to a defragmentation
         self._closing = False
-        self._is_short = False
+        self._is_short = False  # whether disk space is short, so that the options for small compactions apply
         self._suspended = False
         self._tables_fit = True  # into the free space; `_is_short` lasts until they also fit uncompressed
         self._errors_checked = 0
@@ -105,7 +109,7 @@ class Compactions:
         return self._property("background-errors") > 0
 
     def attach(self, db: Rdict) -> None:
-        """Continue with the reopened store."""
+        """Switch to `db`, the new handle of the reopened store."""
         assert self.idle
         self._db = db
         self._errors_checked = 0
@@ -118,12 +122,12 @@ class Compactions:
         return self._property("live-sst-files-size") + self._property("cur-size-all-mem-tables")
 
     def saved_table_bytes(self) -> int:
-        """See Engine.saved_table_bytes."""
+        """The bytes that the compression of tables saves."""
         self._measure_tables()
         return max(0, self._raw_bytes - self._measured_bytes)
 
     def mean_key_bytes(self) -> int:
-        """See Engine.mean_key_bytes."""
+        """The mean size of a row's key in the tables, before compression."""
         self._measure_tables()
         return self._mean_key_bytes
 
@@ -147,7 +151,7 @@ class Compactions:
         return blob_files.listing(self._db.property_value("rocksdb.sstables") or "")
 
     def list_bytes(self) -> int:
-        """About the size of a new MANIFEST."""
+        """The approximate size of a new MANIFEST, which lists all files of the store."""
         keys = [len(table["start_key"]) + len(table["end_key"]) for table in self._db.live_files()]
         return sum(keys) + len(keys) * manifest.TABLE_BYTES + self._property("num-blob-files") * manifest.BLOB_BYTES
 
@@ -159,8 +163,9 @@ class Compactions:
         return max(0, size - self._property("live-sst-files-size") - self._property("live-blob-file-size"))
 
     def fit(self, free_bytes: int) -> None:
-        """See RocksEngine.fit_compactions. An automatic compaction rewrites tables, but no blob files."""
-        is_short = self._is_short and self._is_defragmenting  # it keeps its small steps
+        """Make compactions small, or suspend them, as the free space requires (see RocksEngine.fit_compactions). An
+        automatic compaction rewrites tables, but no blob files."""
+        is_short = self._is_short and self._is_defragmenting  # a running defragmentation keeps its small steps
         is_suspended = False
         self._tables_fit = True
         if free_bytes < COMPACTION_BYTES + self._reserve_bytes:
@@ -187,7 +192,8 @@ class Compactions:
             self._set_options(compaction_options(self._disk, is_short=is_short))
 
     def check(self) -> int:
-        """See RocksEngine.check."""
+        """Return how many compactions have run out of space since the last call. Raises the error that has stopped the
+        store, if there is a new one."""
         before = self._errors_checked
         self._errors_checked = self._property("background-errors")
         if self._errors_checked > before:
@@ -195,7 +201,8 @@ class Compactions:
         return self._errors_checked - before
 
     def begin_defragment(self, *, compresses: bool) -> None:
-        """`compresses`: new blob files are compressed, so the older ones are rewritten even without garbage."""
+        """Start a defragmentation in the compaction thread. `compresses` says that new blob files are compressed; the
+        uncompressed ones are then rewritten even if they hold no garbage."""
         assert self._defragment is None or self._defragment.done()
         self._interrupted = True
         spare = filesystem.free_bytes(self._db.path()) - self._reserve_bytes
@@ -222,7 +229,8 @@ class Compactions:
         self._blob_sizes.wait()
 
     def _last_uncompressed(self) -> int:
-        """0 without space for a step of the largest file, so that the recovery from a full disk does no extra work."""
+        """The number of the newest uncompressed blob file, or 0 if there is none. Also 0 if the disk lacks the space to
+        rewrite the largest file, so that the recovery from a full disk does no extra work."""
         store = Path(self._db.path())
         files = self.listing().files
         if filesystem.free_bytes(store) - self._reserve_bytes < 2 * max((file.size for file in files), default=0):
@@ -230,7 +238,8 @@ class Compactions:
         return max((file.number for file in files if blob_files.is_uncompressed(store / file.name)), default=0)
 
     def collect_garbage(self, data_bytes: int) -> bool:
-        """See Engine.collect_garbage."""
+        """Start a collection of blob garbage or a purge of deletion markers, if one is worthwhile. Returns whether
+        either is in progress. See Engine.collect_garbage."""
         self._blob_sizes.update(self.blob_bytes())
         if self._collection is not None:
             if not self._collection.done():
@@ -244,6 +253,8 @@ class Compactions:
         return self._collection is not None
 
     def _begin_collection(self, data_bytes: int) -> None:
+        """Start to collect blob garbage if there is too much, or to count it first if RocksDB's count
+        is far too low."""
         blobs = self.blob_bytes()
         if not blobs.total:
             return
@@ -261,6 +272,7 @@ class Compactions:
             self._collection = self._thread.submit(self._collect, allowance // 2)
 
     def _begin_purge(self) -> None:
+        """Start to compact the first range whose deletion markers have wasted enough time to justify the cost."""
         candidates = self.waste.candidates()
         tables = self._db.live_files() if candidates else []
         for one in candidates:
@@ -286,12 +298,13 @@ class Compactions:
             self._collect_after = time.monotonic() + RETRY_SECONDS
 
     def _count_garbage(self, data_bytes: int) -> None:
+        """Compact all tables, so that RocksDB counts all dead values as garbage."""
         self._compact_all()
         self._blob_sizes.wait()
         self._overhead = max(0, self.uncompressed_blob_bytes().live - data_bytes)
 
     def _collect(self, tolerated: int) -> None:
-        """Rewrite the oldest blob files until at most `tolerated` bytes of today's waste remain."""
+        """Rewrite the oldest blob files until at most `tolerated` bytes of the current waste remain."""
         self._collect_upto(self._last_to_collect(tolerated))
 
     def _last_to_collect(self, tolerated: int) -> int:
@@ -347,7 +360,8 @@ class Compactions:
             raise _no_space()
 
     def close(self) -> bool:
-        """Returns whether a compaction was cancelled, after which RocksDB does no more background work."""
+        """Cancel any manual compaction, and stop the threads. Returns whether a compaction was cancelled, after which
+        RocksDB does no more background work."""
         self._closing, cancelled = True, not self._is_not_compacting
         if cancelled:
             self._db.cancel_all_background(False)
@@ -358,8 +372,8 @@ class Compactions:
 
 
 def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
-    """The most that one compaction rewrites while space is short: level 0, or a table with those that it overlaps in
-    the next level. The latter may take `step_bytes` of the reserve, which are not counted."""
+    """The most bytes that one compaction rewrites while space is short: level 0, or a table with those that it overlaps
+    in the next level. The latter may take `step_bytes` of the reserve, which are not counted."""
     levels = sorted({table["level"] for table in tables} - {0})
     largest = sum(table["size"] for table in tables if table["level"] == 0)
     for level, below in pairwise(levels):
@@ -373,7 +387,7 @@ def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
 
 
 def _to_last_level() -> CompactOptions:
-    """Otherwise a table can be moved to the last level as it is."""
+    """Options that make a compaction rewrite the last level too. Otherwise RocksDB can move a table there unchanged."""
     options = CompactOptions()
     options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
     return options

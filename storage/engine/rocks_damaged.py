@@ -30,7 +30,8 @@ from storage.engine.rocks_handles import Handles
 from storage.engine.rocks_options import store_options
 
 SEARCH_BYTES_MAX = 1024
-"""The end of a hole is searched among the first bytes of the keys. A hole between longer keys can be too wide."""
+"""How many leading bytes of the keys the search for the end of a hole considers. A hole between longer keys can be
+reported as too wide."""
 REASONS_MAX = 20
 
 _MANIFEST = "MANIFEST-000001"
@@ -39,7 +40,7 @@ _NOT_DAMAGE = re.compile(r"Permission denied|Too many open files|Cannot allocate
 
 
 class Hole(NamedTuple):
-    """Any rows in [start, end) may be missing from a scan."""
+    """An unreadable range [start, end). Any of its rows may be missing from a scan."""
 
     start: bytes
     end: bytes
@@ -51,7 +52,7 @@ class Table(NamedTuple):
 
 
 class DamagedStore:
-    """The store in `path`, which no process may write. Rows are returned as stored, without resolving references.
+    """Reads the damaged store in `path`, which no process may write meanwhile. References are not resolved.
 
     Args:
       scratch: an existing directory for temporary files.
@@ -64,7 +65,7 @@ class DamagedStore:
         self._scratch = scratch
         self._without = without
         self.reasons: list[str] = []
-        """RocksDB's first errors."""
+        """The texts of RocksDB's first distinct errors, at most REASONS_MAX."""
         with ExitStack() as undo:
             self._links = Path(tempfile.mkdtemp(dir=scratch))
             undo.callback(shutil.rmtree, self._links)
@@ -93,7 +94,8 @@ class DamagedStore:
         raise StoreDamaged("; ".join(failures) or f"{self._path} has no MANIFEST")
 
     def _damage(self, error: Exception) -> StoreDamaged:
-        """Record an error of RocksDB. Raises OSError if the store's files are not its cause."""
+        """Record an error of RocksDB, and return it as StoreDamaged. Raises OSError if the store's files
+        are not its cause."""
         text = str(error).replace(str(self._links), str(self._path))
         if _NOT_DAMAGE.search(text):
             raise OSError(text) from error
@@ -109,12 +111,14 @@ class DamagedStore:
         return sorted((table for table in self.tables if not table.level), key=lambda table: -sequence[table.number])
 
     def has_later_files(self) -> bool:
-        """Whether the directory has a table that was written after this version, as it does if MANIFEST is cut."""
+        """Whether the directory has a table that is newer than the opened version of the store, as it does if MANIFEST
+        is truncated."""
         newest = max((table.number for table in (*self.tables, *self._without)), default=0)
         return any(file.stem.isdecimal() and int(file.stem) > newest for file in self._path.glob("*.sst"))
 
     def without_damaged_tables(self) -> DamagedStore:
-        """A store whose scans continue where those of this one have holes. Only its keys are of use."""
+        """Open the store again without its damaged tables, so that scans continue where this one has holes. Its rows
+        can be stale, so only its keys are of use."""
         damaged = [table for table in self.tables if not self._is_intact(table)]
         return DamagedStore(self._path, self._scratch, [*self._without, *damaged])
 
@@ -130,7 +134,7 @@ class DamagedStore:
         return True
 
     def get(self, key: bytes) -> bytes | None:
-        """Raises StoreDamaged if the row, or its absence, cannot be read."""
+        """The value of a row, or None. Raises StoreDamaged if damage hides the row, or whether it exists."""
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
@@ -183,7 +187,7 @@ class DamagedStore:
 
 
 def _manifests(store: Path) -> list[Path]:
-    """The file that CURRENT names, and then the others, newest first. A crash in a rollover leaves two, of which the
-    newer can be incomplete."""
+    """The store's MANIFEST files: the one that CURRENT names, and then the others, newest first. A crash in a rollover
+    leaves two, of which the newer can be incomplete."""
     current = manifest.current(store) if exists(store / "CURRENT") else ""
     return sorted(store.glob("MANIFEST-*"), key=lambda path: (path.name == current, len(path.name), path.name))[::-1]

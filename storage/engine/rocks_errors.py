@@ -18,12 +18,14 @@ class StoreDamaged(OSError):
 
     @property
     def is_in_table(self) -> bool:
-        """Whether the damaged file is a table. RocksDB says so only in its text, which a recorded report also has."""
+        """Whether the damaged file is a table. This is read from the error text, which is all that RocksDB or a stored
+        damage report provides."""
         return ".sst" in str(self)
 
 
 def translated(error: Exception) -> OSError:
-    """Translate an exception of rocksdict. A full disk gets its errno, because the disk is not broken then."""
+    """The typed error for an exception of rocksdict. A full disk gets its errno, so that it is not taken
+    for a broken one."""
     text = str(error)
     if "No space left on device" in text:
         return OSError(errno.ENOSPC, text)

@@ -25,13 +25,16 @@ from storage.engine.gaps import Gaps
 from storage.engine.rocks_errors import translated
 
 MARKERS_MAX = 32
-"""A stop costs as much as about 64 markers. RocksDB also counts up to 9 old versions of a row."""
+"""The number of consecutive deletion markers after which a scan stops. A stop costs as much as about 64 markers.
+RocksDB also counts up to 9 old versions of a row as markers."""
 FREE_SECONDS = 0.0001
-"""The time that a scan may spend in stops before it counts as wasted. Joining the gaps of a queue takes less."""
+"""The time that a scan may spend on skipping deletion markers before the rest counts as wasted. The scan of a queue,
+which only joins known gaps, takes less."""
 
 
 class CursorHandle:
-    """A compiled class such as Cursor cannot have weak references."""
+    """Owns a cursor, and resumes it after a stop at deletion markers. Handles refers weakly to this wrapper, because a
+    compiled class such as Cursor cannot have weak references."""
 
     __slots__ = ("__weakref__", "_free", "_handles", "_position", "cursor", "end", "may_stop", "twin")
 
@@ -41,7 +44,7 @@ class CursorHandle:
         self.end = end
         self.may_stop = may_stop
         self.twin: Cursor | None = None
-        self._position = b""  # of the last seek
+        self._position = b""  # the key of the last seek
         self._free = FREE_SECONDS
 
     def seek(self, key: bytes) -> None:
@@ -51,7 +54,8 @@ class CursorHandle:
         self.cursor.raw.seek(self._position)
 
     def resume(self, last: bytes | None) -> bool:
-        """See storage.engine.cursors.Handle."""
+        """Move a stopped cursor to the next row, and record the gap and the wasted time. Returns whether there is such
+        a row. See storage.engine.cursors.Handle."""
         if not self.cursor.has_stopped():
             return False
         start = self._position if last is None else last + b"\0"
@@ -119,14 +123,15 @@ class Handles:
         self._needs_twins = False
         self.gaps = Gaps()
         self.on_waste: Callable[[bytes, bytes, bytes, float], None] = lambda start, end, bound, seconds: None
-        """Called with a range in which markers have cost a scan that time. `bound` is the end of the scan's range."""
+        """Called with a range and the seconds that its deletion markers have cost a scan. `bound` is the end of the
+        scan's range."""
 
     @property
     def idle(self) -> bool:
         return not self._alive
 
     def attach(self, db: Rdict) -> None:
-        """Continue with the reopened store."""
+        """Switch to `db`, the new handle of the reopened store."""
         assert self.idle
         self._db = db
 
@@ -153,8 +158,8 @@ class Handles:
         return self.cursor(start, end, options)
 
     def _opened(self, end: bytes, options: ReadOptions) -> Cursor:
-        """The bound keeps a cursor from scanning markers beyond its end. rocksdict's lower bound sets the upper one,
-        too, so it is not used."""
+        """Open a cursor whose upper bound is `end`, which keeps it from scanning markers beyond that. rocksdict's lower
+        bound sets the upper one too, so it is not used."""
         options.set_iterate_upper_bound(end)
         return Cursor(self._db.iter(options), options)
 
@@ -170,6 +175,7 @@ class Handles:
         return None
 
     def before_write(self) -> None:
+        """Give each open scan that may stop its twin, while a new iterator still sees the same state as the scan."""
         if self._needs_twins:
             for handle in self._alive:
                 if isinstance(handle, CursorHandle) and handle.may_stop and handle.twin is None:

@@ -15,15 +15,16 @@ FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
 """A directory with the options that rocksdict can't set, in the form in which RocksDB keeps them."""
 MEMTABLES_MAX = 2
 OPEN_FILES_MAX = 1024
-"""Tables and blob files together: enough for about 15 GB of large values. Beyond that, reads reopen files."""
+"""The most tables and blob files that RocksDB keeps open: enough for about 15 GB of large values. Beyond that, reads
+reopen files."""
 MANIFEST_BYTES = 1 << 20
-"""RocksDB begins a new MANIFEST beyond this size, after about 5,000 flushes. Every opening replays the whole file. The
-engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
+"""The size beyond which RocksDB begins a new MANIFEST, reached after about 5,000 flushes. Every opening replays the
+whole file. The engine raises the limit for a store that needs more to list its files (storage/engine/rocks.py)."""
 LEVEL_ZERO_FILES = 8
 BASE_LEVEL_BYTES = 128 << 20
 TABLE_BYTES = 64 << 20
 COMPACTION_TABLES = 25
-"""The last two are RocksDB's defaults."""
+"""The size limit of one compaction, in tables. This value and TABLE_BYTES are RocksDB's defaults."""
 
 
 def store_options(disk: DiskSizes | None = None) -> Options:
@@ -88,11 +89,12 @@ def _table_bytes(disk: DiskSizes) -> int:
 
 
 def compaction_options(disk: DiskSizes, *, is_short: bool) -> dict[str, str]:
-    """The options of an open store that depend on whether disk space is short. If not, they are store_options()'s.
+    """The options of an open store that depend on whether disk space is short. With enough space,
+    they equal those of store_options().
 
-    While it is, every table is compressed: the space that a member keeps free is a share of its compressed files, which
-    the uncompressed rows of a large deletion could exceed. And each compaction is small, because it frees its input
-    only at its end: level 0 is merged with a small level, and the others in steps.
+    While space is short, every table is compressed: the space that a member keeps free is a share of its compressed
+    files, which the uncompressed rows of a large deletion could exceed. And each compaction is small, because it frees
+    its input only at its end: level 0 is merged with a small level, and the other levels in steps.
     """
     if is_short:
         return {
@@ -112,7 +114,7 @@ def compaction_options(disk: DiskSizes, *, is_short: bool) -> dict[str, str]:
 
 
 def import_options() -> Options:
-    """For a store that is filled by many large batches and hardly read meanwhile.
+    """The options for a store that is filled by many large batches and hardly read meanwhile.
 
     Ingesting table files would be faster. But rocksdict writes them without the name of a column family, so
     storage/engine/rocks_tables.py, also in earlier releases, would report them as damaged.
@@ -122,5 +124,5 @@ def import_options() -> Options:
     options.set_allow_concurrent_memtable_write(False)
     options.set_memtable_prefix_bloom_ratio(0)
     options.set_write_buffer_size(SIZES.import_memtable)
-    options.set_max_manifest_file_size(1 << 40)  # an import has no age, and the next opening begins a new MANIFEST
+    options.set_max_manifest_file_size(1 << 40)  # no rollover in an import: the next opening begins a new MANIFEST
     return options

@@ -21,8 +21,8 @@ _PASSED = re.compile(r"Table #\d+: \d+ entries OK$", re.M)
 
 
 def verify(path: Path, fd: int) -> None:
-    """Read all rows of the table that is open as `fd`. `path` is where the store has or had it. Raises StoreDamaged, or
-    OSError."""
+    """Check the table that is open as `fd`, by reading all its rows. `path` is where the store has or had it. Raises
+    StoreDamaged, or OSError."""
     with isolated(path, fd) as directory:
         try:
             Rdict.repair(str(directory), store_options())

@@ -24,7 +24,8 @@ BYTES_MAX: Final = 512 << 10
 
 
 class WriteBuffer:
-    """An Engine over another one, which it owns. Each call that writes the pending rows may raise its OSError."""
+    """An Engine that buffers the writes to another engine, which it owns. Any call that writes the pending rows may
+    raise that engine's OSError."""
 
     def __init__(self, engine: Engine, rows_max: int = ROWS_MAX) -> None:
         self._engine = engine

@@ -23,7 +23,7 @@ MEMBERS_MAX = 40
 
 
 class Configuration(NamedTuple):
-    """Like etcd's ConfState. Each tuple is ascending and contains an id once.
+    """The ids of a cluster's voters and learners, like etcd's ConfState. Each tuple is ascending, without duplicates.
 
     With `outgoing` voters the configuration is joint: a decision needs a majority of `voters` and a majority of
     `outgoing`. A new member has a configuration without voters until it learns the cluster's.
@@ -31,13 +31,13 @@ class Configuration(NamedTuple):
 
     voters: tuple[int, ...] = ()
     outgoing: tuple[int, ...] = ()
-    """In a joint configuration: the voters of the previous one."""
+    """The voters of the previous configuration, if this one is joint. Otherwise empty."""
     learners: tuple[int, ...] = ()
     """Members that get the log and have no vote."""
     learners_next: tuple[int, ...] = ()
     """Outgoing voters that will be learners once the configuration is no longer joint."""
     auto_leave: bool = False
-    """The leader ends the joint configuration by itself."""
+    """Whether the leader ends the joint configuration automatically."""
 
 
 class MalformedConfiguration(ValueError):
@@ -50,7 +50,8 @@ def members(configuration: Configuration) -> list[int]:
 
 
 def encode(configuration: Configuration, context: bytes = b"") -> bytes:
-    """The data of an entry. The configuration must be one that `decode` accepts."""
+    """Encode a configuration and its context as the data of a CONFIG entry.
+    The configuration must be one that `decode` accepts."""
     *lists, auto_leave = configuration
     ids = [id for one in lists for id in one]
     head = _HEAD.pack(VERSION, _AUTO_LEAVE * auto_leave, *map(len, lists))
@@ -58,7 +59,8 @@ def encode(configuration: Configuration, context: bytes = b"") -> bytes:
 
 
 def decode(data: bytes, *, joins: bool = False) -> tuple[Configuration, bytes]:
-    """The configuration and its context. Raises MalformedConfiguration if no leader can have written it."""
+    """Decode the data of a CONFIG entry into the configuration and its context. Raises MalformedConfiguration if no
+    leader can have written it. With `joins`, the empty configuration of a joining member is accepted too."""
     if len(data) < _HEAD.size:
         raise MalformedConfiguration(f"a configuration of {len(data)} bytes")
     version, flags, *lengths = _HEAD.unpack_from(data)
@@ -78,7 +80,7 @@ def decode(data: bytes, *, joins: bool = False) -> tuple[Configuration, bytes]:
 
 
 def is_configuration(data: bytes) -> bool:
-    """Whether `decode` accepts `data`."""
+    """Whether `data` encodes a valid configuration, or the empty one of a joining member."""
     try:
         decode(data, joins=True)
     except MalformedConfiguration:
@@ -87,7 +89,9 @@ def is_configuration(data: bytes) -> bool:
 
 
 def is_valid(configuration: Configuration) -> bool:
-    """A cluster has voters, no member is both a voter and a learner, and only outgoing voters are in learners_next."""
+    """Whether the configuration is consistent: it has voters, no member is both a voter and a learner, and only
+    outgoing voters are in learners_next. Ids must be nonzero and ascending,
+    and only a joint configuration has auto_leave."""
     voters, outgoing, learners, learners_next, auto_leave = configuration
     for ids in (voters, outgoing, learners, learners_next):
         if 0 in ids or any(a >= b for a, b in pairwise(ids)):

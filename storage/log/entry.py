@@ -26,11 +26,11 @@ _unpack_head: Final = HEAD.unpack_from
 
 
 class EntryKind(IntEnum):
-    """The content of an entry's data."""
+    """What the data of a log entry contains."""
 
     NORMAL = 0
     CONFIG = 1
-    """The members of the cluster from this entry on: storage/log/configuration.py."""
+    """An entry that sets the members of the cluster (storage/log/configuration.py)."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -73,7 +73,7 @@ class MalformedEntries(ValueError):
 
 
 def pack(entries: Sequence[Entry]) -> tuple[bytes, bytes]:
-    """The heads and the data of these entries."""
+    """Encode entries for a message. Returns their concatenated heads, and their concatenated data."""
     heads = [_pack_head(entry.term, entry.index, len(entry.data), entry.kind) for entry in entries]
     return b"".join(heads), b"".join([entry.data for entry in entries])  # data of a single entry is not copied
 

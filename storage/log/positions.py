@@ -31,7 +31,7 @@ class Extent:
 
 
 class Positions:
-    """The index of the retained entries.
+    """The in-memory index of the WAL: the segment, offset and term of each retained entry.
 
     Args:
       prev: (index, term) of the entry before the first one, (0, 0) for a log from its beginning.
@@ -49,7 +49,7 @@ class Positions:
         return list(zip(self._run_first, self._run_term, strict=True))
 
     def term(self, index: int) -> int:
-        """The term of an entry from prev on."""
+        """The term of entry `index`, which must be `prev` or a retained entry."""
         if self._run_first and index >= self._run_first[-1]:
             return self._run_term[-1]
         run = bisect_right(self._run_first, index) - 1
@@ -78,7 +78,8 @@ class Positions:
         self._grown(index, index, term)
 
     def add_many(self, first: int, term: int, sequence: int, offsets: array[int], end: int) -> None:
-        """Like `add` for each of `offsets`. `end` is at or after the end of the last entry."""
+        """Add consecutive entries of one term and segment, from index `first` on: one for each of `offsets`. `end` is
+        at or after the end of the last entry."""
         extent = self._extent(first, sequence)
         extent.offsets.extend(offsets)
         extent.end = end
@@ -91,6 +92,7 @@ class Positions:
         return self.extents[-1]
 
     def _grown(self, first: int, last: int, term: int) -> None:
+        """Record that entries `first` to `last` of `term` were appended."""
         if not self._run_term or self._run_term[-1] != term:
             self._run_first.append(first)
             self._run_term.append(term)
@@ -100,11 +102,12 @@ class Positions:
         return self.extents[bisect_right(self.extents, index, key=lambda extent: extent.first) - 1]
 
     def needed_from(self, index: int) -> int | None:
-        """The oldest segment that holds an entry above `index`."""
+        """The sequence number of the oldest segment that holds an entry above `index`,
+        or None if there is no such entry."""
         return next((extent.sequence for extent in self.extents if extent.last > index), None)
 
     def last_before(self, sequence: int) -> int:
-        """The newest entry in the segments before `sequence`; 0 if they hold none."""
+        """The index of the newest entry in the segments before `sequence`; 0 if they hold none."""
         return next((extent.last for extent in reversed(self.extents) if extent.sequence < sequence), 0)
 
     def forget_before(self, sequence: int) -> None:

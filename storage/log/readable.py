@@ -16,11 +16,12 @@ from storage.log.entry import Entry
 
 @dataclass
 class Stretch:
-    """Consecutive entries after entry `prev`. Those up to `commit` are known to be committed."""
+    """A run of consecutive readable entries after index `prev`. The entries up to `commit` are
+    known to be committed."""
 
     prev: int
     terms: list[int]
-    """The terms of entry `prev` and of the entries."""
+    """The term of entry `prev`, followed by the term of each entry in the stretch."""
     commit: int = 0
     records: list[int] = field(default_factory=list)
     """For each entry, the number of its record in the WAL."""
@@ -30,24 +31,25 @@ class Stretch:
         return self.prev + len(self.records)
 
     def continues(self, index: int, term: int) -> bool:
-        """Whether the entries from `index` + 1 on follow this entry."""
+        """Whether the stretch has entry (index, term) or begins right after it, so that the successors of that entry
+        can extend it."""
         return self.prev <= index <= self.last and self.terms[index - self.prev] == term
 
 
 class ReadableLog:
-    """Raises OSError."""
+    """Reads the WAL in `directory`, and groups its readable entries into stretches. Raises OSError."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.stretches: list[Stretch] = []
-        """Oldest first."""
+        """The runs of consecutive readable entries, oldest first."""
         capacities: dict[str, int] = {}
         for number, record in enumerate(segments.dump(directory)):
             self._add(number, record)
             if record.type == "header":
                 capacities[record.file] = record.fields["capacity"]
         self.has_end = False
-        """Nothing indicates that entries are missing after the last stretch."""
+        """Whether the log's end is intact: nothing indicates that entries are missing after the last stretch."""
         for sequence in segments.listing(directory).segments[-1:]:
             newest = directory / segments.segment_name(sequence)
             is_intact = all(finding.ok for finding in segments.verify(directory) if finding.file == str(newest))

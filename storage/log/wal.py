@@ -50,11 +50,11 @@ from storage.sizes.measuring import disk_sizes
 __all__ = ["Damaged", "NoSpace", "Recovered", "Released", "WalFailed", "WalStats", "WriteAheadLog", "dump", "verify"]
 
 TEST_VARIABLE = "TEST_KVORUM_SEGMENT_BYTES"
-"""Environment variable for tests: a smaller size for a node's segments and its reserve file.
+"""The environment variable with which tests set a smaller size for a node's segments and its reserve file.
 
 The largest entry and the thresholds of a full disk assume SEGMENT_BYTES, so their tests leave the variable empty."""
 ENTRY_OVERHEAD_BYTES = 56
-"""At most this much is written for an entry besides its data. An entry is never split over two segments."""
+"""The most bytes that are written for an entry besides its data. An entry is never split over two segments."""
 _ROWS = 64
 _BYTES: Final = ffi.typeof("uint8_t[]")
 _DATA_AT: Final[int] = lib.WAL_RECORD_BYTES + HEAD.size
@@ -67,7 +67,8 @@ _free_bytes: Final = lib.wal_room
 
 
 def node_segment_bytes() -> int:
-    """SEGMENT_BYTES, unless TEST_VARIABLE is set. Raises ValueError."""
+    """The size of a node's segments: SEGMENT_BYTES, unless TEST_VARIABLE is set.
+    Raises ValueError if that is invalid."""
     text = os.environ.get(TEST_VARIABLE, "")
     if not text:
         return SEGMENT_BYTES
@@ -93,8 +94,8 @@ class Recovered(NamedTuple):
 
 class WalStats(NamedTuple):
     """Counters since the WAL was opened. `sync_buckets[i]` counts the group syncs that took from 2**(i-1) to 2**i
-    microseconds (the last bucket also has all longer ones); `sync_seconds` is their total time. Writes are counted
-    likewise."""
+    microseconds (the last bucket also has all longer ones); `sync_seconds` is their total time.
+    Writes are counted likewise."""
 
     appends: int
     groups: int
@@ -136,7 +137,7 @@ class WriteAheadLog:
         self._scaled_down = False  # see TEST_VARIABLE
         self._oldest = oldest  # segments below it have been released
         self.newest = 0
-        """The segment of the last entry that was appended; 0 if there was none since opening."""
+        """The sequence number of the segment with the last appended entry; 0 if none was appended since opening."""
         self._files: dict[int, int] = {}  # sequence -> descriptor, of segments that were read from
         self._undurable: deque[tuple[int, int]] = deque()  # (position, first index) not known to be durable
         self._hard = ffi.new("struct wal_hard *")
@@ -303,7 +304,8 @@ class WriteAheadLog:
         return position
 
     def durable(self) -> int:
-        """The newest position up to which everything is on disk. Clears the descriptor. Raises WalFailed."""
+        """The newest position up to which everything is on disk. The call also resets `fileno()`, so that it is no
+        longer readable. Raises WalFailed."""
         writer = self._open_writer()
         _clear(writer)
         if _failed(writer):
@@ -317,7 +319,7 @@ class WriteAheadLog:
             self._undurable.popleft()
 
     def fileno(self) -> int:
-        """Readable when `durable()` has advanced. For polling only: `durable()` reads it."""
+        """A file descriptor that becomes readable when `durable()` has advanced. Only poll it: `durable()` reads it."""
         fd: int = lib.wal_fileno(self._open_writer())
         return fd
 
@@ -351,7 +353,8 @@ class WriteAheadLog:
         return entries
 
     def _read_some(self, extent: Extent, first: int, last: int, max_bytes: int, *, need_one: bool) -> list[Entry]:
-        """Read entries of one extent with one read of the file, of a little more than `max_bytes`."""
+        """Read entries of one extent with a single file read of a little more than `max_bytes`. With `need_one`, the
+        first entry is returned even if it is larger."""
         offsets = extent.offsets
         first_slot = first - extent.first
         start = offsets[first_slot]
@@ -395,8 +398,8 @@ class WriteAheadLog:
     def restore(self, index: int, term: int) -> int:
         """Restart the log after entry `index` of term `term`. Returns the position to wait for.
 
-        A snapshot has replaced the entries up to `index`, and any later ones were never committed. Raises like
-        `append`.
+        A snapshot has replaced the entries up to `index`, and any later ones were never committed.
+        Raises like `append`.
         """
         hit("journalBeforeRestore")
         error = lib.wal_restore(self._open_writer(), index, term, self._position)
@@ -419,8 +422,8 @@ class WriteAheadLog:
         """Release the entries up to `index`: segments that hold no others become spares or are removed.
 
         That happens in the background, for whole segments, and never for the newest one, so entries at or below `index`
-        may stay readable. The caller must have made the effect of these entries durable elsewhere. Raises
-        WalFailed.
+        may stay readable. The caller must have made the effect of these entries
+        durable elsewhere. Raises WalFailed.
         """
         writer = self._open_writer()
         positions = self._positions
@@ -447,12 +450,12 @@ class WriteAheadLog:
 
     @property
     def first_index(self) -> int:
-        """The oldest entry kept; last index + 1 if there is none."""
+        """The index of the oldest retained entry; the last index + 1 if there is none."""
         return self._positions.prev[0] + 1
 
     @property
     def last_index(self) -> int:
-        """The newest appended entry."""
+        """The index of the newest appended entry."""
         return self._positions.last_index
 
     def free_bytes(self) -> int:
@@ -532,7 +535,8 @@ class WriteAheadLog:
 
 
 def _load(directory: Path, ids: tuple[int, int], prev: tuple[int, int]) -> tuple[segments.Segment | None, Positions]:
-    """Read all segments. Raises Damaged at the first fault. Without segments, the log begins after `prev`."""
+    """Read all segments, and return the newest one and the index of the entries. Without segments, the log begins after
+    `prev`. Raises Damaged at the first fault."""
     last: segments.Segment | None = None
     positions = Positions(prev)
     for segment in segments.walk(directory, ids):
@@ -578,7 +582,8 @@ def _acquire_lock(fd: int, directory: Path) -> None:
 
 
 def _usable_spares(directory: Path, numbers: list[int], segment_bytes: int) -> list[int]:
-    """The spares of the right size with all blocks allocated. The others are removed."""
+    """Return the numbers of the spare files that have the right size and all blocks allocated,
+    and remove the other spares."""
     usable: list[int] = []
     for number in numbers:
         path = directory / segments.spare_name(number)

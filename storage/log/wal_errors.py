@@ -8,8 +8,8 @@ class NoSpace(OSError):
 
 
 class WalFailed(OSError):
-    """A write or sync failed. Nothing more becomes durable through this WAL."""
+    """A write or sync of the WAL failed. Nothing more becomes durable through this WAL."""
 
 
 class Released(KeyError):
-    """The entry can't be read: it was released, or is not durable yet."""
+    """The requested entry can't be read from the WAL: it was released, or is not durable yet."""
