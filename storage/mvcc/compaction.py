@@ -58,14 +58,14 @@ STEP_CHANGES = 500
 class Step(NamedTuple):
     after: Sweep
     freed: int
-    """The reduction of store_state.State.size."""
+    """The bytes by which the step reduces store_state.State.size."""
     tombstone: RangeTombstone | None = None
     """The range tombstone that this step deleted, if any."""
 
 
 def resumed(sweep: Sweep, compacted: int, tombstones: Sequence[RangeTombstone]) -> Sweep | None:
-    """The cursor for the next step, or None if nothing is left to do. `tombstones` are all stored range tombstones, in
-    order."""
+    """The cursor for the next step, or None if nothing is left to do.
+    `tombstones` are all stored range tombstones, in order."""
     if sweep.target != sweep.done:
         return sweep
     return _next_tombstone(Sweep(sweep.done, compacted), tombstones) if compacted > sweep.done else None
@@ -131,7 +131,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeT
 
 
 def save(batch: Batch, sweep: Sweep, *, in_order: bool) -> None:
-    """Add the cursor to its step's batch. `in_order` is true if no change is `uncovered`."""
+    """Add the sweep's cursor to its step's batch. `in_order` says that the sweep so far has deleted each key's changes
+    oldest first, so that none is `uncovered`."""
     packed = store_state.pack_sweep(sweep)
     batch.put(row_keys.SWEEP, packed)
     if in_order and sweep.target != sweep.done:
@@ -149,7 +150,8 @@ def _next_tombstone(sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Sweep
 
 
 def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
-    """Visit the next STEP_CHANGES changes of the tombstone at (main, sub), whose list must be complete."""
+    """Sweep the next STEP_CHANGES changes that the range tombstone at the cursor has ended. The list of its deleted
+    keys must be complete."""
     (tombstone,) = [one for one in tombstones if (one.main, one.sub) == (sweep.main, sweep.sub)]
     if sweep.older:
         return _free_oldest(engine, batch, sweep, 0)
@@ -201,7 +203,7 @@ def _free_oldest(engine: Engine, batch: Batch, sweep: Sweep, freed: int) -> Step
 
 
 def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
-    """Delete the changes with these `h` rows. Returns their size."""
+    """Add the deletion of the changes with these `h` rows to `batch`. Returns the bytes freed."""
     freed = 0
     for change, head in rows:
         batch.delete(change)
@@ -211,7 +213,8 @@ def delete_changes(batch: Batch, rows: list[tuple[bytes, bytes]]) -> int:
 
 
 def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTombstone) -> Step:
-    """Delete the values that a tombstone exactly at the target has ended. Returns like `_free_ended`."""
+    """Delete only the values of the changes that a tombstone exactly at the target has ended. The returned
+    `range_cursor` is empty at the end of the range."""
     listed = deleted_keys.listed(engine, tombstone, sweep.range_cursor)
     changes = step_keys(listed, STEP_CHANGES)
     freed = 0
@@ -225,11 +228,11 @@ def _strip_ended(engine: Engine, batch: Batch, sweep: Sweep, tombstone: RangeTom
 
 
 def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
-    """Compute RangeTombstones.uncovered for an unfinished sweep.
+    """Find the deleted changes of an unfinished sweep whose keys still have older changes (RangeTombstones.uncovered).
 
     Earlier releases delete the changes that a lease's tombstone has ended before the older changes of the same keys.
-    The deleted changes had replaced those older ones, so they are listed in the `c` rows that the sweep has not yet
-    visited.
+    The deleted changes had replaced those older ones, so they are listed in the `c` rows that the sweep
+    has not yet visited.
     """
     if sweep.target == sweep.done or engine.get(row_keys.SWEEP_IN_ORDER) == store_state.pack_sweep(sweep):
         return {}
@@ -248,8 +251,9 @@ def uncovered(engine: Engine, sweep: Sweep) -> dict[bytes, bytes]:
 
 
 def _free_replaced(engine: Engine, batch: Batch, visits: list[Visit]) -> tuple[int, list[bytes]]:
-    """Visit changes below the target that have distinct keys and known ages. Returns the number of bytes freed, and the
-    changes whose lookup has missed."""
+    """Delete the changes that `visits` replaced, and the visits that are deletions. The visits must be below the
+    target, and have distinct keys and known ages. Returns the bytes freed, and the `h` keys of the
+    visits whose lookup missed."""
     freed = 0
     missed: list[bytes] = []
     histories: list[bytes] = []
@@ -276,7 +280,7 @@ def _free_replaced(engine: Engine, batch: Batch, visits: list[Visit]) -> tuple[i
 
 
 def _free(cursor: HistoryCursor, batch: Batch, target: int, oldest: bytes, newest: bytes) -> int:
-    """Visit the changes of one key between two `h` keys. Returns the number of bytes freed.
+    """Delete what one key's changes from `h` key `oldest` to `newest` have made obsolete. Returns the bytes freed.
 
     One scan covers all of them, because the newest has replaced everything older. The scan stops at the change that the
     oldest one replaced, because only deleted rows can follow, and there can be many.

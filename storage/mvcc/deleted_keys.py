@@ -28,12 +28,12 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.mvcc.states import Entries
 
 STEP_ROWS = 500
-"""The rows that a step reads."""
+"""The most rows that one step of building a list reads."""
 BLOCK_BYTES = 8 << 10
 KEY_BYTES_MAX = 256
 _LENGTH: Final = struct.Struct("<I")
 _SHORTENED: Final = 1 << 31
-"""A flag in the length."""
+"""The flag in an entry's length field that marks a long key, which is listed only by its beginning and its position."""
 _WHOLE: Final[set[bytes]] = set()
 
 
@@ -46,13 +46,15 @@ def is_listed(engine: Engine, tombstone: RangeTombstone) -> bool:
 
 
 def listed(engine: Engine, tombstone: RangeTombstone, start: bytes = b"") -> Iterator[bytes]:
-    """The `h` keys in a complete list from `start` on, as of this call."""
+    """The `h` keys in the tombstone's list from `start` on, as of this call. The list must be complete."""
     prefix = _prefix(tombstone)
     history: Rows = engine.rows(start or tombstone.low, tombstone.high)
     return _unpacked(engine.scan(prefix + start, prefix + b"\xff"), len(prefix), history, start)
 
 
 def _unpacked(blocks: Iterator[tuple[bytes, bytes]], skip: int, history: Rows, start: bytes) -> Iterator[bytes]:
+    """Yield the `h` keys in `blocks` from `start` on. Shortened keys are completed from `history`. `skip` is the length
+    of the prefix of the blocks' keys."""
     row: tuple[bytes, bytes] | None = (b"", b"")
     for key, block in blocks:
         last = key[skip:]
@@ -72,7 +74,8 @@ def _unpacked(blocks: Iterator[tuple[bytes, bytes]], skip: int, history: Rows, s
 
 
 def _entries(block: bytes) -> list[tuple[bytes, set[bytes]]]:
-    """Whole `h` keys without positions, and beginnings with the positions of all their changes."""
+    """Decode a block. An entry is either a whole `h` key with an empty set, or the beginning of long keys with the
+    positions of their listed changes."""
     entries: list[tuple[bytes, set[bytes]]] = []
     at = 0
     while at < len(block):
@@ -118,8 +121,8 @@ def resume_at(engine: Engine, tombstone: RangeTombstone) -> bytes:
 
 
 def steps(tombstone: RangeTombstone, entries: Entries) -> Iterator[tuple[Batch, bool]]:
-    """List `entries`, the deleted keys from `resume_at` on. Each step yields a batch, which the caller must write
-    before the next, and whether it is the last."""
+    """Build the tombstone's list from `entries`, the deleted keys from `resume_at` on. Each step yields a batch, which
+    the caller must write before the next step, and whether it is the last."""
     prefix = _prefix(tombstone)
     batch = Batch()
     block: list[bytes] = []

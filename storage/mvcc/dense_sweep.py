@@ -20,17 +20,19 @@ from storage.mvcc.range_tombstones import RangeTombstones
 from storage.store_state import Sweep
 
 LOOKUPS_MIN = 10_000
-"""A smaller sweep takes too little time to matter."""
+"""The fewest lookups of the ordinary sweep for which the dense pass is considered. A smaller sweep takes too little
+time to matter."""
 ROWS_PER_CHANGE = 4
-"""How many `h` rows the pass may read for each lookup of the other sweep."""
+"""How many `h` rows the dense pass may read for each lookup that the ordinary sweep would make."""
 SAMPLES = 16
-"""The number of revisions from which that of the changes is estimated."""
+"""How many revisions are sampled to estimate the number of changes."""
 
 
 def is_worthwhile(
     engine: Engine, sweep: Sweep, tombstones: RangeTombstones, key_counts: KeyCounts, revision: int
 ) -> bool:
-    """Whether to begin the pass now. A wrong estimate only costs time."""
+    """Whether the dense pass can begin now, and is likely to be cheaper than the ordinary sweep. A wrong estimate only
+    costs time."""
     if sweep != Sweep(sweep.done, sweep.target, sweep.done) or tombstones.uncovered:
         return False
     if tombstones.all and tombstones.all[0].main <= sweep.target:  # the changes that it has ended must stay
@@ -53,7 +55,7 @@ def _estimate_changes(engine: Engine, after: int, last: int) -> int:
 
 
 def _changes_of(engine: Engine, revision: int) -> int:
-    """The number of a revision's changes up to the last one that `c` lists, and at least 1."""
+    """A lower bound on the number of a revision's changes: those up to the last one that `c` lists, and at least 1."""
     last = 0
     for row, packed in engine.scan(row_keys.visits_key(revision, 0), row_keys.VISITS_END):
         main, sub = row_keys.revision_position(row)
@@ -70,7 +72,8 @@ def _changes_of(engine: Engine, revision: int) -> int:
 
 
 def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
-    """Like compaction.step, from `sweep.key_cursor` on."""
+    """Add the deletions of one step of the dense pass to `batch`, from `sweep.key_cursor` on. `share` scales the size
+    of the step, as in compaction.step."""
     changes_max = max(1, int(share * compaction.STEP_CHANGES))
     if sweep.key_cursor == row_keys.HISTORY_END:
         return _delete_visits(engine, batch, sweep)
@@ -101,7 +104,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
 
 
 def _delete_oldest(engine: Engine, batch: Batch, sweep: Sweep, changes_max: int) -> Step:
-    """A step for a key with too many obsolete changes for one: those from `key_cursor` up to `older`."""
+    """Delete the oldest obsolete changes of a key that has too many for one step. Its remaining ones lie between
+    `sweep.key_cursor` and `sweep.older`."""
     rows = step_rows(engine.scan(sweep.key_cursor, sweep.older, reverse=True), changes_max)
     last = rows[-1][0]
     if last == sweep.key_cursor:
@@ -110,6 +114,7 @@ def _delete_oldest(engine: Engine, batch: Batch, sweep: Sweep, changes_max: int)
 
 
 def _delete_visits(engine: Engine, batch: Batch, sweep: Sweep) -> Step:
+    """Delete the next `c` rows below the target. This is the last phase of the dense pass."""
     start, end = row_keys.visits_key(sweep.main, sweep.sub), row_keys.visits_key(sweep.target, 0)
     rows = step_keys(engine.scan_keys(start, end), compaction.STEP_CHANGES)
     if not rows:

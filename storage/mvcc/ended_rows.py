@@ -16,7 +16,7 @@ from storage.mvcc.limits import KEY_BYTES
 from storage.mvcc.range_tombstones import is_ended
 
 GAP_BYTES = 8 << 10
-"""A seek is cheaper than scanning a run of ended rows with at least this cost."""
+"""The cost from which a run of ended rows is remembered as a gap, because a seek is then cheaper than a scan."""
 
 
 class EndedRows:

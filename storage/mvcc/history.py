@@ -23,14 +23,15 @@ from storage.mvcc.states import Batches, Entries, EntryBatches
 from storage.mvcc.survivors import Survivors
 
 SKIPS_MAX: Final = 2
-"""After this many unwanted versions of a key, a scan seeks past the others. A seek costs as much as three rows."""
+"""The number of unwanted versions of a key after which a scan seeks past the others.
+A seek costs as much as three rows."""
 _REVISIONS: Final = ord("r")
 
 STEP_ROWS, STEP_VALUES = 500, 100
 """The maximum number of rows that a step of `revision_changes` reads, and of previous values that it loads."""
 
 STEP_BYTES = 1 << 20
-"""A step also ends after this many bytes of previous values."""
+"""The bytes of previous values after which a step of `revision_changes` ends."""
 REVISION_BYTES_MAX = 16 << 20
 """The maximum size that `events` returns for one revision with several changes."""
 WHOLE_REVISION = b""
@@ -39,7 +40,7 @@ cannot be confused with a stored tombstone."""
 
 PREFIXES_MAX = 20
 SAMPLE_BYTES_MAX = 1 << 20
-"""Limits for `busy_prefixes`: prefixes returned, and bytes read."""
+"""The most bytes that `busy_prefixes` reads. It returns at most PREFIXES_MAX prefixes."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -80,7 +81,8 @@ class HistoricalState:
         return None if handle is None else self.load_one(handle, False)
 
     def get_with(self, cursor: HistoryCursor, key: bytes) -> bytes | None:
-        """Like `get`, for one of many keys."""
+        """The encoded KeyValue of `key`, or None. Unlike `get`, it reads through `cursor`,
+        which is faster for many keys."""
         found = cursor.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
         if found is None or not self._exists(found):
             return None
@@ -101,7 +103,7 @@ class HistoricalState:
         return found if found is not None and self._exists(found) else None
 
     def _exists(self, row: tuple[bytes, bytes]) -> bool:
-        """Whether the key exists whose newest change in this state has this `h` row."""
+        """Whether a key exists in this state, given the `h` row of its newest change up to this state."""
         return bool(row[1]) and not (self._hides and self._ended(row[0], row[1]))
 
     def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
@@ -118,7 +120,8 @@ class HistoricalState:
         return None
 
     def between(self, low: bytes, high: bytes, lease: int = 0) -> Entries:
-        """Like `entries`, for a range of `h` keys. If `lease` is set, only the keys of that lease are selected."""
+        """The entries of the keys whose `h` rows are in [low, high). If `lease` is set,
+        only the keys of that lease are selected."""
         survivors = None
         if self._tombstones.all:
             last = row_keys.revision_key(self._revision, self._sub)
@@ -129,7 +132,8 @@ class HistoricalState:
         return is_uncovered(self._uncovered, change) or self._coverage.ended(change, head)
 
     def _newest(self, entries: Rows, lease: int, survivors: Survivors | None) -> Entries:
-        """Select each key's visible change from `h` rows."""
+        """Yield the entry of each key that exists in this state, from the `h` rows `entries`, and None for each other
+        row. The scan seeks past long runs of unwanted versions, and past the keys that `survivors` rules out."""
         bound = self._bound
         done = b""
         skips = 0
@@ -218,7 +222,8 @@ def changes_in(
     max_bytes: int,
     wants_prev: Callable[[int, bytes], bool],
 ) -> list[Change]:
-    """Like `events`, for these `r` rows. `wants_prev` is called with a revision and an event."""
+    """The changes in these `r` rows, with the size limits that `events` describes. `wants_prev(revision, event)` says
+    whether to load a change's previous value."""
     found: list[Change] = []
     whole, size, current = 0, 0, -1  # `whole` counts the changes of complete revisions in `found`
     cursor = HistoryCursor(engine)
@@ -270,6 +275,8 @@ def _changes(
     revision: int,
     before: HistoricalState | None,
 ) -> Iterator[list[Change]]:
+    """Yield the changes in the `r` rows `rows`, in slices. `deleted` has the keys of each range tombstone, by its row.
+    Previous values come from `before`, unless that is None."""
     events: list[bytes] = []
     prev_rows: list[bytes | None] = []  # the `r` keys of the previous values
     for row, event in rows:
@@ -317,8 +324,11 @@ def _with_prev(
 
 
 def _may_have_prev(event: bytes, *, follows_puts: bool) -> bool:
-    """`follows_puts`: the event is a put, as are all earlier changes of its revision. Otherwise that revision may have
-    deleted the key before it created it again."""
+    """Whether the event can have a previous value, so that a lookup is needed.
+
+    `follows_puts` says that the event is a put, as are all earlier changes of its revision. Only then does a creation
+    rule out a previous value: otherwise the revision may have deleted the key before it created it again.
+    """
     return not (protobuf.creates_key(event) if follows_puts else protobuf.is_range_tombstone(event))
 
 

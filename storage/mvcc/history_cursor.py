@@ -16,7 +16,8 @@ STEPS_MAX: Final = 4
 
 
 class HistoryCursor:
-    """Use it within one step, during which nothing is written, and for one lookup at a time."""
+    """Looks up `h` and `r` rows, and reuses its cursors between lookups. Use it for one lookup at a time, and only
+    within one step, during which nothing is written."""
 
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
@@ -27,7 +28,7 @@ class HistoryCursor:
         self._is_at_event = False  # `_events` has returned that event last
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
-        """Like Engine.first."""
+        """The first `h` row in [start, end), or None."""
         row = self._step_to(start)
         if row is None:
             probe = self._at(start)
@@ -47,7 +48,8 @@ class HistoryCursor:
         return None
 
     def event(self, key: bytes) -> bytes | None:
-        """Like Engine.get, for an `r` key. Each step loads a value, so it steps only to the very next position."""
+        """The event with the `r` key `key`, or None. Each step of the cursor loads a value, so it is used only for the
+        position right after the last one."""
         main, sub = row_keys.revision_position(key)
         is_next = sub == self._sub + 1 if main == self._main else main == self._main + 1 and sub == 0
         was_at_event = self._is_at_event
@@ -66,7 +68,8 @@ class HistoryCursor:
         return self._engine.get(key)
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Like Engine.scan. A probe that stops might be among the deleted rows of other keys, beyond `end`."""
+        """The `h` rows in [start, end). If the probe stops at deleted rows, a bounded scan continues, because those
+        rows might belong to other keys, beyond `end`."""
         probe = self._at(start)
         while (row := probe.next_row()) is not None:
             if row[0] >= end:

@@ -20,7 +20,7 @@ CURSOR_REVISIONS_MAX = 128
 
 
 def of_swept_store(engine: Engine, compacted: int) -> Iterator[tuple[bytes, bytes] | None]:
-    """The `r` rows, in order."""
+    """Yield the `r` rows below revision `compacted`, in revision order. The sweep must have finished."""
     start = row_keys.revision_key(0, 0)
     ends = [compacted]
     while ends:
@@ -47,7 +47,8 @@ def of_swept_store(engine: Engine, compacted: int) -> Iterator[tuple[bytes, byte
 
 
 def of_any_store(engine: Engine, tombstones: RangeTombstones, compacted: int) -> Iterator[tuple[bytes, bytes] | None]:
-    """The same rows, in the order of their keys."""
+    """Yield the `r` rows below revision `compacted` that a finished sweep would leave, in the order of their user keys.
+    The sweep need not have finished."""
     past = HistoricalState(engine, tombstones, compacted)
     for entry in past.entries(b"", None):
         if entry is not None and row_keys.revision_position(entry[1])[0] < compacted:

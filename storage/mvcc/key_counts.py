@@ -29,15 +29,16 @@ from storage import protobuf, row_keys, store_state
 from storage.engine.base import Engine, is_step_full
 
 LEAF_MAX = 512
-"""A larger leaf is halved by scanning its keys, so creating a key costs two scanned keys on average. Every page of a
-list scans about one leaf for its count."""
+"""The most keys in a leaf. A larger leaf is halved by scanning its keys, so creating a key costs two scanned keys on
+average. Every page of a list scans about one leaf for its count."""
 LARGE_LEAVES: Final = 16
 STEP_KEYS = 2000
-"""A step of `extend` takes 2 ms."""
+"""The number of keys that one step of `extend` counts, which takes 2 ms."""
 REPLAY_MAX = 500_000
 """The maximum number of changes that are replayed at startup."""
 REPLAY_STEPS = 16
-"""The keys of the replayed changes are limited to this multiple of storage.engine.base.STEP_BYTES."""
+"""The limit on the total key size of the changes replayed at startup, as a multiple of
+storage.engine.base.STEP_BYTES."""
 _HEAD = struct.Struct("<QI")
 """The head of a checkpoint: revision and number of leaves. The sizes, the bounds' lengths and the bounds follow."""
 
@@ -74,8 +75,8 @@ class FenwickTree:
 
 
 class KeyCounts:
-    """A leaf with more than `leaf_max` keys is split. For `leaf_max` and `step_keys`, 0 selects the module's
-    default."""
+    """The number of current keys in each leaf, from which ranges are counted. A leaf with more than `leaf_max` keys is
+    split. For `leaf_max` and `step_keys`, 0 selects the module's default."""
 
     def __init__(self, engine: Engine, leaf_max: int = 0, step_keys: int = 0) -> None:
         self._engine = engine
@@ -118,7 +119,8 @@ class KeyCounts:
         return self._sums.sum_before(last) - self._sums.sum_before(first) if first < last else 0
 
     def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
-        """A key from which on the range has more than `count` keys, or else `start`. It reads nothing."""
+        """A key such that [key, end) has more than `count` keys, or `start` if no leaf inside the range begins with
+        one. It reads nothing from the engine."""
         leaf = len(self._bounds) if end is None else bisect_right(self._bounds, end) - 1
         while count >= 0 and leaf > 0 and self._bounds[leaf - 1] > start:
             leaf -= 1
@@ -136,7 +138,8 @@ class KeyCounts:
         return last - bisect_right(self._bounds, start) >= LARGE_LEAVES
 
     def update(self, created: list[bytes], deleted: list[bytes]) -> None:
-        """Account for the keys that a commit created and deleted. A key is listed once for each time."""
+        """Account for the keys that a commit created and deleted. A key is listed once for
+        each creation or deletion."""
         bounds = self._bounds
         sizes = self._sizes
         reached = self._reached
@@ -230,6 +233,7 @@ class KeyCounts:
         self._reached = b""
 
     def _append(self, rows: Iterator[bytes]) -> None:
+        """Add leaves for these `k` rows, which follow all keys counted so far."""
         first = len(self._sizes)
         bounds, sizes = self._leaves(rows)
         self._bounds += bounds if first or not bounds else [b"", *bounds[1:]]
@@ -252,8 +256,8 @@ class KeyCounts:
         self._sizes[leaf:following] = sizes
 
     def _leaves(self, rows: Iterator[bytes]) -> tuple[list[bytes], list[int]]:
-        """The first keys and the sizes of new leaves for these `k` rows. Other keys are not retained: they can be
-        long."""
+        """The first keys and the sizes of new leaves for these `k` rows. Other keys are not retained, because they can
+        be long."""
         bounds = []
         count = 0
         piece = (self._leaf_max + 2) // 2

@@ -20,7 +20,8 @@ from storage.mvcc.range_tombstones import RangeTombstones, is_uncovered
 def page(
     engine: Engine, tombstones: RangeTombstones, key: bytes, revision: int, compacted: int, limit: int
 ) -> pb.KeyHistoryResponse:
-    """The versions up to `revision`. A page has whole revisions, so it can exceed `limit` (0: none)."""
+    """One page of the versions of `key` up to `revision`, newest first. A page has whole revisions, so it can exceed
+    `limit` (0: no limit)."""
     response = pb.KeyHistoryResponse(compact_revision=max(compacted, 0))
     if revision < compacted:
         return response

@@ -33,7 +33,8 @@ from kvorum.wire import Kind, Method
 from native import fast_path
 
 MARK: Final = wire.encode(Method.LIMITED, Kind.CALL, 0, 0, b"")
-"""The first releases treat it as a request with an unknown method, which changes nothing."""
+"""The record that begins an entry to which the cost limits apply. The first releases treat it as a request with an
+unknown method, which changes nothing."""
 
 EXAMINED_BYTES_MAX = 256 << 20
 RETURNED_BYTES_MAX = 64 << 20

@@ -19,7 +19,7 @@ from storage.mvcc.states import LatestState
 def page(
     engine: Engine, ending: dict[int, int], ranges: Sequence[KeyRange], depth: int, separator: bytes
 ) -> pb.ListResponse:
-    """The names (pages.child) of the keys in `ranges`, which are sorted and disjoint."""
+    """One page of the key and folder names (pages.child) in `ranges`, which are sorted and disjoint."""
     response = pb.ListResponse()
     rows = LatestState(engine, {})  # includes the keys of ended leases, since a page can end among them
     cost, cursor = 0, b""  # the keys below the cursor are done

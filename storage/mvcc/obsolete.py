@@ -17,13 +17,13 @@ from storage.mvcc.history import deleted_by
 from storage.mvcc.range_tombstones import RangeTombstones
 
 Sizes = Iterator[tuple[int, int]]
-"""(revision, bytes of State.size that become obsolete at it), in the order of revisions. A revision can repeat. Each
-item costs a bounded amount of work, so a caller can pause between any two."""
+"""An iterator of (revision, bytes of State.size that become obsolete at it), in the order of revisions. A revision can
+repeat. Each item costs a bounded amount of work, so a caller can pause between any two."""
 
 
 def obsolete(engine: Engine, tombstones: RangeTombstones, first: int, last: int) -> Sizes:
-    """What the revisions from `first` to `last` inclusive have made obsolete. The result is valid only while the
-    compaction revision is below `first`."""
+    """The bytes that each revision from `first` to `last` inclusive has made obsolete. The result is valid only while
+    the compaction revision is below `first`."""
     return heapq.merge(_replaced(engine, first, last), _ended(engine, tombstones, first, last), key=_revision)
 
 
@@ -32,6 +32,7 @@ def _revision(item: tuple[int, int]) -> int:
 
 
 def _replaced(engine: Engine, first: int, last: int) -> Sizes:
+    """The sizes that overwrites and deletions of single keys have made obsolete, from the `c` rows."""
     for _, packed in engine.scan(row_keys.visits_key(first, 0), row_keys.VISITS_END):
         visits = row_keys.visits_in(packed)
         heads = engine.get_many([row_keys.replaced(visit) for visit in visits])
@@ -51,6 +52,7 @@ def _replaced(engine: Engine, first: int, last: int) -> Sizes:
 
 
 def _ended(engine: Engine, tombstones: RangeTombstones, first: int, last: int) -> Sizes:
+    """The sizes that range tombstones have made obsolete."""
     for tombstone in tombstones.all:
         if first <= tombstone.main <= last:
             yield tombstone.main, row_keys.CHANGE_BYTES

@@ -21,10 +21,10 @@ FETCH_KEYS: Final = 16
 
 
 class Overlay:
-    """Implements storage.mvcc.states.State. A change is an encoded KeyValue, or None for a deleted key.
+    """A transaction's changes on top of the last commit. Implements storage.mvcc.states.State.
 
-    The overlay also caches lookups, which can be briefs, up to about SIZES.transaction_cache. That is safe because
-    the engine does not change during a transaction.
+    `kvs` maps a changed key to its encoded KeyValue, or to None if it is deleted. It also caches lookups, which can
+    be briefs, up to about SIZES.transaction_cache. That is safe, as the engine does not change during a transaction.
 
     Args:
       ending, key_counts: as for LatestState.
@@ -81,7 +81,7 @@ class Overlay:
         self.kvs[key] = kv
 
     def delete(self, keys: Sequence[bytes]) -> None:
-        """Like `set` to None, for many keys."""
+        """Mark these keys as deleted. It is faster than a call of `set` for each."""
         if self._order is not None:
             new = [key for key in keys if key not in self.kvs]
             self._order = sorted(self._order + new)  # mostly two sorted runs: cheaper than inserting one by one
@@ -119,8 +119,8 @@ class Overlay:
         return self.entries(start, end, brief=True)
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
-        """See State. The iterator is valid only until the commit. Each pair's first item is one byte plus the user
-        key."""
+        """The keys in [start, end), in order, as State.entries yields them. The iterator is valid only until the
+        commit. Each pair's first item is one byte plus the user key."""
         if not self._ending:
             return self.lasting_entries(start, end, brief)
         ended = self._ended_rows = self._ended_rows or EndedRows(self._engine)
@@ -130,7 +130,7 @@ class Overlay:
         return _merged(below, self._over(start, end, brief))
 
     def lasting_entries(self, start: bytes, end: bytes | None, brief: bool) -> Entries:
-        """Like `entries`, but the iterator stays valid after the commit."""
+        """The keys in [start, end), in order. Unlike that of `entries`, the iterator stays valid after the commit."""
         over = self._over(start, end, brief)
         if self._cleared:
             parts = [self._below.rows(first, last, brief) for first, last in self._uncleared(start, end)]
@@ -139,7 +139,8 @@ class Overlay:
         return _merged(below, over) if over else below
 
     def _over(self, start: bytes, end: bytes | None, brief: bool) -> list[tuple[bytes, bytes | None]]:
-        """Like `changed`. A cached brief is left out unless briefs are wanted, so that the stored row shows."""
+        """The pairs of `kvs` that override the stored rows in [start, end). Without `brief`, cached briefs are left
+        out, so that the stored rows supply the whole KeyValues."""
         over = self.changed(start, end)
         return over if brief else [pair for pair in over if pair[1] is None or not key_values.place_of(pair[1])]
 
@@ -148,13 +149,15 @@ class Overlay:
         return None if stored is None else stored + self.recent.growth(0, start, end)
 
     def items(self, start: bytes, end: bytes | None) -> Iterator[object]:
-        """Like `lasting_entries`, but cheaper, for callers that only count."""
+        """An iterator with an item other than None for each key in [start, end), for callers that only count. It stays
+        valid after the commit, and is cheaper than `lasting_entries`."""
         if self._ending or self.changed(start, end):
             return self.lasting_entries(start, end, True)
         return chain.from_iterable([self._engine.scan_keys(first, last) for first, last in self._uncleared(start, end)])
 
     def _uncleared(self, start: bytes, end: bytes | None) -> list[tuple[bytes, bytes]]:
-        """The parts of the row range that are not cleared. A cleared range can hold a million deleted rows."""
+        """The ranges of `k` rows within [start, end) that `clear` has not deleted. A cleared range can hold a million
+        rows, which a scan must avoid."""
         parts = [latest_rows(start, end)]
         begin, stop = parts[0]
         for low, high in self._cleared:
@@ -174,6 +177,8 @@ class Overlay:
 
 
 def _merged(below: Entries, over: list[tuple[bytes, bytes | None]]) -> Entries:
+    """Merge the stored entries `below` with the sorted changes `over`, which take precedence. A change to None hides
+    its key."""
     at = 0
     for entry in below:
         if entry is None:

@@ -12,12 +12,12 @@ from typing import Final
 from kvorum.keys import prefix_end
 
 PAGE_COST = 2 << 20
-"""The work of one page. A byte that is read costs 1."""
+"""The work budget of one page. A byte that is read costs 1."""
 ROW_COST: Final = 1 << 10
 SEEK_COST: Final = 8 << 10
 
 KeyRange = tuple[bytes, bytes | None]
-"""[start, end); an end of None means unbounded."""
+"""A range of keys [start, end). An end of None means unbounded."""
 
 
 def upper_bound(prefix: bytes) -> bytes | None:

@@ -30,11 +30,11 @@ KEYS_MAX = 5000
 """The maximum number of keys that a request deletes one by one (5 us each). All members must use the same value."""
 
 ONE_BY_ONE: Final = wire.encode(wire.Method.LIMITED, wire.Kind.CALL, 0, 1, b"")
-"""An entry whose batch begins with this record creates no range tombstones and has no cost limits. Only a migration
-writes it (storage/migrations/wal_1.py). It differs from limits.MARK in its id."""
+"""The record that begins an entry which creates no range tombstones and has no cost limits. Only a migration writes it
+(storage/migrations/wal_1.py). It differs from limits.MARK in its id."""
 
 NO_TOMBSTONE: Final = row_keys.revision_key(0, 0)
-"""Precedes every change."""
+"""The `r` key that stands for no tombstone. It precedes the key of every change."""
 COVERAGES_MAX = 8
 """How many results of `RangeTombstones.coverage` are cached."""
 
@@ -44,8 +44,8 @@ _CLEAN = b"\1"
 
 
 class RangeTombstone:
-    """Change (main, sub) deletes the keys in [start, end), or only those attached to `lease` if that is set. An `end`
-    of None means unbounded."""
+    """The deletion of the keys in [start, end) by change (main, sub), or of only those attached to `lease` if that is
+    set. An `end` of None means unbounded."""
 
     __slots__ = ("bound", "end", "high", "lease", "low", "main", "start", "sub")
 
@@ -75,7 +75,8 @@ class RangeTombstone:
         )
 
     def row(self, *, clean: bool = False) -> tuple[bytes, bytes]:
-        """The `s` row."""
+        """The key and value of the tombstone's `s` row.
+        `clean` records that storage.state.cleaning has finished with it."""
         return _ROWS + row_keys.pack_position(self.main, self.sub), (_CLEAN if clean else _UNCLEAN) + self.event()
 
 
@@ -86,7 +87,7 @@ def tombstone_of(event: bytes, sub: int) -> RangeTombstone:
 
 
 class Coverage:
-    """What `earlier` and the later `tombstones` hide together. It is never modified.
+    """An immutable index of the changes that range tombstones hide. It extends `earlier` by the later `tombstones`.
 
         bounds   ""      jobs/    jobs/a/    jobs/a0    jobs0       the `h` keys are partitioned into segments
         newest   none    7.0      9.0        7.0        none        the newest tombstone of a range over each
@@ -119,7 +120,8 @@ class Coverage:
         return False
 
     def segment(self, change: bytes) -> tuple[bytes, bytes]:
-        """For the segment of this `h` key: the `r` key of its newest tombstone or NO_TOMBSTONE, and its end."""
+        """The `r` key of the newest tombstone over the `h` key `change` (NO_TOMBSTONE if there is none), and the end of
+        the segment that contains `change`."""
         at = bisect_right(self._bounds, change)
         newest = self._newest[at - 1]
         end = self._bounds[at] if at < len(self._bounds) else row_keys.HISTORY_END
@@ -141,7 +143,8 @@ class RangeTombstones:
         still stored but must be ignored (storage.mvcc.compaction.uncovered). The dict is replaced, never modified."""
         sweep = engine.get(row_keys.SWEEP)
         self.sweep_target = 0 if sweep is None else store_state.unpack_sweep(sweep).target
-        """Every state from the end of this revision on has all its rows."""
+        """The target revision of the current or last sweep. Every state from the end of this revision on still has all
+        its rows."""
         self._coverages: dict[int, Coverage] = {}  # by the number of tombstones, least recently used first
         stored = [
             (tombstone_of(value[1:], row_keys.revision_position(row)[1]), value[:1] == _CLEAN)
@@ -173,7 +176,8 @@ class RangeTombstones:
         return bisect_right(self.all, (main, sub), key=_position)
 
     def coverage(self, count: int = -1) -> Coverage:
-        """That of the first `count` tombstones, by default of all. It extends the nearest one that is cached."""
+        """The Coverage of the first `count` tombstones, by default of all. It is built from the nearest smaller one in
+        the cache."""
         cached = self._coverages
         count = len(self.all) if count < 0 else count
         found = cached.pop(count, None)
@@ -191,7 +195,8 @@ def _position(tombstone: RangeTombstone) -> tuple[int, int]:
 
 
 def is_uncovered(uncovered: dict[bytes, bytes], change: bytes) -> bool:
-    """Whether the change with this `h` key was replaced by one that is deleted (`RangeTombstones.uncovered`)."""
+    """Whether the change with this `h` key is obsolete although it is stored, because the sweep has deleted a newer
+    change of its key first (`RangeTombstones.uncovered`)."""
     return change > uncovered.get(change[: -row_keys.POSITION_SIZE], change)
 
 

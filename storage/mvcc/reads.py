@@ -38,7 +38,7 @@ from storage.row_keys import exclusive_end
 
 T = TypeVar("T")
 Steps = Generator[Any, None, T]
-"""Work that yields after each slice. What it yields has no meaning, except in `deferred`."""
+"""A generator that does work in slices, and yields after each. What it yields has no meaning, except in `deferred`."""
 Pieces = list[bytes]
 """A response without its header, in pieces that are cheap to copy."""
 ResponseBody = bytes | Steps[bytes]
@@ -49,11 +49,11 @@ KEY_COST: Final = SLICE_BYTES // 2000
 _SKIP_COST = KEY_COST // SKIPS_PER_KEY
 COUNTS_MAX = 1000
 LONG_BYTES = 1 << 20
-"""Copying more bytes than this at once would delay other requests."""
+"""The size above which a response is kept in pieces, because copying it at once would delay other requests."""
 PIECE_BYTES: Final = 256 << 10
 """The approximate size of the pieces in which a response is built."""
 _BATCH_KEYS: Final = 64
-"""The most keys in a piece."""
+"""The most keys in one piece of a response."""
 NO_LIMIT: Final = 1 << 60
 _BY_KEY: Final[int] = pb.RangeRequest.KEY
 _MORE: Final = tags.RANGE_RESPONSE_MORE + tags.TRUE
@@ -68,12 +68,14 @@ class Meter:
         self._slice = SLICE_BYTES
         self._spent = self._slice - self._slice // 16
         self.kept = 0
-        """The bytes of all pieces so far, and of the keys that wait to be sorted or encoded."""
+        """The bytes of all response pieces so far, and of the keys that wait to be sorted or encoded."""
         self.parts: Pieces | None = None
-        """If this is a list, `joined` appends a long response to it."""
+        """The list to which `joined` appends the pieces of a long response, or None if the response must
+        be in one piece."""
 
     def restart(self) -> None:
-        """Begin a slice like the first one. That is short, so that a read shows cheaply whether it is a long one."""
+        """Begin a short slice, as at the start of a request. A short first slice reveals cheaply whether a read is a
+        long one."""
         self._spent = self._slice - self._slice // 16
 
     def keep(self, piece: bytes) -> bytes:
@@ -82,7 +84,7 @@ class Meter:
         return piece
 
     def spend(self, cost: int) -> None:
-        """Like `charge`, but the decision to yield is left to its next call."""
+        """Add the cost of completed work, and leave the decision to yield to the next call of `charge`."""
         self._spent += cost
 
     def charge(self, cost: int) -> bool:
@@ -123,13 +125,14 @@ def run_steps(steps: Steps[T]) -> T:
 
 
 def completed(pieces: Pieces) -> Steps[Pieces]:
-    """Steps with nothing left to do."""
+    """Steps that return `pieces` at once."""
     return pieces
     yield
 
 
 def joined(pieces: Pieces, meter: Meter) -> bytes:
-    """The response in one piece. If it exceeds LONG_BYTES and `meter.parts` can take it, the result is b""."""
+    """Join the pieces of a response. If they exceed LONG_BYTES and `meter.parts` is a list, append them to that list
+    instead and return b""."""
     if meter.parts is None or total_size(pieces) <= LONG_BYTES:
         return b"".join(pieces)
     meter.parts += pieces
@@ -137,15 +140,15 @@ def joined(pieces: Pieces, meter: Meter) -> bytes:
 
 
 def deferred(steps: Steps[Pieces], meter: Meter) -> Steps[bytes]:
-    """Result.steps, for a response that is built after its write is committed. The first step only yields the meter,
-    for Keyspace.finish."""
+    """Wrap `steps` as Result.steps, for a response that is built after its write is committed. The first step only
+    yields the meter, for Keyspace.finish."""
     yield meter
     pieces = yield from steps
     return joined(pieces, meter)
 
 
 class Page:
-    """What a response has: the number of keys, the last key, and whether more keys follow."""
+    """A summary of the keys in a response: their number, the last one, and whether more keys follow."""
 
     __slots__ = ("count", "last", "more")
 
@@ -156,7 +159,8 @@ class Page:
 
 
 def check_revision(view: View, revision: int) -> None:
-    """Raises FutureRevision or Compacted. 0 and below mean the newest."""
+    """Raise FutureRevision or Compacted if `revision` cannot be read in `view`.
+    0 and below mean the newest revision."""
     if revision > view.revision:
         raise errors.FutureRevision
     if 0 < revision < view.compacted:
@@ -164,8 +168,8 @@ def check_revision(view: View, revision: int) -> None:
 
 
 def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: PageCounts | None = None) -> Steps[Pieces]:
-    """Execute a validated RangeRequest. This call raises FutureRevision or Compacted; the steps raise only engine
-    errors."""
+    """Execute a validated RangeRequest. This call raises FutureRevision or Compacted;
+    the steps raise only engine errors."""
     state = _state(view, request)
     if not request.range_end:
         return _single(state, state.find(request.key), request, meter)
@@ -192,7 +196,7 @@ def range_steps(view: View, request: pb.RangeRequest, meter: Meter, counts: Page
 
 
 def range_response(view: View, request: pb.RangeRequest) -> Pieces:
-    """Like `range_steps`, all steps at once."""
+    """Execute a validated RangeRequest without slicing, and return its response."""
     return run_steps(range_steps(view, request, Meter()))
 
 
@@ -245,7 +249,8 @@ def _paged(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max: i
 def _listed(
     rows: Batches, request: pb.RangeRequest, meter: Meter, known: int | None, counts: PageCounts, revision: int
 ) -> Steps[Pieces]:
-    """The first keys in key order. `known` is the number of keys in the range, if known."""
+    """Build the response to a range in key order without filters, and remember in `counts` how many keys follow the
+    page. `known` is the number of keys in the range, if known."""
     page = Page()
     pieces = yield from _encoded(rows, request.keys_only, meter, page, _limit(request), NO_LIMIT)
     count = page.count if known is None else known
@@ -266,8 +271,8 @@ def _selected(
     order: Order | None,
     known: int | None,
 ) -> Steps[Pieces]:
-    """A range that is filtered, sorted or both. Only the keys that it returns are loaded in full, unless it is sorted
-    by value. `known` is the number of keys in the range, if known."""
+    """Build the response to a range that is filtered, sorted or both. Only the keys that it returns are loaded in full,
+    unless it is sorted by value. `known` is the number of keys in the range, if known."""
     rows = EntryBatches(entries, state, order is None or not order.needs_values)
     limit = _limit(request)
     strips = request.keys_only
@@ -276,9 +281,9 @@ def _selected(
     passed = 0
     kept_before = meter.kept
     best = SortedRuns(limit, order is not None and order.backwards)
-    found: list[bytes] = []  # in key order, if there is no other
+    found: list[bytes] = []  # the returned keys, if the request has no sort order
     while not rows.done and passed < passed_max:
-        kvs = rows.take(min(_BATCH_KEYS, passed_max - passed + count // 16), PIECE_BYTES)  # few beyond the last
+        kvs = rows.take(min(_BATCH_KEYS, passed_max - passed + count // 16), PIECE_BYTES)  # overshoot only a little
         count += len(kvs)
         for kv in kvs:
             if bounds is None or bounds.includes(kv):
@@ -353,13 +358,13 @@ def _number(items: Iterator[object], meter: Meter, count_max: int) -> Steps[int]
 
 
 def _count(count: int, more: bool = False) -> bytes:
-    """The last fields of a RangeResponse."""
+    """Encode `more` and `count`, the last fields of a RangeResponse."""
     field = tags.RANGE_RESPONSE_COUNT + varint(count) if count else b""
     return _MORE + field if more else field
 
 
 def _cost(rows: Batches, count: int) -> int:
-    """The work of the last batch, which had `count` keys."""
+    """The cost of the last batch that `rows` returned, which had `count` keys."""
     return KEY_COST * count + _SKIP_COST * rows.skipped + rows.size
 
 

@@ -21,18 +21,19 @@ from storage.mvcc.range_tombstones import RangeTombstones
 from storage.mvcc.states import Entries, LatestState
 
 LOG_BYTES = 3 << 20
-"""The memory for the creations, and for the deletions: each about 25,000 short keys."""
+"""The memory limit of each KeyLog, that of the creations and that of the deletions: about 25,000 short keys."""
 _ENTRY_BYTES: Final = 96
 DELETIONS_MAX = 4096
-"""A range with more deletions since is read from the history, because each page would have to sort them."""
+"""The most deletions in a range since the requested revision that a recent read undoes. With more, the range is read
+from the history, because each page would have to sort them."""
 
 
 class KeyLog:
-    """Keys with the revisions at which they were created, or at which they were deleted, in that order."""
+    """A log of key creations, or of key deletions: each key with its revision, oldest first."""
 
     def __init__(self, after: int = 0) -> None:
         self.after = after
-        """The log is complete for the revisions after this one."""
+        """The revision after which the log is complete."""
         self.keys: list[bytes] = []
         self.revisions: list[int] = []
         self._size = 0
@@ -57,7 +58,8 @@ class KeyLog:
             del self.keys[:count], self.revisions[:count]
 
     def since(self, revision: int, start: bytes, end: bytes | None) -> list[bytes]:
-        """The keys in [start, end) of later revisions, once for each time."""
+        """The keys in [start, end) that were logged after `revision`. A key appears once for each time
+        that it was logged."""
         keys = self.keys[bisect_right(self.revisions, revision) :]
         return [key for key in keys if start <= key and (end is None or key < end)]
 
@@ -82,7 +84,8 @@ class RecentKeys:
 
 
 class RecentState(HistoricalState):
-    """The keys at a revision that `recent` covers. A handle is one of `latest` or one of the history."""
+    """The keys at a past revision that `recent` covers, derived from the latest state. A handle is either a
+    LatestState's or a HistoricalState's."""
 
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, revision: int, recent: RecentKeys, key_counts: KeyCounts
@@ -93,7 +96,8 @@ class RecentState(HistoricalState):
         self._later = tombstones.all[tombstones.count_upto(revision) :]
 
     def _is_logged(self, start: bytes, end: bytes | None) -> bool:
-        """Whether `recent` has all deletions in the range."""
+        """Whether the log of recent keys has all deletions in [start, end), which holds if no later range tombstone
+        overlaps it."""
         return not any((end is None or one.start < end) and (one.end is None or start < one.end) for one in self._later)
 
     def find(self, key: bytes) -> bytes | None:
@@ -114,7 +118,8 @@ class RecentState(HistoricalState):
         return self._undone(latest, sorted(set(deleted), reverse=True), history)
 
     def _undone(self, latest: Entries, deleted: list[bytes], history: Rows) -> Entries:
-        """`deleted` is in descending order."""
+        """Yield the entries of `latest` with the changes after this state's revision undone. `deleted` has the keys
+        that were deleted since then, in descending order."""
         for entry in latest:
             if entry is None:
                 yield None
@@ -133,6 +138,8 @@ class RecentState(HistoricalState):
             yield self._entry(history, deleted.pop())
 
     def _entry(self, history: Rows, key: bytes) -> tuple[bytes, bytes] | None:
+        """The entry of `key` at this state's revision, looked up with the cursor `history`. None if the key did not
+        exist then."""
         wanted = row_keys.history_key(key, self._revision, self._sub)
         history.seek(wanted)
         for change, head in history:

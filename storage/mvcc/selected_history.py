@@ -23,15 +23,17 @@ from storage.mvcc.history import Change, changes_in
 from storage.mvcc.range_tombstones import RangeTombstone, RangeTombstones, tombstone_of
 
 FIRST_ROWS = 64
-"""The search has this head start, unless there are few revisions. A narrow range then needs no read by revision."""
+"""The number of rows that the search by key may read at the start, unless there are few revisions. A narrow range then
+needs no read by revision."""
 STEP_ROWS = 200
-"""The limit for the search in one step."""
+"""The most rows that the search by key reads in one step."""
 ROW_BYTES: Final = 256
-"""This many bytes cost as much as a row."""
+"""The number of bytes that cost as much to read as one row."""
 SKIPPED_MAX = 4
-"""After this many unneeded versions of a key, the search seeks past the others."""
+"""The number of unneeded versions of a key after which the search seeks past the others."""
 POSITIONS_MAX = 10_000
-"""A search that finds twice as many keeps the oldest ones, and the read ends with them."""
+"""The number of positions that a search keeps. It drops the newer ones when it has found twice as many or is complete,
+and the read then ends early, at the last one kept."""
 
 _RANGE: Final = struct.Struct("<II???")
 
@@ -47,7 +49,7 @@ class Selected(NamedTuple):
 
 
 def pack(selection: Iterable[Selected]) -> bytes:
-    """The same bytes for any order."""
+    """Encode a selection. The ranges are sorted, so their order does not affect the result."""
     return b"".join(
         [
             _RANGE.pack(len(one.start), len(one.end), one.puts, one.deletions, one.prev) + one.start + one.end
@@ -83,7 +85,7 @@ class SelectedHistory:
         """The cost of the last step in rows, apart from the changes that it returned."""
         self._credit = min(FIRST_ROWS, 8 + 2 * (last - first))  # the rows that the search may read
         self._unsearched = list(selection)
-        self._resume = b""  # the `h` key at which the search of the last of them continues
+        self._resume = b""  # the `h` key at which the search of _unsearched[-1] continues
         self._positions = [
             (one.main, one.sub) for one in tombstones.all if first <= one.main <= last and self._hit(one)
         ]
@@ -105,6 +107,7 @@ class SelectedHistory:
         return bool(self._with_prev) and _selects(self._with_prev, event)
 
     def _hit(self, tombstone: RangeTombstone) -> bool:
+        """Whether the tombstone overlaps a selected range whose deletions are wanted."""
         for one in self._selection:
             begins_before_end = tombstone.end is None or one.start < tombstone.end
             if one.deletions and begins_before_end and (not one.end or tombstone.start < one.end):
@@ -112,6 +115,8 @@ class SelectedHistory:
         return False
 
     def _by_revision(self, max_bytes: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the selected `r` rows by scanning the revisions. Each other row adds to the credit of the search by
+        key. The scan ends between two revisions once it has dropped `max_bytes`."""
         start, end = row_keys.revision_key(self.covered + 1, 0), row_keys.revision_key(self.last + 1, 0)
         dropped = 0
         current = 0
@@ -132,6 +137,7 @@ class SelectedHistory:
         self._exhausted_at = self.last
 
     def _by_key(self) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the `r` rows at the positions that the search has found, oldest first."""
         positions = self._positions
         while positions and positions[-1][0] <= self.covered:
             positions.pop()
@@ -143,7 +149,8 @@ class SelectedHistory:
         self._exhausted_at = self.last
 
     def _search(self) -> None:
-        """Spend the credit. When the search is complete, `_positions` is in descending order."""
+        """Continue the search in `h` for the selected changes, for as many rows as `_credit` and STEP_ROWS allow. When
+        the search is complete, `_positions` is in descending order."""
         while self._unsearched and self.overhead < min(self._credit, STEP_ROWS):
             self._resume = self._search_range(self._unsearched[-1], min(self._credit, STEP_ROWS))
             if not self._resume:
@@ -156,7 +163,8 @@ class SelectedHistory:
             self._positions = [one for one in positions if one[0] <= self.last]
 
     def _search_range(self, selected: Selected, overhead_max: int) -> bytes:
-        """Read `h` rows until a seek is due or `overhead_max` is reached. Returns where to continue; b"" at the end."""
+        """Collect the positions of one range's changes from `h`, until a seek is due or `overhead_max` is reached.
+        Returns the `h` key at which to continue, or b"" at the end of the range."""
         end = row_keys.history_start(selected.end) if selected.end else row_keys.HISTORY_END
         owner = b""
         skipped = 0

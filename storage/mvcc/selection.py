@@ -15,7 +15,7 @@ _DESCEND: Final[int] = pb.RangeRequest.DESCEND
 
 
 class Bounds:
-    """Bounds on revisions. They are inclusive; 0 is unset."""
+    """A request's filters on mod_revision and create_revision. The bounds are inclusive; 0 means unset."""
 
     def __init__(self, low_mod: int, high_mod: int, low_create: int, high_create: int) -> None:
         self._low_mod = low_mod
@@ -48,7 +48,7 @@ class Order:
         self.needs_values = target == _VALUE
 
     def rank(self, kv: bytes) -> object:
-        """The sort key."""
+        """The sort key of an encoded KeyValue."""
         if self._target == _KEY:
             return key_values.key_of(kv)
         if self._target == _VALUE:
@@ -58,12 +58,13 @@ class Order:
 
 
 def is_key_order(target: int, order: int) -> bool:
-    """A target other than the key implies ascending order."""
+    """Whether a request's sort target and order amount to ascending key order. Any other target needs a sort, which is
+    ascending by default."""
     return target == _KEY and order != _DESCEND
 
 
 def order_of(request: pb.RangeRequest) -> Order | None:
-    """None for key order."""
+    """The sort order of a request, or None for ascending key order."""
     target = request.sort_target
     order = request.sort_order
     return None if is_key_order(target, order) else Order(target, order == _DESCEND)

@@ -22,7 +22,8 @@ def _size(pair: _Pair) -> int:
 
 
 class SortedRuns:
-    """The `limit` items with the lowest ranks or, `backwards`, the highest. Ties stay in the order of `add`."""
+    """Collects items, and returns the `limit` with the lowest ranks or, with `backwards`, the highest. Ties stay in the
+    order in which they were added."""
 
     def __init__(self, limit: int, backwards: bool) -> None:
         self._limit = min(limit, 1 << 62)
@@ -33,7 +34,7 @@ class SortedRuns:
         self._count = 0
 
     def add(self, rank: Any, item: bytes) -> int:
-        """Returns the change of the memory that is used, in bytes."""
+        """Add an item with its sort key. Returns the change in memory use, in bytes."""
         pair = (rank, item)
         size = _size(pair)
         self._open.append(pair)
@@ -41,7 +42,7 @@ class SortedRuns:
         return size - self._close_run() if len(self._open) >= RUN_ITEMS or self._open_bytes >= RUN_BYTES else size
 
     def _close_run(self) -> int:
-        """Returns the bytes that are freed."""
+        """Sort the open run, and keep its first `limit` items. Returns the bytes freed."""
         run = sorted(self._open, key=_RANK, reverse=self._backwards)
         self._runs.append(run[: self._limit])
         self._count += len(self._runs[-1])

@@ -14,24 +14,26 @@ from storage.mvcc.key_counts import KeyCounts
 from storage.mvcc.range_tombstones import is_ended
 
 Entries = Iterator[tuple[bytes, bytes] | None]
-"""Yields for each key, in order, an opaque engine key and a handle for `State.load`. It yields None for a skipped row,
-so that the caller can account for the work."""
+"""An iterator that yields for each key, in order, an opaque engine key and a handle for `State.load`. It yields None
+for a skipped row, so that the caller can account for the work."""
 
 SKIPS_PER_KEY: Final = 4
-"""Skipping this many rows is as much work as returning a key."""
+"""The number of skipped rows that cost as much as one returned key."""
 _LOAD_KEYS: Final = 16
-"""How many handles are loaded at once, unless the last values were large. A batch can exceed its size by so many."""
+"""How many handles are loaded at once, unless the last values were large. A batch can exceed its size limit by this
+many values."""
 
 
 class State(Protocol):
-    """A keyspace at one moment. Whatever `load` returns is also a handle."""
+    """A keyspace at one moment. Lookups return *handles*, which `load` turns into encoded KeyValues. Whatever `load`
+    returns is also a handle."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The encoded KeyValue."""
+        """The encoded KeyValue of `key`, or None if the key does not exist."""
         ...
 
     def find(self, key: bytes) -> bytes | None:
-        """The handle of a key, as of this call."""
+        """The handle of `key` as of this call, or None if the key does not exist."""
         ...
 
     def entries(self, start: bytes, end: bytes | None, *, brief: bool = False) -> Entries:
@@ -40,12 +42,13 @@ class State(Protocol):
         ...
 
     def batches(self, start: bytes, end: bytes | None, *, brief: bool, limited: bool, counted: bool) -> Batches:
-        """Like `entries`, with their KeyValues. `limited` means that the caller might take only the first few, and
-        `counted` that it then counts the rest."""
+        """A cursor over the KeyValues in [start, end), as of this call. `limited` means that the caller might take only
+        the first few, and `counted` that it then counts the rest."""
         ...
 
     def keys(self, start: bytes, end: bytes | None) -> Iterator[object]:
-        """Like `entries`, for callers that only count the items that are not None."""
+        """An iterator with an item for each key in [start, end), and None for each skipped row. It is for callers that
+        only count."""
         ...
 
     def count(self, start: bytes, end: bytes | None) -> int | None:
@@ -53,7 +56,8 @@ class State(Protocol):
         ...
 
     def load(self, handles: list[bytes], brief: bool = False) -> list[bytes]:
-        """The encoded KeyValues. With `brief`, briefs (storage.key_values) can stand for large ones."""
+        """The encoded KeyValues for these handles. With `brief`,
+        briefs (storage.key_values) can stand for large ones."""
         ...
 
     def load_one(self, handle: bytes, brief: bool) -> bytes: ...
@@ -86,7 +90,7 @@ class Batches:
 
     def __init__(self) -> None:
         self.done = False
-        """The cursor has met the end of the range."""
+        """Whether the cursor has reached the end of the range."""
         self.size = self.skipped = 0
         """The bytes of the last batch, and the rows that were skipped for it."""
 
@@ -101,7 +105,8 @@ class Batches:
 
 
 class ValueBatches(Batches):
-    """The engine's rows as they are. `keys` covers the same rows; it lets `rest` avoid reading their values."""
+    """Batches of the engine's values, unchanged. `keys` covers the same rows;
+    it lets `rest` avoid reading their values."""
 
     def __init__(self, values: Values, keys: Iterator[bytes] | None) -> None:
         super().__init__()
@@ -125,7 +130,7 @@ class ValueBatches(Batches):
 
 
 class EntryBatches(Batches):
-    """The KeyValues that a state's `load` returns for its entries. With `brief`, briefs can stand for large ones."""
+    """Batches of the KeyValues that `state` loads for `entries`. With `brief`, briefs can stand for large ones."""
 
     def __init__(self, entries: Entries, state: State, brief: bool) -> None:
         super().__init__()
@@ -215,7 +220,7 @@ class LatestState:
         return self.rows(first, last, True) if self._ending else self._engine.scan_keys(first, last)
 
     def rows(self, start: bytes, end: bytes, brief: bool) -> Entries:
-        """Like `entries`, for a range of engine keys."""
+        """The entries of the `k` rows in [start, end), whose bounds are engine keys instead of user keys."""
         if brief and self._targets is None:
             self._targets = self._engine.targets()
         entries: Iterator[tuple[bytes, bytes]] = iter(self._engine.rows(start, end, brief=brief))
@@ -225,7 +230,8 @@ class LatestState:
         return None if self._key_counts is None or self._ending else self._key_counts.count(start, end)
 
     def tail_start(self, start: bytes, end: bytes | None, count: int) -> bytes:
-        """See KeyCounts. Call it only if the range has a `count`."""
+        """A key such that [key, end) has more than `count` keys, or else `start` (KeyCounts.tail_start). Call it only
+        if the method `count` does not return None for the range."""
         assert self._key_counts is not None
         return self._key_counts.tail_start(start, end, count)
 
@@ -248,7 +254,7 @@ def total_size(pieces: list[bytes]) -> int:
 
 
 def latest_rows(start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
-    """The range of `k` rows."""
+    """The bounds of the `k` rows for the user keys in [start, end)."""
     return b"k" + start, row_keys.LATEST_END if end is None else b"k" + end
 
 

@@ -27,13 +27,13 @@ from storage.sizes.memory import SIZES
 
 ROWS_PER_MISS = 2
 ROW_BYTES: Final = 256
-"""This many bytes cost as much as a row."""
+"""The number of bytes that cost as much to read as one row."""
 _KEY_BYTES: Final = 80
 
 
 class Survivors:
-    """For one scan of the `h` rows in [low, high), in the state after the change with the `r` key `last`. `before` has
-    the tombstones up to that change."""
+    """Tells one scan of the `h` rows in [low, high) which keys it can skip. The scan reads the state after the change
+    with the `r` key `last`, and `before` covers the tombstones up to that change."""
 
     def __init__(
         self, engine: Engine, tombstones: RangeTombstones, before: Coverage, low: bytes, high: bytes, last: bytes
@@ -55,7 +55,8 @@ class Survivors:
         self._known: set[bytes] = set()  # the same keys
 
     def missed(self, change: bytes) -> None:
-        """The scan has visited the key of this `h` row in vain."""
+        """Record that the scan has visited a key that does not exist, and read a few more `r` rows in return. `change`
+        is the key's `h` key."""
         if self._has_given_up or self._ever.segment(change)[0] == NO_TOMBSTONE:
             return
         since = self._before.segment(change)[0]
@@ -71,8 +72,8 @@ class Survivors:
             self._give_up()
 
     def skip(self, start: bytes) -> bytes:
-        """No key exists from `start` up to the result. Both are bounds between the `h` rows of two keys, and `start`
-        must not decrease."""
+        """The position to which the scan can seek from `start`, because no key exists in between. Both are bounds
+        between the `h` rows of two keys, and `start` must not decrease between calls."""
         heap = self._heap
         self._position = start
         while heap and heap[0] < start:
@@ -97,6 +98,8 @@ class Survivors:
             self._rows = self._engine.scan(since, self._reached)
 
     def _collect(self, row: tuple[bytes, bytes] | None) -> None:
+        """Add the key of an `r` row to the survivors, if the row is a put in the rest of the scan's range. None marks
+        the end of the rows."""
         if row is None:
             self._reached = self._goal
             self._rows = None

@@ -43,7 +43,8 @@ def page(
     cursor: bytes,
     largest: int,
 ) -> pb.UsageResponse:
-    """The sums for the children (pages.child) and the `largest` keys in `ranges`, which are sorted and disjoint."""
+    """One page of space usage in `ranges`, which are sorted and disjoint: the sums for each child (pages.child), and
+    the `largest` keys by size."""
     keys, following = _measure(engine, tombstones, ranges, cursor)
     response = pb.UsageResponse(cursor=following)
     for total in _children(keys, depth, separator):
@@ -60,7 +61,7 @@ def page(
 def _measure(
     engine: Engine, tombstones: RangeTombstones, ranges: Sequence[KeyRange], cursor: bytes
 ) -> tuple[list[_Sum], bytes]:
-    """The sum of each key in the page, and the next cursor."""
+    """The sizes of each key in one page, and the cursor of the next page (b"" at the end)."""
     position = cursor[: row_keys.POSITION_SIZE]
     first = cursor[row_keys.POSITION_SIZE :]
     coverage = tombstones.coverage()
