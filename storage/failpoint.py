@@ -35,7 +35,7 @@ class Malformed(ValueError):
 
 
 class _Action(NamedTuple):
-    nth: int  # 0: every time
+    nth: int  # the hit that triggers the action; 0 for every hit
     action: str
     argument: int
 
@@ -74,7 +74,8 @@ def _parse_action(part: str, nth: int, action: str) -> _Action:
 
 
 class _Switch:
-    """Whether any failpoint can be active. Compiled code reads an attribute faster than a global variable."""
+    """Holds the flag that says whether any failpoint can be active. Compiled code reads an attribute faster than a
+    global variable."""
 
     on = False
 

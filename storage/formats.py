@@ -8,28 +8,30 @@ from __future__ import annotations
 from typing import Final
 
 STORE: Final = 4
-"""The rows of the store (storage/row_keys.py). It is the first byte of the state row in every format."""
+"""The base format of the store's rows (storage/row_keys.py). In every format, the number is the first byte
+of the state row."""
 
 STORE_SHARED: Final = 5
-"""The format from the first client session or large value on, once all members support it. It can have references
-(storage/engine/references.py) and blob files. Release 89e0005 refuses such a store, and a snapshot of it: it cannot
-read those, and would apply resent writes twice."""
+"""The store's format from the first client session or large value on, once all members support it. It can have
+references (storage/engine/references.py) and blob files. Release 89e0005 refuses such a store, and a snapshot of it:
+that release cannot read references or blob files, and would apply resent writes twice."""
 
 STORE_DESCRIBED: Final = 6
-"""The format from the first entry of feature level 4 on. A reference also has its key's metadata."""
+"""The store's format from the first entry of feature level 4 on. A reference to a large value also
+holds its key's metadata."""
 
 STORE_COMPRESSED: Final = 7
-"""The format from the first entry of feature level 5 on. Blob files can be compressed, which releases up to 0.5.0 would
-report as damage."""
+"""The store's format from the first entry of feature level 5 on. Blob files can be compressed, which releases up to
+0.5.0 would report as damage."""
 
 STORES: Final = (STORE, STORE_SHARED, STORE_DESCRIBED, STORE_COMPRESSED)
 """The formats that need no migration before the store is opened."""
 
 DIRECTORY: Final = 1
-"""The layout of the data directory (cluster/datadir/data_dir.py)."""
+"""The version of the data directory's layout (cluster/datadir/data_dir.py)."""
 
 WAL: Final = 2
-"""The segments of the WAL: WAL_VERSION in native/src/wal/wal.h."""
+"""The format version of the WAL's segments. It equals WAL_VERSION in native/src/wal/wal.h."""
 
 
 def mismatch(what: str, found: int, current: int) -> str:

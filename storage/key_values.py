@@ -18,7 +18,7 @@ _VALUE: Final = tags.KEY_VALUE_VALUE[0]
 _PLACE: Final = 7 << 3 | 2
 _ROW_BYTES: Final = 13
 _PLACE_BYTES: Final = 2 + _ROW_BYTES + 4
-"""With its tag and length."""
+"""The size of a brief's `place` field, including its tag and length."""
 
 
 def _number(kv: bytes, at: int) -> tuple[int, int]:
@@ -41,6 +41,7 @@ def _key_end(kv: bytes) -> int:
 
 
 def _value_start(kv: bytes) -> int:
+    """The offset of the value field (in a brief, the place field), or of where it would be."""
     at, left = _key_end(kv), 6  # three tags and three numbers: each ends with a byte below 128
     while left:
         if kv[at] < 128:
@@ -55,14 +56,14 @@ def key_of(kv: bytes) -> bytes:
 
 
 def numbers_of(kv: bytes) -> tuple[int, int, int]:
-    """create_revision, mod_revision and version."""
+    """The create_revision, mod_revision and version of a KeyValue or brief."""
     create, at = _number(kv, _key_end(kv))
     mod, at = _number(kv, at)
     return create, mod, _number(kv, at)[0]
 
 
 def size_of(kv: bytes) -> int:
-    """The size of the whole KeyValue."""
+    """The size of the whole KeyValue, even if `kv` is only its brief."""
     at = _value_start(kv)
     if at == len(kv) or kv[at] != _PLACE:
         return len(kv)
@@ -71,7 +72,7 @@ def size_of(kv: bytes) -> int:
 
 
 def place_of(kv: bytes) -> bytes:
-    """The `r` key of a brief's KeyValue, or b"" if `kv` is whole."""
+    """The key of the `r` row that holds the whole KeyValue, if `kv` is a brief. Otherwise b""."""
     at = _value_start(kv)
     return kv[at + 2 : at + 2 + _ROW_BYTES] if at < len(kv) and kv[at] == _PLACE else b""
 
@@ -90,12 +91,13 @@ def without_value(kv: bytes) -> bytes:
 
 
 def description(kv: bytes, row: bytes) -> bytes:
-    """The brief, without its key, of a whole KeyValue whose `r` key is `row`."""
+    """The metadata that is stored with a reference to `kv`: its brief without the key field. `kv` is a whole KeyValue,
+    and `row` is the key of its `r` row."""
     start = _value_start(kv)
     place = bytes([_PLACE, _PLACE_BYTES - 2]) + row + len(kv).to_bytes(4, "little")
     return b"".join([kv[_key_end(kv) : start], place, kv[_value_end(kv, start) :]])
 
 
 def brief(key: bytes, described: bytes) -> bytes:
-    """The brief for a `description`."""
+    """Build a brief from a key and the result of `description`."""
     return protobuf.field(tags.KEY_VALUE_KEY, key) + described

@@ -72,7 +72,7 @@ class Scan:
 
     @property
     def kept_bytes(self) -> int:
-        """The memory of the response so far, if it is that of a range, a transaction or a deletion."""
+        """The memory that the response has taken so far. Only ranges, transactions and deletions count it."""
         return self._view.meter.kept
 
     def step(self) -> Result | None:
@@ -95,10 +95,10 @@ class Scan:
 
 
 class Keyspace:
-    """Opening a keyspace loads its metadata, the leases and the key counts. An empty engine is a new store, at revision
-    1 with nothing applied.
+    """The replicated state of one member: applies write transactions to the engine, and serves reads from it.
 
-    Raises UnknownFormat if another version wrote the store.
+    Opening a keyspace loads its metadata, the leases and the key counts. An empty engine is a new store, at revision 1
+    with nothing applied. Raises UnknownFormat if another version wrote the store.
     """
 
     def __init__(self, engine: Engine, first_members: Membership = NOBODY) -> None:
@@ -115,11 +115,12 @@ class Keyspace:
         self.page_counts = PageCounts()
         self.journal = journal.stored(engine)
         self.sweep_limits: dict[str, int] = {}
-        """By reader of events. The sweep keeps every event from these revisions on, although it may be compacted."""
+        """For each reader of events, the oldest revision that it still needs. The sweep keeps every event from these
+        revisions on, even after a compaction."""
         self.sweep_share = 1.0
-        """The size of the sweep's next steps, as a share of the largest."""
+        """The size of the sweep's next steps, as a fraction of the maximum step size."""
         self.read_operations = Operations()
-        """Operations of read-only transactions. The metrics code resets the counts when it reads them."""
+        """Counts of the operations in read-only transactions. The metrics code resets them when it reads them."""
         self.swept_changes = 0
         """How many changes the sweep has removed since the store was opened."""
         self.leases = Leases(engine)
@@ -129,9 +130,9 @@ class Keyspace:
         self._unlisted = [
             tombstone for tombstone in self.tombstones.all if not deleted_keys.is_listed(engine, tombstone)
         ]
-        self._listing: Iterator[tuple[Batch, bool]] | None = None  # the steps for the first of them
+        self._listing: Iterator[tuple[Batch, bool]] | None = None  # the remaining steps for _unlisted[0]
         self.lease_sweeps = int(self.sweeping)
-        """Increases whenever a sweep may have processed the range tombstone of a lease."""
+        """A counter that increases whenever a sweep may have processed the range tombstone of a revoked lease."""
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
         self._recent = RecentKeys(self.state.revision)
@@ -192,7 +193,7 @@ class Keyspace:
 
     @property
     def times(self) -> Times:
-        """The times of revisions. Do not keep the result beyond the next commit."""
+        """A reader for the wall-clock times of revisions. Do not keep it beyond the next commit."""
         return Times(self.engine, self.journal.rings)
 
     def change_feed(self) -> ChangeFeed:
@@ -300,7 +301,8 @@ class Keyspace:
         return Result(0, view.revision, body) if isinstance(body, bytes) else self._start_scan(view, body)
 
     def read_page(self, request: pb.RangeRequest, page: Page, keys_max: int, bytes_max: int) -> Result | Scan:
-        """Read the first page of a validated range (storage.mvcc.reads.page_steps). Returns like `read`."""
+        """Read the first page of a validated range (storage.mvcc.reads.page_steps). Returns the result, or a Scan if
+        one slice is not enough."""
         view = self._view()
         try:
             steps = page_steps(view, request, view.meter, page, keys_max, bytes_max)
@@ -309,7 +311,8 @@ class Keyspace:
         return self._start_scan(view, steps)
 
     def read_in_slices(self, steps: Steps[bytes]) -> Result | Scan:
-        """Run `steps`, which read the state of the last commit. Returns like `read`."""
+        """Run the first slice of `steps`, which read the state of the last commit. Returns the result, or a Scan for
+        the remaining slices."""
         return self._start_scan(self._view(), steps)
 
     def keys_of_lease(self, id: int, head: bytes) -> Result | Scan:
@@ -359,8 +362,8 @@ class Keyspace:
         self, first: int, last: int, max_bytes: int, *, unswept: bool = False, prev: bool = True
     ) -> list[Change]:
         """The changes of revisions `first` to `last` inclusive: whole revisions up to about `max_bytes`, and at least
-        one. A range tombstone counts as one change; `revision_changes` expands it.
-        Without `prev`, Change.prev is empty.
+        one. A range tombstone counts as one change; `revision_changes` expands it. Without `prev`,
+        Change.prev is empty.
 
         Raises Compacted if `first` is below the compaction revision or, with `unswept`, once the sweep has reached it.
         """
@@ -369,7 +372,8 @@ class Keyspace:
         return events(self.engine, self.tombstones, first, min(last, self.revision), max_bytes, without_prev)
 
     def revision_changes(self, revision: int, *, prev: bool = True, unswept: bool = False) -> Iterator[list[Change]]:
-        """All changes of a revision, with a deletion for each key, in slices. Raises like `history`."""
+        """All changes of a revision, in slices. A range tombstone is expanded into a deletion for each key. Raises
+        Compacted as `history` does."""
         self._require_events(revision, unswept)
         return revision_changes(self.engine, self.tombstones, revision, self.compacted, prev=prev)
 
@@ -419,7 +423,8 @@ class Keyspace:
         return True
 
     def _clean(self, tombstone: RangeTombstone) -> bool:
-        """Run a step of storage.state.cleaning. Returns False if that needs the tombstone's list first."""
+        """Run one step of the cleanup after a range tombstone (storage.state.cleaning). Returns False, and does
+        nothing, if the tombstone's deleted keys must be listed first."""
         by_index = tombstone.lease != 0 and tombstone.main > self._opened_at
         if not by_index and tombstone in self._unlisted:
             return False
@@ -432,6 +437,7 @@ class Keyspace:
         return True
 
     def _list_deleted_keys(self, tombstone: RangeTombstone) -> None:
+        """Run one step of storing the list of the keys that `tombstone` deleted (storage.mvcc.deleted_keys)."""
         steps, self._listing = self._listing, None  # after an error, the list resumes at its stored blocks
         if steps is None:
             low = deleted_keys.resume_at(self.engine, tombstone)
@@ -449,6 +455,8 @@ class Keyspace:
         self.engine.write(batch)
 
     def _sweep_step(self, batch: Batch) -> compaction.Step | None:
+        """Add the next step of the sweep to `batch`, using the dense sweep if that is running or worthwhile. Returns
+        None if there is nothing to sweep."""
         sweep = compaction.resumed(self._sweep, self._sweep_goal, self.tombstones.all)
         if sweep is None:
             return None

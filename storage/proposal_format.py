@@ -23,10 +23,10 @@ _TIME_ID_AT: Final = TIME_BYTES - _TIME_ID.size
 _LEVEL_AT: Final = _TIME_ID_AT - 2
 _TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[:_LEVEL_AT]
 RESULT_COSTS: Final = 4
-"""The level from which a range costs what its result needs (storage.state.costs), and the store has format
-formats.STORE_DESCRIBED."""
+"""The feature level from which a range is charged by the size of its result (storage.state.costs), and the store has
+format formats.STORE_DESCRIBED."""
 COMPRESSION: Final = 5
-"""The level from which the store has format formats.STORE_COMPRESSED."""
+"""The feature level from which the store has format formats.STORE_COMPRESSED."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -73,7 +73,8 @@ def origin_of(data: bytes) -> tuple[int, int, int]:
 
 
 def unpack_proposal(data: bytes) -> Proposal:
-    """Raises ValueError if `data` is shorter than the header. The batch is not validated."""
+    """Decode the data of a normal log entry. Raises ValueError if `data` is shorter than the header.
+    The batch is not validated."""
     if len(data) < PROPOSAL_HEAD:
         raise ValueError(f"{len(data)} bytes are too short for a proposal")
     origin, epoch, number = _PROPOSAL.unpack_from(data)
@@ -81,5 +82,5 @@ def unpack_proposal(data: bytes) -> Proposal:
 
 
 def proposer_of(data: bytes) -> int:
-    """The member that has proposed a normal entry with this data, which is not empty."""
+    """The id of the member that proposed a normal entry. `data` is the entry's data, and must not be empty."""
     return int.from_bytes(data[:8], "little")

@@ -13,13 +13,14 @@ from storage import tags
 
 _UINT64_MASK: Final = 0xFFFFFFFFFFFFFFFF
 _FIRST_FIELD_TAG: Final = 1 << 3
-"""Field 1 with the wire type of integers."""
+"""The tag of field 1 with the varint wire type."""
 _EVENT_TYPE_TAG: Final = tags.EVENT_TYPE[0]
 _RANGE_TOMBSTONE: Final = 2
 """An event type that exists only in the store (storage.mvcc.range_tombstones)."""
 DELETE_TYPE: Final = tags.EVENT_TYPE + bytes([pb.Event.DELETE])
 RANGE_TOMBSTONE_TYPE: Final = tags.EVENT_TYPE + bytes([_RANGE_TOMBSTONE])
-"""The first field of a deletion's event, and of a range tombstone's. A put's event has no type field."""
+"""The encoded type field that begins a range tombstone's event, as DELETE_TYPE begins a deletion's. A put's event has
+no type field."""
 _COUNT_ONE: Final = tags.RANGE_RESPONSE_COUNT + bytes([1])
 
 
@@ -48,7 +49,7 @@ def field(tag: bytes, body: bytes) -> bytes:
 
 
 def single_kv_response(kv: bytes) -> bytes:
-    """The RangeResponse for this KeyValue, without its header."""
+    """A RangeResponse that holds only this KeyValue, without the response header."""
     return b"".join([tags.RANGE_RESPONSE_KVS, varint(len(kv)), kv, _COUNT_ONE])
 
 
@@ -111,7 +112,8 @@ def event_key(event: bytes) -> bytes:
 
 
 def creates_key(event: bytes) -> bool:
-    """Whether create_revision and mod_revision, the two fields after the key, are equal in a put's event."""
+    """Whether a put's event created its key: create_revision and mod_revision,
+    the two fields after the key, are equal."""
     create = _skip_varint_field(event, _skip_varint_field(event, 0)) + len(event_key(event))
     mod = _skip_varint_field(event, create)
     return event[create + 1 : mod] == event[mod + 1 : _skip_varint_field(event, mod)]

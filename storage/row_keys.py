@@ -47,13 +47,13 @@ VISITS_MAX: Final = 250
 STATE: Final = b"mstate"
 SWEEP = b"msweep"
 SWEEP_IN_ORDER = b"\xffsweep"
-"""A copy of SWEEP, present if the sweep so far has deleted each key's changes oldest first
-(storage.mvcc.compaction)."""
+"""The key of a copy of the SWEEP row. The copy is present if the sweep so far has deleted each key's changes oldest
+first (storage.mvcc.compaction)."""
 KEY_COUNTS = b"\xffcounts"
 DELETED, DELETED_END = b"\xffdeleted/", b"\xffdeleted0"
-"""The lists of storage.mvcc.deleted_keys."""
+"""The bounds of the rows that list the keys deleted by range tombstones (storage.mvcc.deleted_keys)."""
 SHARING, DESCRIBING = b"\xffsharing", b"\xffdescribing"
-"""The cursors of storage.engine.references.convert, in formats 5 and 6."""
+"""The keys of the rows that hold the cursor of storage.engine.references.convert, in formats 5 and 6."""
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"
@@ -67,19 +67,23 @@ store's format, so all members must use the same value."""
 PADDED_ENTRY_BYTES: Final = 64 << 10
 BLOCK_BYTES = 8 << 10
 PADDING_KEYS, PADDING = (b"i", b"n"), bytes(BLOCK_BYTES)
-"""RocksDB reads whole blocks, and ends a block after the row that reaches BLOCK_BYTES. In a file with few `h` rows,
+"""The keys and the value of the padding rows, which keep large values out of the blocks of small rows.
+
+RocksDB reads whole blocks, and ends a block after the row that reaches BLOCK_BYTES. In a file with few `h` rows,
 they would share a block with the next value, which can be a megabyte, and every lookup would read it. So whenever a log
-entry has at least PADDED_ENTRY_BYTES, a row that fills a block is written after `h`, and another after `m`."""
+entry has at least PADDED_ENTRY_BYTES, a row that fills a block is written after `h`, and another after `m`.
+"""
 
 CHANGE_BYTES: Final = 32
-"""The approximate overhead of a change in etcd's database, besides its KeyValue. It must not be higher, so that data
-that fits etcd's quota also fits here."""
+"""The approximate overhead of a change in etcd's database, besides its KeyValue. It must not exceed etcd's real
+overhead, so that data that fits etcd's quota also fits here."""
 
 SUB_MAX: Final = 0xFFFFFFFF
 _MAIN_MAX: Final = 0xFFFFFFFFFFFFFFFF
 _POSITION: Final = struct.Struct(">QI")
 _INVERTED = struct.Struct(">qI")
-"""Packs ~main, which has the bytes of _MAIN_MAX - main but is a small number."""
+"""The position in an `h` key. It is packed from ~main, which has the bytes of _MAIN_MAX - main but
+is a small number."""
 _pack_revision: Final = struct.Struct(">cQI").pack
 _ID: Final = struct.Struct(">Q")
 _MAIN = struct.Struct(">Q")
@@ -119,7 +123,8 @@ def history_end(key: bytes) -> bytes:
 
 
 def history_bound(main: int, sub: int = SUB_MAX) -> bytes:
-    """The last bytes of an `h` key compare >= this exactly when its change is (main, sub) or older."""
+    """The suffix of the `h` key of change (main, sub). The suffix of any `h` key compares >= this exactly when its
+    change is that one or older."""
     return _POSITION.pack(_MAIN_MAX - main, SUB_MAX - sub)
 
 
@@ -145,7 +150,8 @@ def history_head(head: bytes, lease: int) -> bytes:
 
 
 def lease_in_history(head: bytes) -> int:
-    """The lease in an `h` row's value, 0 for none. (The size of a KeyValue takes at most 5 bytes.)"""
+    """The lease in an `h` row's value, 0 for none. A value longer than 8 bytes has one, because a KeyValue's size takes
+    at most 5."""
     lease: int = _LEASE.unpack(head[-8:])[0] if len(head) > 8 else 0
     return lease
 
@@ -176,7 +182,7 @@ def deletions(keys: Sequence[bytes], main: int, sub: int) -> list[tuple[bytes, b
 
 
 def older_end(entry: bytes) -> bytes:
-    """Like `history_end`, for the user key of the `h` key `entry`."""
+    """An upper bound for the `h` rows of the user key in the `h` key `entry`. It equals `history_end` of that key."""
     return entry[:-13] + b"\x01"
 
 
@@ -188,7 +194,8 @@ Visit = tuple[bytes, int]
 """A change that deleted a key or replaced its value: its `h` key and its *age*, the number of revisions since the key's
 previous change. The age is negative for a deletion, and 0 if it is unknown."""
 AGE_MAX = 0x7FFFFFFF
-"""Ages are capped at this value. The compaction's lookup then misses, and it falls back to a scan."""
+"""The highest age that a Visit records. If an age is capped, the compaction's lookup misses and falls
+back to a scan."""
 _INT32S: Final = [struct.Struct(f"<{count}i").pack for count in range(VISITS_MAX + 2)]
 _INVERT: Final = bytes(range(255, -1, -1))
 
@@ -203,7 +210,7 @@ def visits_row(visits: list[Visit]) -> tuple[bytes, bytes]:
 
 
 def visits_in(row: bytes) -> list[Visit]:
-    """The changes in a `c` row's value. Old rows have no ages."""
+    """Decode the value of a `c` row. Rows of older versions have no ages, which are then 0."""
     count = int.from_bytes(row[:4], "little")
     at = 4 * (count + 1)
     changes = []
@@ -215,7 +222,7 @@ def visits_in(row: bytes) -> list[Visit]:
 
 
 def replaced(visit: Visit) -> bytes:
-    """The `h` key of the previous change of the same key, assuming that its sub-revision was 0."""
+    """The `h` key of the change that the visited change replaced, assuming that its sub-revision was 0."""
     change, age = visit
     main, _ = history_position(change)
     return change[:-POSITION_SIZE] + history_bound(main - abs(age), 0)

@@ -9,10 +9,10 @@ from __future__ import annotations
 from typing import Final
 
 TRUE: Final = b"\x01"
-"""The value of a bool field, which follows its tag."""
+"""The encoded value of a bool field that is true. It follows the field's tag."""
 
 HEADER: Final = b"\x0a"
-"""The `header` field of every response that has one."""
+"""The tag of the `header` field, in every response that has one."""
 
 RESPONSE_HEADER_CLUSTER_ID: Final = b"\x08"
 RESPONSE_HEADER_MEMBER_ID: Final = b"\x10"

@@ -58,7 +58,8 @@ _COMPARE_VALUE: Final = 7 << 3 | _BYTES
 _COMPARE_LEASE: Final = 8 << 3
 _COMPARE_RANGE_END: Final = 64 << 3 | _BYTES
 _FIRST_UNION_FIELD: Final = 4
-"""The union's fields are numbered in the order of the targets."""
+"""The number of the first field in Compare's `target_union`. The union's fields are numbered in the
+order of the targets."""
 
 _OP_GET: Final = 1 << 3 | _BYTES
 _OP_PUT: Final = 2 << 3 | _BYTES
@@ -79,13 +80,13 @@ def delete(payload: bytes) -> Delete:
 
 
 def txn(payload: bytes, ops_max: int | None) -> Txn:
-    """Raises TooManyOps as soon as one of the three outermost lists is longer than `ops_max`."""
+    """Decode a TxnRequest. Raises TooManyOps as soon as one of the three outermost lists is longer than `ops_max`."""
     return _Decoder(payload).txn(len(payload), 0, len(payload) if ops_max is None else ops_max)
 
 
 class _Decoder:
-    """A method that takes `end` reads the message from the current position up to that offset. `depth` is the number of
-    messages around it."""
+    """Reads the messages of one payload from front to back. A method that takes `end` reads from the current position
+    up to that offset. `depth` is the number of enclosing messages."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -240,7 +241,7 @@ class _Decoder:
     # ---- the parts of a field, which must not extend beyond `end`
 
     def _number(self, end: int) -> int:
-        """An int64, in its shortest form."""
+        """Read an int64 varint, which must be in its shortest form."""
         data = self._data
         at = self._at
         if at < end and data[at] < 128:

@@ -50,13 +50,14 @@ _WIRE_TYPES: Final[dict[int, int]] = {
     FieldDescriptor.TYPE_BYTES: _DELIMITED,
     FieldDescriptor.TYPE_MESSAGE: _DELIMITED,
 }
-"""The types that requests use."""
+"""The wire type of each field type that requests use."""
 _UNKNOWN: Final = _FIELD_NUMBER_MAX + 1
 """The key under which a message's unknown fields are collected. It sorts last, where the library writes them."""
 
 
 class _Field:
-    """`oneof` has the numbers of all fields in its oneof. `fields` are those of its type, if that is a message."""
+    """The schema of one protobuf field. `oneof` has the numbers of all fields in its oneof. `fields` are those of its
+    type, if that is a message."""
 
     def __init__(self, field: Any) -> None:
         self.type: int = field.type
@@ -82,8 +83,8 @@ def _fields_of(descriptor: Any) -> dict[int, _Field]:
 
 
 def normalize(kind: Any, payload: bytes, keep_unknown: bool = False) -> bytes:
-    """Return the canonical form of a message of the protobuf class `kind`: `payload` itself if it has that form. Raises
-    Malformed.
+    """Return the canonical form of a message of the protobuf class `kind`:
+    `payload` itself if it has that form. Raises Malformed.
 
     `keep_unknown` retains fields with unknown numbers, also in their shortest form. Applying an entry needs that,
     because members store some messages whole, such as a publication with the fields of a later release.
@@ -96,7 +97,7 @@ def normalize(kind: Any, payload: bytes, keep_unknown: bool = False) -> bytes:
 
 
 class _Reader:
-    """A method that takes `end` reads from the current position, and not beyond that offset.
+    """Parses a payload in any valid encoding. A method that takes `end` does not read beyond that offset.
 
     A message is read into a dictionary by field number. A value is an unsigned int, bytes, the dictionary of a message,
     or for a repeated field the list of its encoded elements.

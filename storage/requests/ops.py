@@ -59,8 +59,8 @@ class Get(Op):
 
 
 class Compare:
-    """`number` or `value` is the union's field for the target. A field for another target counts as unset, as in etcd,
-    so it is 0 or empty here."""
+    """One comparison of a transaction. `number` or `value` holds the operand for its target. An operand for another
+    target counts as unset, as in etcd, so it is 0 or empty here."""
 
     def __init__(self, key: bytes, range_end: bytes, target: int, result: int, number: int, value: bytes) -> None:
         self.key = key

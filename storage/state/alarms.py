@@ -53,7 +53,7 @@ _ACTIVATE = pb.AlarmRequest.ACTIVATE
 _DEACTIVATE = pb.AlarmRequest.DEACTIVATE
 
 Raised = frozenset[tuple[int, int]]
-"""(type, member) of each active alarm."""
+"""A set of active alarms, each as (type, member)."""
 
 
 class Alarms:
@@ -149,7 +149,7 @@ class Changes:
 
 
 def _of_type(raised: Raised, type: int) -> Iterable[tuple[int, int]]:
-    """NONE selects all types. As in etcd, the request's member is ignored."""
+    """The alarms of this type; NONE selects all types. As in etcd, a GET does not filter by member."""
     return [alarm for alarm in raised if type in (pb.NONE, alarm[0])]
 
 

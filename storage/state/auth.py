@@ -65,14 +65,14 @@ _Roles = dict[str, pb.Role | None]
 _Changes = tuple[_Users, _Roles]
 """The users and roles that a request changes. A value of None means deleted."""
 Edit = Callable[[Auth, Any], _Changes | None]
-"""Computes what a request changes, or raises the client's error. If it returns None, the auth revision does not
-change."""
+"""A function that computes what a request changes, or raises the client's error. If it returns None, the auth revision
+does not change."""
 Query = Callable[[Auth, Any], Message]
-"""Returns the response to a read without its header, or raises the client's error."""
+"""A function that returns the response to a read without its header, or raises the client's error."""
 
 
 def stored(engine: Engine) -> Auth:
-    """The state as of the last commit."""
+    """Load the auth state of the last commit from the engine."""
     users = {key[len(_USERS) :].decode(): pb.User.FromString(row) for key, row in engine.scan(_USERS, _USERS_END)}
     roles = {key[len(_ROLES) :].decode(): pb.Role.FromString(row) for key, row in engine.scan(_ROLES, _ROLES_END)}
     revision = int.from_bytes(engine.get(_REVISION) or b"", "big")
@@ -151,7 +151,8 @@ def unpacked(data: bytes) -> Auth:
 
 
 def login(auth: Auth, request: pb.Login) -> None:
-    """Raises the client's error if the user may not have a token."""
+    """Raise the client's error if the user may not have a token: auth is off,
+    or the name or password hash does not match."""
     if not auth.on:
         raise errors.AuthNotEnabled
     user = auth.users.get(request.name)
@@ -216,7 +217,8 @@ def _user(auth: Auth, name: str) -> pb.User:
 
 
 def _password(hashed: str) -> bytes:
-    """Only some versions of Python reject padding after a complete group of four characters, so it is removed first."""
+    """Decode a base64 password hash. Padding after a complete group of four characters is removed first, because only
+    some versions of Python reject it."""
     unpadded = hashed.rstrip("=")
     try:
         return base64.b64decode(hashed if len(unpadded) % 4 else unpadded, validate=True)

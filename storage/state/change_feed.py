@@ -28,15 +28,15 @@ from storage.store_state import State
 BYTES_MAX: Final = 1 << 20
 EVENTS_MAX = 10_000
 ROWS_MAX = 1000
-"""The limits of one response, which is built in one slice."""
+"""The most journal rows in one response. With BYTES_MAX and EVENTS_MAX, it lets a response be built in one slice."""
 
 _CURSOR: Final = struct.Struct(">QQIII")
-"""The offset of the next journal row; the offset and checksum of the previous one; the sub-revision and checksum of the
-last event. A checksum of 0 is not checked."""
+"""The layout of ChangePosition.cursor: the offset of the next journal row; the offset and checksum of the previous one;
+the sub-revision and checksum of the last event. A checksum of 0 is not checked."""
 
 
 class ChangeFeed:
-    """One read. `oldest` is the first revision from which the store has every event."""
+    """Builds one response of the change feed. `oldest` is the first revision from which the store has every event."""
 
     def __init__(self, engine: Engine, state: State, journal_state: JournalState, oldest: int) -> None:
         self._engine = engine
@@ -51,7 +51,7 @@ class ChangeFeed:
         self._event_crc = 0
 
     def current(self) -> pb.ChangesResponse:
-        """A response with the position after the last commit."""
+        """A response without changes, whose position is that after the last commit."""
         state = self._state
         position = self._position
         position.history, position.revision, position.index = self._journal.history, state.revision, state.applied
@@ -67,7 +67,8 @@ class ChangeFeed:
         return self._response([], False)
 
     def after(self, position: pb.ChangePosition, max_bytes: int) -> pb.ChangesResponse:
-        """The next changes. Raises HistoryChanged, ChangesDropped or Malformed."""
+        """A response with the changes after `position`, up to about `max_bytes`. Raises HistoryChanged, ChangesDropped
+        or Malformed."""
         self._seek(position)
         max_bytes = min(max_bytes or BYTES_MAX, BYTES_MAX)
         here = self._position
@@ -145,6 +146,8 @@ class ChangeFeed:
     # ---- checking a client's position
 
     def _seek(self, position: pb.ChangePosition) -> None:
+        """Move to a client's position. Raises Malformed, HistoryChanged if it does not match this store, or
+        ChangesDropped if the changes after it are gone."""
         state = self._state
         revision = position.revision
         sub = position.sub_revision
@@ -202,7 +205,8 @@ def _revision_of(event: bytes) -> int:
 
 
 def _count_upto(events: list[bytes], revision: int, least: int) -> int:
-    """How many events belong to revisions up to this one. It is `least` or more, and usually exactly that."""
+    """How many of `events` belong to revisions up to `revision`. `least` is a known lower bound,
+    which is usually exact."""
     if least >= len(events) or _revision_of(events[least]) > revision:
         return least
     return bisect_right(events, revision, lo=least, key=_revision_of)

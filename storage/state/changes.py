@@ -98,9 +98,11 @@ class Changes:
         self.cache = cache
         self.with_prev = with_prev
         self.prev_dropped = False
-        """The previous values were too large, so `with_prev` has become false and changes lack them."""
+        """Whether the previous values grew too large to keep. `with_prev` is then false,
+        and later changes lack them."""
         self.damage: StoreDamaged | None = None
-        """A damaged value that was not needed after all. The caller must report it."""
+        """The error for a damaged value that the transaction turned out not to need, or None.
+        The caller must report it."""
         self._prev_bytes = 0
         self._base = applied.revision
         self.index = applied.applied
@@ -119,7 +121,7 @@ class Changes:
         self.auth = auth
         self.sessions = sessions
         self.principal: pb.ActFor | None = None
-        """The user of the entry's next records."""
+        """The user on whose behalf the entry's next records are applied, or None if the entry has named none."""
         self.tokens: list[Token] = []
         self.checks: list[Check] = []
         self.members: dict[int, pb.MemberPublish] = {}
@@ -128,7 +130,7 @@ class Changes:
         self.spent = 0
         """The cost (storage.mvcc.limits) of all records so far."""
         self.returned = 0
-        """Stored bytes in the responses to the current entry."""
+        """The bytes of stored data in the responses to the current entry."""
         self.proposer = (0, 0)
         """The member and epoch that proposed the current entry."""
         self.needs_results = True  # callers on this member wait for the current entry's results
@@ -138,7 +140,7 @@ class Changes:
         self.level = 0
         """The feature level of the current entry (storage.proposal_format)."""
         self.overlay = Overlay(engine, stored.ending, key_counts)
-        self._recent_key = b""  # of the last call of `meta`; any change resets it
+        self._recent_key = b""  # the key that `meta` looked up last; any change resets it
         self._recent_meta = _ABSENT
         self._sub = 0  # changes that the current record has made
         self._deleted_bytes = 0  # bytes that the current record's range deletions have read
@@ -162,7 +164,8 @@ class Changes:
         return principal.user
 
     def own_session(self, name: bytes) -> ClientSession:
-        """A client session of the current user. Raises like `user`, or SessionNotFound."""
+        """The client session `name`, which the current user must own. Raises SessionNotFound otherwise, or the errors
+        of `user`."""
         user = self.user()
         session = self.sessions.by_name.get(name)
         if session is None or session.owner != user:
@@ -190,7 +193,7 @@ class Changes:
 
     @property
     def responds(self) -> bool:
-        """Whether the response to the current request is built."""
+        """Whether this member builds the response to the current request."""
         return self.needs_results and not self.cost.response_lost
 
     @property
@@ -201,7 +204,8 @@ class Changes:
         return self._meter
 
     def response(self, body: Pieces | Steps[Pieces]) -> ResponseBody:
-        """What the handler of the current request returns for this response."""
+        """Convert a response to the form that a handler returns: pieces are joined, and steps are deferred until after
+        the commit."""
         if isinstance(body, list):
             return b"".join(body)
         meter = self.meter
@@ -209,15 +213,19 @@ class Changes:
         return deferred(body, meter)
 
     def meta(self, key: bytes) -> KeyMeta:
-        """The metadata of a key in the latest state. A request usually asks for the same key several times in a row."""
+        """The metadata of a key in the latest state. The last result is remembered, because a request usually asks for
+        the same key several times in a row."""
         if key != self._recent_key:
             self._recent_meta = self.cache.get(key) or self.load_meta(key)
             self._recent_key = key  # last, because load_meta can raise
         return self._recent_meta
 
     def load_meta(self, key: bytes) -> KeyMeta:
-        """Read a key's metadata from its KeyValue, and cache it. If that is damaged, the history gives the same result,
-        unless the key's previous change is compacted: only a KeyValue has the version and the create revision."""
+        """Read a key's metadata from its KeyValue, and cache it.
+
+        If the KeyValue is damaged, the metadata is rebuilt from the history. That fails with StoreDamaged if the key's
+        previous change is compacted, because only a KeyValue has the version and the create revision.
+        """
         try:
             meta = meta_of(self.overlay.find(key))
         except StoreDamaged as damage:
@@ -233,7 +241,8 @@ class Changes:
         return meta
 
     def meta_to_delete(self, key: bytes) -> KeyMeta:
-        """Like `meta`, but `version` and `create` can be 0. So a key can be deleted although its value is damaged."""
+        """The metadata of a key that is to be deleted. If its value is damaged, `version` and `create` can be 0, so
+        that the key can still be deleted."""
         try:
             return self.meta(key)
         except StoreDamaged as damage:
@@ -241,7 +250,8 @@ class Changes:
             return self._indexed_meta(key)[0]
 
     def _indexed_meta(self, key: bytes) -> tuple[KeyMeta, int]:
-        """From a stored key's `h` row: its metadata without `version` and `create`, and its sub-revision."""
+        """The metadata that a stored key's `h` row gives, which lacks `version` and `create`, and the sub-revision of
+        that row."""
         revision_key = HistoricalState(self._engine, self._stored, self._base).find(key)
         if revision_key is None:
             return _ABSENT, 0
@@ -267,7 +277,8 @@ class Changes:
                     yield len(key)
 
     def changed_keys(self, start: bytes, end: bytes | None) -> Iterator[int]:
-        """Like `versions`, but once for each key."""
+        """The size of each key in [start, end) that has changed since the compaction point. Unlike `versions`, it
+        counts each key once."""
         uncommitted = {
             protobuf.event_key(change.event)
             for change in self.changes
@@ -290,7 +301,8 @@ class Changes:
         return self._replayed(revision)
 
     def _replayed(self, revision: int) -> Overlay:
-        """The keys at the revision of the last commit, or at a later one."""
+        """The keys at `revision`, built by replaying this transaction's changes up to it. `revision` must not be older
+        than the last commit."""
         overlay = Overlay(self._engine, self._stored.ending)
         for change in self.changes:
             if change.revision > revision:
@@ -309,7 +321,8 @@ class Changes:
         return overlay
 
     def recount(self, request: pb.DeleteRangeRequest, revision: int) -> Steps[bytes]:
-        """The response of a deletion without prev_kv that was applied at `revision`, after the compaction revision."""
+        """Rebuild the response to a deletion without prev_kv that was applied at `revision`, by counting the keys in
+        the history. `revision` must be above the compaction revision."""
         end = row_keys.exclusive_end(request.key, request.range_end)
         items: Iterator[object]
         if revision - 1 <= self._base:
@@ -322,7 +335,7 @@ class Changes:
     # ---- writing
 
     def put(self, request: Put) -> bytes:
-        """Returns the PutResponse without its header. storage.state.txn.check_put must have passed."""
+        """Apply a put, and return the PutResponse without its header. storage.state.txn.check_put must have passed."""
         key = request.key
         previous = self.meta(key)
         returns_previous = request.prev_kv and self.responds
@@ -376,7 +389,7 @@ class Changes:
         self.changes.append(Change(main, event, before_record))
 
     def delete(self, request: Delete) -> Pieces | Steps[Pieces]:
-        """Returns the DeleteRangeResponse without its header."""
+        """Delete a key or a range. Returns the DeleteRangeResponse without its header, or the steps that build it."""
         returns_previous = request.prev_kv and self.responds
         self.operations.delete()
         if request.prev_kv:
@@ -443,8 +456,8 @@ class Changes:
 
     def _remove_all(self, keys: list[bytes], prevs: list[bytes] | None, mods: list[int] | None) -> None:
         """Delete distinct, existing keys that are already detached from their leases. `prevs` are their KeyValues
-        before this record, or None if they are not needed. `mods` are their mod revisions, if every member knows
-        them."""
+        before this record, or None if they are not needed. `mods` are their mod revisions,
+        if every member knows them."""
         main = self.revision + 1
         batch = self.batch
         changes = self.changes
@@ -532,8 +545,8 @@ class Changes:
         return bool(self.tombstones or self._stored.unclean)
 
     def _lease_keys(self, id: int) -> Iterator[bytes]:
-        """The keys of a lease in order, without stale index entries. The progress of cleaning must not affect what is
-        written."""
+        """The keys of a lease in order, without stale index entries. The progress of cleaning must not
+        affect what is written."""
         listed = self.leases.keys(id)
         return self._existing_keys(id, listed) if self._unclean else listed
 
@@ -597,7 +610,8 @@ def _existing(entries: Entries) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _started(steps: Steps[Pieces], meter: Meter) -> Steps[Pieces]:
-    """Run a short first step, so that a short range closes its cursor. An open cursor pins values of any size."""
+    """Run a short first slice of `steps`, and return the rest. A short range thus closes its cursor at once; an open
+    cursor pins values of any size."""
     meter.restart()
     try:
         next(steps)
@@ -611,7 +625,8 @@ def _deleted(count: int) -> bytes:
 
 
 def _counted(items: Iterator[object], meter: Meter) -> Steps[Pieces]:
-    """A DeleteRangeResponse without its header, for the deletion of all these keys."""
+    """Build the DeleteRangeResponse, without its header, for the deletion of all these keys.
+    Items that are None do not count."""
     count = 0
     for item in items:
         count += item is not None
@@ -621,7 +636,7 @@ def _counted(items: Iterator[object], meter: Meter) -> Steps[Pieces]:
 
 
 def _listed(entries: Entries, meter: Meter) -> Steps[Pieces]:
-    """Like `_counted`, with prev_kvs."""
+    """Build the DeleteRangeResponse with prev_kvs, without its header, for the deletion of all these keys."""
     count = 0
     pieces: Pieces = []
     fields: list[bytes] = []

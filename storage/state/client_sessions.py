@@ -36,13 +36,14 @@ from storage.state.results import Result
 
 NAME_BYTES: Final = 16
 IDLE_PERIODS = 10
-"""A session ends after this many whole periods without a write."""
+"""The number of whole periods without a write after which a session ends."""
 SESSIONS_MAX = 65_536
 RESULT_BYTES_MAX = 2 << 20
 SESSION_BYTES_MAX = 8 << 20
 TOTAL_BYTES_MAX = 64 << 20
 INLINE_BYTES_MAX = 4 << 10
-"""A last block up to this size is in the session's row, so a client that waits for each write costs one row."""
+"""The size up to which a session's last block is stored in the session's own row. A client that waits for each write
+therefore costs one row per write."""
 
 _HEAD: Final = struct.Struct("<QQQI")
 _PERIOD: Final = struct.Struct("<Q")
@@ -52,8 +53,11 @@ _HIGH: Final = attrgetter("high")
 
 
 class ClientSession:
-    """`owner` is the user's name, and empty while auth is disabled. `blocks` are sorted, and their ranges of IDs do not
-    overlap. `size` is the sum of their sizes."""
+    """One client's record of which write IDs were applied, and of their results.
+
+    `owner` is the user's name, and empty while auth is disabled. `blocks` are sorted, and their ranges of IDs do not
+    overlap. `size` is the sum of their sizes.
+    """
 
     __slots__ = ("blocks", "forgotten", "name", "owner", "size", "unstored", "used_index", "used_period")
 
@@ -70,11 +74,12 @@ class ClientSession:
 
     @property
     def highest(self) -> int:
-        """Every ID above this one is new."""
+        """The highest write ID that is recorded or forgotten. Every ID above it is new."""
         return max(self.forgotten, self.blocks[-1].high) if self.blocks else self.forgotten
 
     def find(self, id: int) -> Result | None:
-        """The stored result of a write, or None if it can still be applied."""
+        """The stored result of write `id`, or None if that write has not been applied.
+        A forgotten write has the status NOT_KEPT."""
         if id <= self.forgotten:
             return Result(result_blocks.NOT_KEPT, 0, b"")
         at = bisect_left(self.blocks, id, key=_HIGH)
@@ -82,12 +87,12 @@ class ClientSession:
 
 
 class ClientSessions:
-    """All sessions. `write` adds the changes since its last call to a batch."""
+    """The in-memory table of all client sessions. `write` adds the changes since its last call to a batch."""
 
     def __init__(self, engine: Engine) -> None:
         self.by_name: dict[bytes, ClientSession] = {}
         self.period = 0
-        """0 until the first session is opened."""
+        """The number of the current period; 0 until the first session is opened."""
         self.size = 0
         self._changed: dict[bytes, ClientSession] = {}
         self._deleted_rows: list[bytes] = []
@@ -138,7 +143,8 @@ class ClientSessions:
         self.by_name[name] = self._changed[name] = ClientSession(name, owner, 0, index, self.period)
 
     def use(self, session: ClientSession, acknowledged: int, index: int) -> None:
-        """Entry `index` has writes of this session, whose client needs no result below `acknowledged`."""
+        """Record that entry `index` has writes of this session, and forget the results below ID `acknowledged`, which
+        the client no longer needs."""
         session.used_index = index
         session.used_period = self.period
         self._changed[session.name] = session
@@ -156,7 +162,7 @@ class ClientSessions:
             self.close(session)
 
     def end_period(self, period: int) -> None:
-        """Begin the next period, unless `period` has ended already."""
+        """Begin the next period and close the idle sessions, unless `period` has already ended."""
         if period == self.period:
             self.period += 1
             self.close_if(lambda session: period - session.used_period >= IDLE_PERIODS)
@@ -164,8 +170,8 @@ class ClientSessions:
     # ---- results
 
     def record(self, session: ClientSession, ids: list[int], results: list[Result]) -> None:
-        """Keep the results of new writes after `use`. The IDs ascend, and if there are several, all are above
-        `session.highest`."""
+        """Store the results of new writes. Call `use` first. The IDs must ascend, and if there are several, all must be
+        above `session.highest`."""
         blocks = session.blocks
         first = ids[0]
         at = len(blocks)
@@ -189,8 +195,8 @@ class ClientSessions:
                 self._replace(session, at, [session.blocks[at].without_data()])
 
     def _shrink(self, session: ClientSession, size: int) -> None:
-        """Responses go first, and IDs only if that is not enough: forgetting an ID also rejects every lower one that is
-        still on its way."""
+        """Reduce a session to at most `size` bytes. Responses are dropped first, and IDs only if that is not enough,
+        because forgetting an ID also rejects every lower one that is still in flight."""
         self.drop_data(session, size)
         excess = session.size - size
         last = 0
@@ -203,6 +209,7 @@ class ClientSessions:
             self._forget(session, last)
 
     def _forget(self, session: ClientSession, id: int) -> None:
+        """Forget the writes up to `id`, and remove the blocks that have no later ones."""
         session.forgotten = max(session.forgotten, id)
         count = 0
         for block in session.blocks:
@@ -243,8 +250,9 @@ class ClientSessions:
         return found
 
     def _evict_sessions(self) -> None:
-        """End the least recently used sessions. Those that never wrote compete with each other while they are the
-        majority, so a flood of opens does not displace the sessions that have results."""
+        """Close a sixteenth of SESSIONS_MAX sessions: the least recently used ones of the users who have the most. A
+        user's sessions that never wrote go first while they are the majority, so a flood of opens does not displace
+        those that have results."""
         queues: dict[str, tuple[list[ClientSession], list[ClientSession]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
@@ -258,7 +266,8 @@ class ClientSessions:
             heapq.heapreplace(owners, (count + 1, owner))
 
     def _evict_results(self) -> None:
-        """Halve the largest sessions."""
+        """Halve the largest sessions of the users who keep the most bytes,
+        until the total is at most 7/8 of TOTAL_BYTES_MAX."""
         queues: dict[str, list[tuple[int, int, bytes]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
@@ -278,7 +287,11 @@ def _block_key(session: ClientSession, block: Block) -> bytes:
 
 
 def _write_session(session: ClientSession, batch: Batch) -> None:
-    """The last block never has a row while it is small, because blocks are removed only from the front."""
+    """Add the session's row and the rows of its new blocks to `batch`.
+
+    A small last block is stored in the session's row. It never has a row of its own, because blocks are removed only
+    from the front.
+    """
     inline: Block | None = None
     if session.blocks and len(session.blocks[-1].data) <= INLINE_BYTES_MAX:
         inline = session.blocks[-1]

@@ -24,16 +24,16 @@ class Commit:
         self.changes: list[Change] = txn.changes
         """The changes of keys, in order."""
         self.prev_dropped: bool = txn.prev_dropped
-        """The previous values were too large to keep, so some changes lack them."""
+        """Whether the previous values were too large to keep, so that some changes lack them."""
         self.damage: StoreDamaged | None = txn.damage
-        """Damage that the transaction has found, and that did not affect it."""
+        """The error for damage that the transaction found but was not affected by, or None."""
         self.keys_changed = bool(txn.overlay.recent.created.keys or txn.overlay.recent.deleted.keys)
-        """Keys were created or deleted, other than by a range tombstone."""
+        """Whether keys were created or deleted, other than by a range tombstone."""
         self.range_tombstones: list[RangeTombstone] = txn.tombstones
         self.compacted: bool = state.compacted != before.compacted
-        """The compaction revision has advanced."""
+        """Whether the compaction revision has advanced."""
         self.upgraded: bool = state.format != before.format
-        """The store has changed its format."""
+        """Whether the store's format has changed."""
         self.leases: LeaseChanges = txn.leases
         self.auth_changed: bool = txn.auth is not auth_before
         self.tokens: list[Token] = txn.tokens
@@ -41,6 +41,6 @@ class Commit:
         self.memberships: list[tuple[int, bytes]] = txn.memberships
         """Index and data of each configuration entry."""
         self.full: bool = txn.full
-        """The transaction reached its size limit."""
+        """Whether the transaction reached its size limit."""
         self.operations: Operations = txn.operations
         self.counts: RequestCounts = txn.counts

@@ -27,7 +27,8 @@ from storage.state.changes import Changes
 
 
 class Estimate:
-    """Adds operations to the cost of the current request, in their order. Raises like Cost."""
+    """Adds the operations of the current request to its Cost, in order. Raises the client's error when an enforced
+    limit is exceeded."""
 
     __slots__ = ("_cost", "_deleted", "_has_deleted", "_store", "_written")
 
@@ -48,8 +49,11 @@ class Estimate:
             self._written[key] = len(key) + len(request.value)
 
     def delete(self, request: Delete) -> None:
-        """Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
-        request has already deleted count: they are still stored, and each further deletion visits them again."""
+        """Add the cost of a deletion.
+
+        Without prev_kv, storage.state.changes bounds the work of a range deletion. So only the keys that the same
+        request has already deleted count: they are still stored, and each further deletion visits them again.
+        """
         self._has_deleted = True
         if not request.range_end:
             self._examine(self._store.meta_to_delete(request.key).size, request.prev_kv)
@@ -120,7 +124,8 @@ class Estimate:
             self._scan(state, request)
 
     def _count(self, state: State, start: bytes, end: bytes | None) -> None:
-        """A scan ends where the limit is exceeded, so the cost must be the same as if it had."""
+        """Add the cost of counting the keys in [start, end). A scan stops once the limit is exceeded, so a number from
+        the key counts is capped in the same way: all members must find the same cost."""
         count = state.count(start, end)
         count_max = limits.EXAMINED_BYTES_MAX // limits.COUNTED_BYTES + 1
         if count is None:
@@ -129,15 +134,15 @@ class Estimate:
         self._cost.examine(0, limits.COUNTED_BYTES * min(count, count_max))
 
     def _examine(self, size: int, returned: bool) -> int:
-        """Count a key's latest KeyValue, and return its size."""
+        """Charge for examining a KeyValue of `size` bytes, and for responding with it if `returned`. Returns `size`."""
         self._cost.examine(size)
         if returned:
             self._cost.respond(size)
         return size
 
     def _scan(self, state: State, request: Get, keys_max: int = NO_LIMIT) -> None:
-        """Count a scan of the range, or of its first keys. With a limit, each returned key is assumed to be as large as
-        the largest."""
+        """Add the cost of scanning the range, or its first `keys_max` keys. With a limit, each returned key is assumed
+        to be as large as the largest."""
         cost = self._cost
         limit = request.limit
         total = 0

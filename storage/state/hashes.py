@@ -47,18 +47,20 @@ _MAIN_END: Final = 9  # in the key of an `r` row
 STOP_COST: Final = 16 * KEY_COST
 ATTEMPTS = 10
 LOAD_KEYS, LOAD_BYTES = 32, 1 << 20
-"""The limits for values that are fetched together."""
+"""The most values, and about the most bytes, that are fetched together."""
 LOAD_COST: Final = 4 * KEY_COST
 _END = b"\xff"
-"""An upper bound for all keys of the engine."""
+"""An upper bound for the keys of all replicated rows. Rows that begin with FF can differ between members."""
 _PRESENT = 1 << 32
 _KEY_MARK: Final = b"\x0a"
 _VALUE_MARK: Final = b"\x12"
-"""The hashed items are framed like protobuf fields, but belong to no message. All releases must use these bytes."""
+"""The tag before a hashed value, as _KEY_MARK precedes a key. The items are framed like protobuf fields, but belong to
+no message. All releases must use these bytes."""
 
 
 def is_summed(members: Sequence[pb.MemberPublish]) -> bool:
-    """Whether HashKV is the sum in a cluster whose members have published this."""
+    """Whether all members have published a feature level of at least SUM_LEVEL, so that HashKV is the sum instead of
+    the ordered hash."""
     return all(member.feature_level >= SUM_LEVEL for member in members)
 
 
@@ -73,7 +75,7 @@ def hash_kv(
     summed: bool,
     swept: int = 0,
 ) -> Steps[bytes]:
-    """A HashKVResponse without its header.
+    """Compute HashKV in slices, and return the HashKVResponse without its header.
 
     Args:
       revision: the last revision to include; 0 and below: `newest`.
@@ -109,29 +111,30 @@ def hash_kv(
 
 
 def hash_all(engine: Engine, meter: Meter) -> Steps[bytes]:
-    """A HashResponse without its header."""
+    """Compute the CRC of all the engine's replicated rows in slices, and return the HashResponse without its header."""
     found = yield from _of_pairs(engine.scan(b"", _END), 0, meter)
     return pb.HashResponse(hash=found).SerializeToString()
 
 
 class StateHashes(NamedTuple):
-    """Checksums of what reads of the newest state see. A checksum is never 0."""
+    """Checksums of what reads of the newest state see. A checksum that was computed is never 0."""
 
     keys: int
     leases: int
-    """Covers the leases and the lessor."""
+    """The checksum of the leases and the lessor."""
     lease_index: int
-    """0 if the index has entries that storage.state.cleaning will delete, and so cannot be compared."""
+    """The checksum of the index from leases to keys. It is 0 if the index has entries that storage.state.cleaning will
+    delete, and so cannot be compared."""
     inconsistent: bool
-    """The newest state contradicts this store's own history or its counts of keys."""
+    """Whether the newest state contradicts this store's own history or its key counts."""
     sessions: int
 
 
 def state_hashes(
     engine: Engine, tombstones: RangeTombstones, key_counts: KeyCounts, revision: int, meter: Meter
 ) -> Steps[StateHashes]:
-    """The checksums of the last commit, whose revision is `revision`. Later writes and compactions do not affect
-    them."""
+    """The checksums of the last commit, whose revision is `revision`.
+    Later writes and compactions do not affect them."""
     return _state_hashes(
         LatestState(engine, tombstones.ending).entries(b"", None),
         HistoricalState(engine, tombstones, revision).entries(b"", None),
@@ -172,7 +175,8 @@ def _state_hashes(
 
 
 def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: Meter) -> Steps[tuple[int, int, bool]]:
-    """The crc of the `k` rows, that of their keys and revisions alone, and whether `totals` are right."""
+    """The CRC of the `k` rows, the CRC of only their keys and mod revisions, and whether the key counts in `totals`
+    match the rows."""
     rows = 0
     names = 0
     count = 0
@@ -229,7 +233,8 @@ def _sum_of_state(engine: Engine, tombstones: RangeTombstones, floor: int, swept
 
 
 def _sum(rows: Iterator[tuple[bytes, bytes] | None], floor: int, meter: Meter) -> Steps[int]:
-    """Up to `floor`, deletions and sub-revisions are left out, because a snapshot does not preserve them."""
+    """The sum of the squared CRCs of these `r` rows. Up to revision `floor`, deletions and sub-revisions are left out,
+    because a snapshot does not preserve them."""
     after_floor = row_keys.revision_key(max(floor, 0) + 1, 0)
     total = 0
     for row in rows:

@@ -28,10 +28,11 @@ from storage.state.auth import Auth
 from storage.state.times import Rings
 
 LEVEL: Final = 3
-"""The feature level of the members that keep a journal."""
+"""The feature level from which members keep a journal."""
 BYTES_MAX = 32 << 20
 TRIM_BYTES = 1 << 20
-"""The journal is trimmed in steps of this size. All members must use the same values here."""
+"""The size of the steps in which the journal is trimmed. All members must use the same value,
+and the same BYTES_MAX."""
 ROW_CHANGES_MAX = 250
 
 ROWS_END: Final = b"k"
@@ -40,15 +41,16 @@ _ROWS: Final = b"j"
 _STATE_ROW: Final = b"mjournal"
 _STATE: Final = struct.Struct("<16s7Q")
 _STEPS_BACK: Final = struct.Struct("<2Q")
-"""Follows _STATE once time has gone back."""
+"""The layout of Rings.back_count and Rings.back_paid_ms. They follow _STATE in the state row once
+time has gone back."""
 _OFFSET: Final = struct.Struct(">Q")
 
 
 class JournalState(NamedTuple):
     history: bytes = b""
-    """Empty while there is no journal."""
+    """The ID of the current history; empty while there is no journal."""
     start: int = 0
-    """The rows below this offset are deleted."""
+    """The offset up to which the journal is trimmed: the rows below it are deleted."""
     last: int = 0
     """The offset of the newest row."""
     end: int = 0
@@ -74,7 +76,8 @@ def row_offset(key: bytes) -> int:
 
 
 class Journal:
-    """The journal as one WriteTxn extends it. `revision` is always the newest one, including the current record's."""
+    """The journal as one WriteTxn extends it. A `revision` argument is always the store's newest revision, including
+    the current record's."""
 
     def __init__(self, state: JournalState, batch: Batch) -> None:
         self.state = state
@@ -89,7 +92,8 @@ class Journal:
     # ---- entries
 
     def begin_entry(self, index: int, revision: int, time_ms: int, level: int, data: bytes) -> None:
-        """`time_ms` is 0 if the entry has no time. `level` and `data` are the entry's."""
+        """Begin log entry `index`, and decide whether its time must be recorded. The first entry with a time begins a
+        history. `time_ms` is 0 if the entry has none. `level` and `data` are the entry's feature level and data."""
         self._index = index
         self._due_revision = revision
         if not time_ms:
@@ -117,7 +121,7 @@ class Journal:
             self._batch.delete(_STATE_ROW)
 
     def finish(self) -> None:
-        """Complete the batch."""
+        """Add the journal's state row to the batch, if it has changed."""
         state = self.state
         if state is not self._before and state.history:
             rings = state.rings

@@ -35,16 +35,16 @@ from storage.mvcc.reads import KEY_COST, Meter, Steps
 from storage.protobuf import field, int_field
 
 TTL_MAX = 9_000_000_000
-"""In seconds, as in etcd."""
+"""The longest TTL of a lease in seconds, as in etcd."""
 LEASE_BYTES: Final = 64
-"""What a lease counts against the space quota."""
+"""The bytes that a lease counts against the space quota."""
 
 _LEASE = b"ll"
 _KEYS = b"lk"
 INDEX, INDEX_END = _KEYS, _LEASE
 _LESSOR = b"lt"
 RECORDS, RECORDS_END = _LEASE, b"m"
-"""The rows of the leases and of the lessor."""
+"""The bounds of the rows of the leases and of the lessor."""
 _ID = struct.Struct(">Q")
 _RECORD = struct.Struct("<qqQ")
 _LESSOR_ID = struct.Struct("<QQQ")
@@ -72,7 +72,8 @@ def _signed(id: int) -> int:
 
 
 class LessorId(NamedTuple):
-    """An apply process (`epoch` of `member`) that leads in `term`."""
+    """The identity of a lessor: the apply process (`epoch` of `member`) that times the leases while
+    it leads in `term`."""
 
     term: int = 0
     member: int = 0
@@ -105,7 +106,7 @@ class Leases:
         return list(self.scan(id))
 
     def scan(self, id: int) -> Iterator[bytes]:
-        """Like `keys`, as an iterator."""
+        """Iterate over the keys in a lease's index, in order. Stale ones are included."""
         return _names(self._attached(id))
 
     def backwards(self, id: int) -> Iterator[bytes]:
@@ -127,7 +128,7 @@ class Leases:
         return 0 if id in self._keyless else sum(1 for _ in islice(self._attached(id), most))
 
     def _attached(self, id: int) -> Iterator[bytes]:
-        """The entries of the index for its keys, in order."""
+        """The engine keys of a lease's index entries, in order."""
         if id in self._keyless:
             return iter(())
         return self._engine.scan_keys(key_of_lease(id, b""), keys_end(id))
@@ -140,8 +141,8 @@ class Leases:
         return _sliced(head, tags.LEASE_TIME_TO_LIVE_RESPONSE_KEYS, names if holds is None else _held(names, holds))
 
     def listed(self, expiry: Callable[[int], int]) -> Steps[bytes]:
-        """A LeaseLeasesResponse without its header, built in slices. It lists all leases as of this call, sorted by
-        `expiry(id)`."""
+        """A LeaseLeasesResponse without its header, built in slices. It lists all leases as of this call,
+        sorted by `expiry(id)`."""
         return _sorted(list(self.granted), expiry)
 
     def update(self, changes: Changes) -> None:
@@ -190,7 +191,8 @@ def _ids(entries: Iterator[int]) -> Iterator[bytes]:
 
 
 def _sorted(ids: list[int], expiry: Callable[[int], int]) -> Steps[bytes]:
-    """Sort the leases in runs, one per slice, and merge the runs."""
+    """Build a LeaseLeasesResponse with `ids` sorted by `expiry`. The leases are sorted in runs, one per slice, which
+    are then merged."""
     parts = []
     for at in range(0, len(ids), _SORTED_MAX):
         if at:
@@ -200,7 +202,7 @@ def _sorted(ids: list[int], expiry: Callable[[int], int]) -> Steps[bytes]:
 
 
 def _sliced(head: bytes, tag: bytes, bodies: Iterator[bytes | None]) -> Steps[bytes]:
-    """`head`, and each of `bodies` as a field."""
+    """Build a message in slices: `head`, followed by a field with `tag` for each of `bodies` that is not None."""
     meter = Meter()
     whole = [head]
     parts = []
@@ -222,7 +224,7 @@ class Changes:
         self._batch = batch
         self.lessor = leases.lessor
         self.granted: dict[int, int | None] = {}
-        """Granted TTL of new leases, None for those that ended."""
+        """The TTL of each lease that this transaction granted, or None for one that it ended, by id."""
         self.remaining: dict[int, int] = {}
         self.granted_at: dict[int, int] = {}
         """The index of the granting entry, for each lease granted in this transaction."""
@@ -277,7 +279,7 @@ class Changes:
         self._batch.delete(key_of_lease(id, key))
 
     def detach_all(self, id: int, keys: Sequence[bytes]) -> None:
-        """Like `detach`, for many keys."""
+        """Detach these keys from a lease. It is faster than a call of `detach` for each."""
         self.keys_of.setdefault(id, {}).update(dict.fromkeys(keys, False))
         delete = self._batch.delete
         start = key_of_lease(id, b"")

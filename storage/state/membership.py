@@ -27,8 +27,11 @@ _INDEX_BYTES = 8
 
 
 class Membership(NamedTuple):
-    """`index` is the log index of the configuration entry, or 0 for the initial members. `roster` lists the current and
-    the removed members, each sorted by id."""
+    """The cluster's members as of one configuration entry.
+
+    `index` is the log index of that entry, or 0 for the initial members. `roster` lists the current and the removed
+    members, each sorted by id.
+    """
 
     index: int  # type: ignore[assignment]  # hides tuple.index, which is not used
     configuration: Configuration

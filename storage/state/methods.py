@@ -180,7 +180,7 @@ _ROWS: Final = [
 STORE_METHODS: Final[dict[int, StoreMethod]] = {row.method: row for row in _ROWS}
 
 BY_REQUEST_TYPE: Final[dict[type, StoreMethod]] = {row.parsed: row for row in STORE_METHODS.values()}
-"""The same rows, by the type that `parse` returns."""
+"""The rows of STORE_METHODS, by the type that `parse` returns."""
 
 _RANGE: Final = int(Method.RANGE)
 _PUT: Final = int(Method.PUT)
@@ -223,8 +223,8 @@ def _decode(method: int, payload: bytes, max_txn_ops: int | None) -> Op:
 
 def accept(method: int, payload: bytes, limits: Limits, strict: bool = False) -> tuple[Path, bytes, object]:
     """Validate a client's request against this member's limits. Returns its path, the payload to propose or to
-    read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write. For `strict`, see
-    requests.check_duplicates.
+    read, which is `payload` itself unless its encoding is unusual, and the parsed request of a write.
+    For `strict`, see requests.check_duplicates.
 
     Raises the client's error: Malformed (also for messages nested deeper than normalizer.DEPTH_MAX), EmptyKey,
     KeyNotFound (an operation without a request), ValueProvided, LeaseProvided, InvalidSortOption, TooManyOps,

@@ -23,7 +23,7 @@ class Operations:
         self._in_txn += count
 
     def put(self, size: int) -> None:
-        """`size`: bytes of the key and the value."""
+        """Count a put whose key and value total `size` bytes."""
         self.puts += 1
         self.put_bytes += size
         self._in_txn += 1
@@ -44,8 +44,9 @@ class RequestCounts:
 
     def __init__(self) -> None:
         self.requests: dict[tuple[type, bool], int] = {}
-        """By type of the parsed request and by success. Excludes the requests on the fast path."""
+        """The number of requests, by the type of the parsed request and by success.
+        Excludes the requests on the fast path."""
         self.fast_puts = 0
         self.granted_ttls: list[int] = []
         self.expired = 0
-        """Leases that the leader has expired."""
+        """The number of leases that the leader has expired."""

@@ -24,11 +24,11 @@ from storage.row_keys import exclusive_end
 from storage.state.auth import ROOT, Auth
 
 Range = tuple[bytes, bytes | None]
-"""[start, end); an end of None means unbounded."""
+"""A range of keys [start, end). An end of None means unbounded."""
 
 
 class Ranges:
-    """The union of ranges."""
+    """A set of keys, given as the union of key ranges."""
 
     __slots__ = ("_ends", "_starts")
 
@@ -87,8 +87,8 @@ class Permissions:
         self._rights: dict[str, Rights] = {}
 
     def of(self, auth: Auth, name: str) -> Rights:
-        """A certificate or a signed token can name a user that does not exist. As in etcd, that user has no
-        permissions."""
+        """The rights of user `name`. A certificate or a signed token can name a user that does not exist. As in etcd,
+        that user has no permissions."""
         if auth is not self._auth:
             self._auth = auth
             self._rights = {}
@@ -122,7 +122,7 @@ def _range(permission: pb.Permission) -> Range:
 
 
 Attached = Callable[[int], Iterable[bytes]]
-"""The keys that are attached to a lease."""
+"""A function that returns the keys that are attached to a lease."""
 
 
 def check(rights: Rights, request: object, attached: Attached) -> None:

@@ -20,13 +20,17 @@ from storage.row_keys import exclusive_end
 from storage.state.leases import LEASE_BYTES, TTL_MAX
 
 GATHERED_BYTES = 5 << 20
-"""The gateway adds requests to a batch until it reaches 4 MiB, so the last request can exceed that."""
+"""An upper bound on the bytes that precede the last request of a batch. The gateway adds requests until a batch reaches
+4 MiB, so the last one can extend beyond that."""
 
 
 class Limits(NamedTuple):
-    """`max_txn_ops` is counted as in etcd: a transaction uses the length of its longest list (compare, success or
+    """This member's limits on requests.
+
+    `max_txn_ops` is counted as in etcd: a transaction uses the length of its longest list (compare, success or
     failure), and nested transactions get the remainder. `max_request_bytes` limits the encoded request; `accept`
-    applies it only to writes."""
+    applies it only to writes.
+    """
 
     max_txn_ops: int = 128
     max_request_bytes: int = 1572864
@@ -38,8 +42,8 @@ class Limits(NamedTuple):
 
 
 class Path(IntEnum):
-    """WRITE goes through the log, LINEARIZABLE waits for a read index, SERIALIZABLE reads this member's store at
-    once."""
+    """How a request is served. WRITE goes through the log, LINEARIZABLE waits for a read index, and SERIALIZABLE reads
+    this member's store at once."""
 
     WRITE = 0
     LINEARIZABLE = 1
@@ -89,14 +93,14 @@ def route_alarm(request: pb.AlarmRequest) -> Path:
 
 
 def route_local(request: object) -> Path:
-    """For requests about this member's own store."""
+    """The path of a request about this member's own store, which needs no read index."""
     return Path.SERIALIZABLE
 
 
 # ---- the space quota
 
 StoredSize = Callable[[bytes], int]
-"""Returns the stored size of a key and its value."""
+"""A function that returns the stored size of a key and its value."""
 
 
 def grant_growth(request: pb.LeaseGrantRequest, stored: StoredSize) -> int:
@@ -104,8 +108,8 @@ def grant_growth(request: pb.LeaseGrantRequest, stored: StoredSize) -> int:
 
 
 def op_growth(request: Op, stored: StoredSize) -> int:
-    """A put counts 256 bytes plus its key and value, which with ignore_value is the stored one. A transaction counts
-    its larger branch, including nested transactions."""
+    """How many bytes of the space quota an operation can use. A put counts 256 bytes plus its key and value, which with
+    ignore_value is the stored one. A transaction counts its larger branch, including nested transactions."""
     if isinstance(request, Put):
         return 256 + (stored(request.key) if request.ignore_value else len(request.key) + len(request.value))
     if isinstance(request, Txn):
@@ -190,8 +194,8 @@ def _check_overlap(parts: list[_Claims], strict: bool) -> None:
     """Raise DuplicateKey if a put of part 0 lies in any deleted range, or a nested put in one of an earlier part (with
     `strict`, of any other part). This is a single sweep over the sorted keys and range bounds.
 
-    The recursion has already checked each nested part. Within one, a put can lie in a range that the other branch
-    deletes.
+    The recursion has already checked each nested part. Within one, a put can lie in a range that
+    the other branch deletes.
     """
     marks: list[tuple[bytes, bool, int, int]] = []
     for part, (puts, deletes) in enumerate(parts):

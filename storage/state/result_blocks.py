@@ -18,14 +18,16 @@ from storage.state.results import Result
 
 RESULTS_MAX = 256
 BODY_BYTES_MAX = 64 << 10
-"""The limits of a block, which bound the work of a lookup or a split. A single result can be larger."""
+"""The most bytes of response bodies in a block, unless a single result is larger. With RESULTS_MAX, it bounds the work
+of a lookup or a split."""
 OVERHEAD_BYTES: Final = 256
 """The approximate memory that a block takes besides its data."""
 
 NOT_KEPT: Final = 255
-"""A status: the write was applied, but its response is not kept."""
+"""The status of a write that was applied, but whose response is not kept."""
 MASS_DELETION: Final = 254
-"""A status: the body is a DeleteRangeRequest, whose response must be computed from the history."""
+"""The status of a large deletion whose response must be computed from the history.
+The stored body is its DeleteRangeRequest."""
 
 _HEAD: Final = struct.Struct("<I?")
 _HEAD_BYTES: Final = 5
@@ -34,7 +36,8 @@ _SINGLE: Final = struct.Struct("<I?QQ")
 
 
 class Block:
-    """`data` is immutable. `low` and `high` are its first and last ID, and `size` is what it counts for the limits."""
+    """The encoded results of some of a session's writes. `data` is immutable. `low` and `high` are the first and last
+    write ID, and `size` is what the block counts against the limits."""
 
     __slots__ = ("count", "data", "high", "low", "removed", "size", "stored")
 
@@ -45,7 +48,7 @@ class Block:
         self.high = high
         self.size = len(data) + OVERHEAD_BYTES
         self.stored = False
-        """It has a row of its own."""
+        """Whether the block has a row of its own in the store."""
         self.removed = False
 
     @property
@@ -85,7 +88,7 @@ class Block:
         return [_encode(ids[:at], results[:at]), _encode(ids[at:], results[at:])]
 
     def without_data(self) -> Block:
-        """The same writes, with NOT_KEPT in place of every response that has a body. Errors remain."""
+        """A copy of the block with NOT_KEPT in place of every response that has a body. Errors remain."""
         results = [Result(NOT_KEPT, each.revision, b"") if _has_data(each) else each for each in self._results()]
         return _encode(self.ids(), results)
 

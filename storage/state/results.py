@@ -19,9 +19,9 @@ class Result:
     revision: int
     body: bytes
     steps: Steps[bytes] | None
-    """If set, these steps build the body; see Keyspace.finish."""
+    """The steps that build the body, or None if it is complete; see Keyspace.finish."""
     parts: list[bytes] | None
-    """If set, the body in pieces, because joining them would take too long; see Keyspace.read."""
+    """The body in pieces, if joining them would take too long, and otherwise None; see Keyspace.read."""
 
     def __init__(
         self,
@@ -47,6 +47,7 @@ class RecordedError(Result):
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Outcome:
     """The result of applying one entry.
+
     skipped: the entry was a duplicate, or a later proposal of its origin was applied first. It has no results.
     results: one per record, in order. They can be missing if the caller did not ask for them, and there are none for a
       no-op or malformed entry.

@@ -27,7 +27,8 @@ from storage.state.results import RecordedError, Result, error_result
 _REQUESTS: Final = frozenset((Put, Delete, Txn, pb.LeaseGrantRequest, pb.LeaseRevokeRequest))
 LOOKUP_COST: Final = 16 << 10
 RECOUNT_COST: Final = 1 << 20
-"""The costs (storage.mvcc.limits) of an ID that is out of order, and of repeating the response to a mass deletion."""
+"""The cost (storage.mvcc.limits) of repeating the response to a mass deletion. LOOKUP_COST is that of a write whose ID
+is out of order."""
 
 
 def in_session(session: bytes, acknowledged: int) -> bytes:
@@ -37,11 +38,12 @@ def in_session(session: bytes, acknowledged: int) -> bytes:
 
 
 NO_SESSION: Final = in_session(b"", 0)
-"""The record that ends the effect of an earlier one."""
+"""The record that ends the effect of an earlier InSession record, so that the next writes belong to no session."""
 
 
 class SessionWrites:
-    """The session of an entry's next records. Call `flush` before the user changes, and at the end of the entry."""
+    """Tracks the session of an entry's next records, and collects their results for it. Call `flush` before the user
+    changes, and at the end of the entry."""
 
     def __init__(self) -> None:
         self.current: pb.InSession | None = None
@@ -98,7 +100,7 @@ class SessionWrites:
         return at
 
     def collect(self, numbers: list[int], at: int, end: int, results: list[Result]) -> None:
-        """The fast path has applied the records from `at` to `end`, with these results."""
+        """Collect the IDs and results of the records from `at` to `end`, which the fast path has applied."""
         self._ids += numbers[at + offsets.RECORD_ID : end : offsets.RECORD_NUMBERS]
         self._results += results
         self._highest = self._ids[-1]
@@ -106,9 +108,10 @@ class SessionWrites:
     # ---- the general path
 
     def apply(self, txn: Changes, id: int, request: object, execute: Callable[[object], Result]) -> Result:
-        """The result of a request that follows an InSession record. `execute` applies it."""
+        """Apply a request that follows an InSession record by calling `execute`, and return its result. If the session
+        has already applied write `id`, return the stored result instead."""
         if type(request) not in _REQUESTS:
-            self.flush(txn)  # it can end the session
+            self.flush(txn)  # the request can end the session
             return execute(request)
         try:
             session = self._owned(txn)
@@ -132,7 +135,8 @@ class SessionWrites:
 
 
 def _stored(result: Result, request: object) -> Result:
-    """The form in which a session keeps a result. Only the proposer runs `steps`, so their body is never kept."""
+    """The form in which a session keeps a result. A body that needs `steps` is never kept, because only the proposer
+    runs them."""
     if result.steps is not None:
         if not isinstance(request, Delete) or request.prev_kv:
             return Result(NOT_KEPT, result.revision, b"")

@@ -24,14 +24,16 @@ ROWS, ROWS_END = b"w", b"x"
 STEP_MS: Final = 200
 COARSE_STEP_MS: Final = 60_000
 MARKS_MAX = (500_000, 200_000)
-"""The size of each level's ring. All members must use the same values, also of the following."""
+"""The number of marks in the ring of level 0 and of level 1. All members must use the same values, for the constants
+below too."""
 BACK_LEVEL: Final = 4
-"""The feature level from which a step back gets a mark."""
+"""The feature level from which a backward step of the clock gets a mark."""
 STEPS_BACK_MAX = 1000
-"""The times before the oldest of these steps are unknown."""
+"""The most backward steps of the clock that are remembered. The times before the oldest of them are unknown."""
 BACK_COST_MS: Final = 60_000
 BACK_CREDIT_MS: Final = 16 * BACK_COST_MS
-"""Clocks that alternate must not flood the rings: after a burst of 16, one step back a minute gets a mark."""
+"""The size of the token bucket that limits marks for backward steps, each of which costs BACK_COST_MS. After a burst of
+16, one step a minute gets a mark, so that alternating clocks cannot flood the rings."""
 
 _FINE: Final = 0
 _COARSE: Final = 1
@@ -43,7 +45,7 @@ _MARK: Final = struct.Struct("<QQ")
 
 
 class Rings(NamedTuple):
-    """How many marks each level has had, and the time of its newest."""
+    """The state of the rings of time marks: how many marks each level has had, and the time of its newest."""
 
     fine_count: int = 0
     fine_ms: int = 0
@@ -51,7 +53,7 @@ class Rings(NamedTuple):
     coarse_ms: int = 0
     back_count: int = 0
     back_paid_ms: int = 0
-    """The time at which the credit for steps back is full again."""
+    """The time at which the credit for backward steps of the clock (BACK_CREDIT_MS) is full again."""
 
 
 def is_due(rings: Rings, time_ms: int, level: int) -> bool:
@@ -63,7 +65,8 @@ def is_due(rings: Rings, time_ms: int, level: int) -> bool:
 
 
 def add_mark(rings: Rings, batch: Batch, first_revision: int, time_ms: int) -> Rings:
-    """Write the first mark, or one that is due."""
+    """Add a mark for the revisions from `first_revision` on to `batch`, and return the new state of the rings. Call it
+    for the first mark, and whenever `is_due`."""
     mark = _MARK.pack(first_revision, time_ms)
     coarse_count = rings.coarse_count
     coarse_ms = rings.coarse_ms
@@ -93,7 +96,8 @@ def _append(batch: Batch, level: int, number: int, row: bytes) -> None:
 
 
 class Times:
-    """Lookups in the marks of one commit. The object is invalid after the next commit."""
+    """Converts between revisions and times, using the marks of one commit.
+    The object is invalid after the next commit."""
 
     def __init__(self, engine: Engine, rings: Rings) -> None:
         self._engine = engine
@@ -128,7 +132,8 @@ class Times:
         return cut(marks, newest, time_ms)
 
     def _samples(self, level: int, end: int, time_ms: int) -> list[tuple[int, int]]:
-        """Of each ascending run among the marks before number `end`: the first, the last, and those around the time."""
+        """The marks that a search for `time_ms` needs, among those before number `end`: the first and the last of each
+        ascending run, and the two around that time."""
         steps = [self._mark(_BACK, number) for number in range(self._oldest(_BACK), self._counts[_BACK])]
         starts = [step[_FINE] if level == _FINE else step[_COARSE] for step in steps]
         oldest = max(self._oldest(level), starts[0] if self._oldest(_BACK) else 0)
@@ -146,7 +151,8 @@ class Times:
         return max(self._counts[level] - _ring_size(level), 0)
 
     def _search(self, level: int, low: int, high: int, column: int, bound: int) -> int:
-        """The number of the first of these marks whose revision or time exceeds `bound`, or `high`."""
+        """The number of the first mark in [low, high) whose revision or time, as `column` selects, exceeds `bound`.
+        `high` if there is none."""
         while low < high:
             middle = (low + high) // 2
             first, time_ms = self._mark(level, middle)

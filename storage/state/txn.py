@@ -30,7 +30,8 @@ from storage.state.operations import Operations
 SUCCEEDED: Final = tags.TXN_RESPONSE_SUCCEEDED + tags.TRUE
 
 READ_BYTES_MAX = 256 << 20
-"""The response of a read-only transaction before its last range. It could otherwise be 128 times the whole store."""
+"""The limit on the response of a read-only transaction, not counting its last range. The response could otherwise be
+128 times the whole store."""
 
 _Response = tuple[bytes, bytes, Pieces | Steps[Pieces]]
 """The response to one operation: its tag in ResponseOp, its header and its body."""
@@ -48,7 +49,8 @@ _NOT_EQUAL: Final[int] = pb.Compare.NOT_EQUAL
 
 
 def check_put(writer: Changes, request: Put) -> None:
-    """Raises LeaseNotFound or KeyNotFound."""
+    """Raise LeaseNotFound if the put's lease does not exist, or KeyNotFound if it keeps the value or lease
+    of a missing key."""
     if request.lease and writer.leases.ttl(request.lease) is None:
         raise errors.LeaseNotFound
     if (request.ignore_value or request.ignore_lease) and not writer.meta(request.key).size:
@@ -125,7 +127,8 @@ def _holds(compare: Compare, kv: bytes | None) -> bool:
 
 
 def _number_holds(compare: Compare, meta: KeyMeta) -> bool:
-    """Unknown targets compare as equal, as in etcd."""
+    """Whether a comparison of a key's revision, version or lease holds. Unknown targets compare as equal,
+    as in etcd."""
     target = compare.target
     number = compare.number
     if target == _MOD:
@@ -140,7 +143,7 @@ def _number_holds(compare: Compare, meta: KeyMeta) -> bool:
 
 
 def _operator_holds(result: int, have: int, want: int) -> bool:
-    """Unknown operators hold, as in etcd."""
+    """Whether `have` and `want` satisfy the comparison operator `result`. Unknown operators hold, as in etcd."""
     if result == _EQUAL:
         return have == want
     if result == _GREATER:
@@ -244,7 +247,7 @@ def _execute(writer: Changes, txn: Txn, path: list[bool]) -> Pieces | Steps[Piec
     succeeded = path.pop()
     responds = writer.responds
     pieces = [SUCCEEDED] if succeeded and responds else []
-    late: list[_Response] = []  # the responses from the first one on that takes steps
+    late: list[_Response] = []  # the first response that needs steps, and all later ones
     for op in txn.success if succeeded else txn.failure:
         body: Pieces | Steps[Pieces]
         if isinstance(op, Put):
@@ -286,7 +289,8 @@ def _get(writer: Changes, request: Get) -> Pieces:
 
 
 def _finished(pieces: Pieces, responses: list[_Response], meter: Meter) -> Steps[Pieces]:
-    """Append the responses to `pieces`. `meter` has counted those, and the bodies that are complete."""
+    """Append the responses to `pieces`, and run the steps of those that are not built yet. `meter` must have counted
+    `pieces` and the complete bodies already."""
     for tag, header, response in responses:
         if meter.charge(0):
             yield
@@ -297,7 +301,7 @@ def _finished(pieces: Pieces, responses: list[_Response], meter: Meter) -> Steps
 
 
 def _head(tag: bytes, header: bytes, body: Pieces) -> bytes:
-    """What precedes the body of one of the responses in a TxnResponse."""
+    """The bytes that precede `body` as one of the responses in a TxnResponse: the tags, the lengths and the header."""
     size = len(header) + total_size(body)
     inner = tag + protobuf.varint(size)
     return b"".join([tags.TXN_RESPONSE_RESPONSES, protobuf.varint(len(inner) + size), inner, header])

@@ -69,7 +69,8 @@ FULL_BYTES = 16 << 20
 
 
 class WriteTxn(Changes):
-    """Call `apply` or `configure` for each entry in order, then Keyspace.commit. To roll back, discard the object."""
+    """Applies log entries, and collects their effects for one atomic commit. Call `apply` or `configure` for each entry
+    in order, then Keyspace.commit. To roll back, discard the object."""
 
     def __init__(
         self,
@@ -102,7 +103,8 @@ class WriteTxn(Changes):
         self._format = applied.format
         self._needs_padding = False  # an entry was large, so there can be large values
         self.costs: dict[int, int] = {}
-        """The cost of each record of the last entry that has cost at least a scan, by the index of its result."""
+        """The costs of the last entry's expensive records (at least limits.SCAN_BYTES),
+        by the index of their result."""
         self._entry_end = 0  # the value of `spent` at which the current entry ends
 
     @property
@@ -115,8 +117,8 @@ class WriteTxn(Changes):
     def apply(self, index: int, term: int, data: bytes, *, needs_results: bool = True) -> Outcome:
         """Apply one log entry. A new leader's no-op entry has empty `data`.
 
-        Pass `needs_results=False` if no caller waits on this member: the effects are the same, but results can be
-        missing.
+        Pass `needs_results=False` if no caller waits on this member: the effects are the same,
+        but results can be missing.
 
         Raises RuntimeError if `index` does not follow the last applied index. Entries were then lost or repeated on
         their way here, and continuing would make this member diverge.
@@ -245,7 +247,8 @@ class WriteTxn(Changes):
         return Outcome(False, results)
 
     def _apply_puts(self, batch: bytes, cursor: int, results: list[Result]) -> int:
-        """Like fast_writes.apply, for the plain puts from `cursor` that no alarm, permission or session can reject."""
+        """Apply on the fast path the plain puts from `cursor` that no alarm, permission or session can reject. Returns
+        the index of the next record, which is `cursor` if none was applied."""
         if self.alarms.restricts:
             return cursor
         fast = self._fast

@@ -126,7 +126,8 @@ def tick_sessions(txn: Changes, request: pb.SessionTick) -> bytes:
 
 
 def _set_auth(txn: Changes, after: auth.Auth) -> None:
-    """Change the auth store. No session outlives its user, or keeps data that its user may no longer read."""
+    """Change the auth store. The sessions of deleted users are closed, as are all sessions when auth is switched on or
+    off. A session whose user may now read less drops its stored data."""
     before = txn.auth
     txn.auth = after
     sessions = txn.sessions
