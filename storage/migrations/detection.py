@@ -30,14 +30,15 @@ def segments(wal_dir: Path) -> list[Path]:
 
 
 def claimed_wal_format(wal_dir: Path) -> int | None:
-    """The format in the newest segment's header, whose checksum is not verified. None if there is no readable
-    header."""
+    """The format in the newest segment's header, whose checksum is not verified.
+    None if there is no readable header."""
     head = _newest_header(wal_dir, _FORMAT.stop)
     return int.from_bytes(head[_FORMAT], "little") if head else None
 
 
 def claimed_log_id(wal_dir: Path) -> int | None:
-    """The log's ID in the same unverified header. None if there is no readable one of the current format."""
+    """The log ID in the newest segment's header, whose checksum is not verified. None if there is no readable header of
+    the current format."""
     head = _newest_header(wal_dir, _LOG_ID.stop)
     if len(head) < _LOG_ID.stop or int.from_bytes(head[_FORMAT], "little") != formats.WAL:
         return None
@@ -73,7 +74,7 @@ def note_store_format(store: Path) -> None:
 
 
 def is_current(data_dir: Path, store: Path, wal_dir: Path) -> bool:
-    """True: there is nothing to migrate. False: the driver must inspect the directory."""
+    """Whether the directory is known to need no migration. If not, the driver must inspect it."""
     if is_interrupted(data_dir) or claimed_wal_format(wal_dir) not in (None, formats.WAL):
         return False
     return not has_store(store) or _is_noted(store)

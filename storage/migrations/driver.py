@@ -49,16 +49,18 @@ from storage.sizes.disk import SEGMENT_BYTES
 from storage.snapshot.store_dir import sync
 
 APPEND_BYTES, APPEND_ENTRIES = 4 << 20, 10_000
-"""The approximate size of one append to the new WAL."""
+"""The approximate limits of one append to the new WAL, in bytes and in entries."""
 
 _COPY, _INSTALLING = "migrated", "installing"
 """The subdirectory with the new files, before and after the old files are deleted."""
 
 _OPEN_RETRIES = 5
-"""A running member can delete a file of its store while another process opens it."""
+"""How often the opening of a store is retried. A running member can delete a file of its store while another process
+opens it."""
 
 Progress = Callable[[str, float], None]
-"""Called with the part being migrated and the completed fraction. It can raise to stop the migration."""
+"""A callback that receives the name of the part being migrated and the completed fraction.
+It can raise to stop the migration."""
 
 
 class CannotMigrate(Exception):
@@ -83,14 +85,16 @@ class Member(NamedTuple):
 
 
 class Outdated(NamedTuple):
-    """The formats to migrate from. None: that part is current, or has no content."""
+    """The formats from which the WAL and the store must be migrated. None means that the part is current,
+    or has no content."""
 
     wal: int | None
     store: int | None
 
 
 class Inspection(NamedTuple):
-    """`store_format` is None if the store is empty, or does not open because of `store_error`."""
+    """What `inspect` found in a data directory. `store_format` is None if the store is empty, or does not open because
+    of `store_error`."""
 
     outdated: Outdated
     store_format: int | None
@@ -149,7 +153,8 @@ def _locked(member: Member) -> Iterator[None]:
 
 
 def inspect(member: Member, *, read_only: bool = False) -> Inspection:
-    """With `read_only`, it touches no file of the member, which may be running. Raises CannotMigrate or OSError."""
+    """Find out which parts of a member's data are outdated. With `read_only`, no file of the member is modified, so the
+    member may be running. Raises CannotMigrate or OSError."""
     wal = segments.other_format(member.wal_dir)
     if wal is not None and wal not in steps.WAL_READERS:
         raise _unreadable(f"the WAL in {member.wal_dir}", wal, formats.WAL)
@@ -169,7 +174,8 @@ def inspect(member: Member, *, read_only: bool = False) -> Inspection:
 
 
 def _store_format(store: Path) -> int | None:
-    """None: nothing has been flushed, and an empty store is the same in all formats."""
+    """The format in the store's state row. None if nothing has been flushed;
+    an empty store is the same in all formats."""
     if not detection.has_store(store):
         return None
     with closing(RocksEngine.view(store, tries=1)) as view:
@@ -187,7 +193,8 @@ def _peek_store_format(store: Path) -> int | None:
 
 
 def _format_through_links(store: Path) -> int | None:
-    """rocksdict writes a file into every directory that it opens, even for reading."""
+    """Read the store's format through a temporary directory of links to its files, because rocksdict writes a file into
+    every directory that it opens, even for reading."""
     with tempfile.TemporaryDirectory(prefix="kvorum-store-") as links:
         for path in store.iterdir():
             if path.suffix in DATA_SUFFIXES or path.name.startswith(("CURRENT", "MANIFEST-")):
@@ -255,7 +262,8 @@ def _batches(entries: Iterator[Entry], bytes_max: int) -> Iterator[list[Entry]]:
 
 
 def _copy_store(store: Path, copy: Path) -> None:
-    """RocksDB never changes a table or a blob file, so both directories can share them."""
+    """Copy the store into the new directory `copy`. Tables and blob files are hard-linked where possible, because
+    RocksDB never changes them."""
     copy.mkdir(0o700)
     for path in _store_files(store):
         if path.suffix in DATA_SUFFIXES:
@@ -284,9 +292,8 @@ def _run_steps(store: Path, source: int, progress: Callable[[float], None]) -> N
                     step.run(engine, progress)
                 except (DecodeError, struct.error) as error:
                     raise StoreDamaged(f"a row is not of format {step.source}: {error}") from error
-        store_state.unpack_state(
-            engine.get(row_keys.STATE) or b""
-        )  # raises unless the steps have led to the current format
+        # Raises unless the steps have led to the current format.
+        store_state.unpack_state(engine.get(row_keys.STATE) or b"")
         engine.flush()
     detection.note_store_format(store)
     for path in (*store.iterdir(), store, store.parent):

@@ -9,8 +9,8 @@ from storage.log.entry import Entry, HardState
 
 
 class OldLog(NamedTuple):
-    """`prev` is (index, term) of the entry before the first one. `entries` are in the current encoding, and are read
-    from the disk as they are consumed."""
+    """The content of a WAL of an older format. `prev` is (index, term) of the entry before the first one. `entries` are
+    in the current encoding, and are read from the disk as they are consumed."""
 
     hard_state: HardState
     prev: tuple[int, int]

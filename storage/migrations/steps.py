@@ -23,12 +23,14 @@ class StoreStep(NamedTuple):
     source: int
     target: int
     run: Callable[[Engine, Callable[[float], None]], None]
-    """Rewrites the rows in place, the state row with its format included. Reports the completed fraction, from 0 to
-    1."""
+    """The function that rewrites the rows in place, including the state row with its format. It reports the completed
+    fraction, from 0 to 1, to its second argument."""
 
 
 STORE_STEPS = (StoreStep(2, 4, store_2.migrate),)
-"""In order. A store goes through all steps from its format on. Formats 1 and 3 were in no release."""
+"""The migrations of the store, in order. A store goes through all steps from its format on.
+Formats 1 and 3 were in no release."""
 
 WAL_READERS: dict[int, Callable[[Path, tuple[int, int]], OldLog]] = {1: wal_1.read}
-"""The reader for each format. It gets the directory and (cluster id, member id). Its result is written to a new WAL."""
+"""The reader for each old WAL format. It gets the directory and (cluster id, member id).
+Its result is written to a new WAL."""

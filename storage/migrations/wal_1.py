@@ -81,7 +81,8 @@ class _Segment(NamedTuple):
 
 
 def read(directory: Path, ids: tuple[int, int]) -> OldLog:
-    """The log of the member with `ids`. Raises OldLogDamaged or OSError, also while the entries are consumed."""
+    """Read the WAL in `directory`, which must belong to `ids`: (cluster id, member id). Raises OldLogDamaged or
+    OSError, also while the entries are consumed."""
     sequence = listing(directory).segments[-1]
     newest = _scan(_header(directory, sequence, ids), is_newest=True)
     kept = [_scan(_header(directory, each, ids), is_newest=False) for each in range(newest.oldest, sequence)]
@@ -96,6 +97,7 @@ def read(directory: Path, ids: tuple[int, int]) -> OldLog:
 
 
 def _entries(kept: list[_Segment], cuts: list[tuple[int, int]], last_index: int) -> Iterator[Entry]:
+    """Yield the entries of the segments that no later cut has removed, in the current encoding."""
     bounds = [last_index]  # from the end: the highest index that survives all cuts that are still to come
     for index, _ in reversed(cuts):
         bounds.append(min(bounds[-1], index))
@@ -114,6 +116,7 @@ def _entries(kept: list[_Segment], cuts: list[tuple[int, int]], last_index: int)
 
 
 def _marked(data: bytes) -> bytes:
+    """The data of an entry, with ONE_BY_ONE inserted before its batch."""
     if len(data) < proposal_format.PROPOSAL_HEAD:  # a leader's first entry
         return data
     return b"".join(
@@ -141,6 +144,7 @@ def _header(directory: Path, sequence: int, ids: tuple[int, int]) -> _Header:
 
 
 def _scan(header: _Header, *, is_newest: bool) -> _Segment:
+    """Check a segment's records, and return the log's state after them. Raises OldLogDamaged."""
     content = _Content(header)
     end = _HEADER_BYTES
     chain = 0
@@ -180,7 +184,7 @@ def _scan(header: _Header, *, is_newest: bool) -> _Segment:
 
 
 class _Content:
-    """The bytes of a segment."""
+    """Holds the bytes of one segment, and reads its records."""
 
     def __init__(self, header: _Header) -> None:
         self._header = header

@@ -39,19 +39,20 @@ _STEP_ROWS = 100
 @dataclass
 class Salvaged:
     store: Path
-    """The new store. Only its `r` rows and the state other than keys are final, which is what an export reads."""
+    """The directory of the new store. Only its `r` rows and the state other than keys are final, which is what an
+    export reads."""
     losses: Losses
     keys: int
     index: int
-    """The last entry that is accounted for."""
+    """The index of the last log entry that the new store and the losses account for."""
 
 
 class Salvage:
-    """Raises OSError, or UnknownFormat.
+    """One salvage of a member's store and WAL, which `run` performs. Raises OSError, or UnknownFormat.
 
     Args:
       scratch: an empty directory, which the caller removes.
-      applied: an entry that the member is known to have applied.
+      applied: the index of an entry that the member is known to have applied.
     """
 
     def __init__(self, store: Path, wal: Path, scratch: Path, applied: int) -> None:
@@ -62,10 +63,11 @@ class Salvage:
         self._last = max(applied, self._log.last, *(note.flushed for note in notes))
         self._is_only_voter = bool(notes) and not any(others for _, others in notes)
         self.reasons: list[str] = []
-        """The damage that was found."""
+        """Descriptions of the damage that was found."""
 
     def run(self) -> Salvaged:
-        """Raises StoreDamaged if neither a store nor the WAL has anything to begin with."""
+        """Try the bases in turn, and return the first result without losses, or else the best one. Raises StoreDamaged
+        if no store can be opened and the WAL does not begin with the first entry."""
         results = []
         for result in self._attempts():
             results.append(result)
@@ -76,6 +78,8 @@ class Salvage:
         return max(results, key=lambda result: (result.index, result.keys, -len(result.losses.tables)))
 
     def _attempts(self) -> Iterator[Salvaged]:
+        """Yield the result of each base: each damaged store as it is, then without its newest tables if the WAL
+        continues it from there, and finally the empty store if the WAL is complete."""
         has_whole_log = any(stretch.continues(0, 0) for stretch in self._log.stretches)
         for path in self._stores:
             try:
@@ -100,7 +104,8 @@ class Salvage:
         return next((one for one in reversed(self._log.stretches) if one.continues(state.applied, state.term)), None)
 
     def _attempt(self, source: DamagedStore | None, note: damage.Note | None) -> Salvaged:
-        """Salvage from one base. None is the empty store."""
+        """Copy what is readable in `source` into a new store, and replay the WAL on top of it. A `source` of None
+        stands for the empty store."""
         path = Path(tempfile.mkdtemp(dir=self._scratch))
         losses = Losses()
         with closing(RocksEngine(path)) as engine:
@@ -129,7 +134,7 @@ class Salvage:
 
 
 def _compact(engine: Engine, state: store_state.State) -> None:
-    """Leave one `r` row for each key."""
+    """Store `state` as compacted at its own revision, and sweep, which leaves one `r` row for each key."""
     batch = Batch()
     batch.put(row_keys.STATE, store_state.pack_state(replace(state, compacted=state.revision)))
     engine.write(batch)
@@ -139,8 +144,8 @@ def _compact(engine: Engine, state: store_state.State) -> None:
 
 
 def _remove_lost_keys(engine: Engine, losses: Losses) -> int:
-    """Delete their `r` rows, and drop the keys from the losses that are known to be deleted. Returns how many keys are
-    left."""
+    """Delete the `r` rows of the unknown and valueless keys, and return how many keys are left. Keys that no longer
+    exist are dropped from `losses.valueless` and `losses.inexact`."""
     count = 0
     valueless = set()
     inexact = KeySet()
@@ -171,7 +176,7 @@ def lacks_root(keyspace: Keyspace) -> bool:
 
 
 def add_root(keyspace: Keyspace, password_hash: bytes) -> None:
-    """Write the user and the role root to the engine."""
+    """Write the user `root` with this password, and the role `root`, directly to the engine."""
     batch = Batch()
     name = ROOT.encode()
     user = pb.User(name=name, password=password_hash, roles=[ROOT])

@@ -40,10 +40,10 @@ class EntryReplay:
         self._keyspace = keyspace
         self._losses = losses
         self.revisions_in_doubt = 0
-        """The original's revision is at most this much above the keyspace's."""
+        """The most by which the original store's revision can exceed the salvaged keyspace's."""
 
     def apply(self, entry: Entry) -> None:
-        """Call this for each entry in order."""
+        """Apply one log entry, and update the losses. Call this for each entry in order."""
         keyspace = self._keyspace
         losses = self._losses
         requests = [] if entry.kind == EntryKind.CONFIG else list(_requests(entry.data))
@@ -70,7 +70,7 @@ class EntryReplay:
             losses.unknown.add(keys)
 
     def _screen(self, index: int, request: object, undecided: list[Range]) -> None:
-        """Record how a request spreads the losses, and add the keys to `undecided` that it makes unknown."""
+        """Record how a request spreads the losses, and append the key ranges that it makes unknown to `undecided`."""
         losses = self._losses
         if isinstance(request, Op):
             if any(map(self._depends_on_loss, _operations(request))):
@@ -100,6 +100,8 @@ class EntryReplay:
         return False
 
     def _is_undecided(self, compare: Compare) -> bool:
+        """Whether the outcome of a comparison depends on a lost key, value or number,
+        or on a revision that is in doubt."""
         losses = self._losses
         keys = _range(compare)
         target = compare.target
@@ -113,6 +115,8 @@ class EntryReplay:
         return is_revision and losses.exact_until is not None and compare.number > losses.exact_until
 
     def _was_put(self, kv: pb.KeyValue) -> None:
+        """Update the losses after a put: the key's value is known again, and so is its version if the put created it
+        for certain."""
         losses = self._losses
         losses.valueless.discard(kv.key)
         if kv.key in losses.unknown:
@@ -122,6 +126,7 @@ class EntryReplay:
             losses.inexact.discard(only(kv.key))
 
     def _lose_writes(self, index: int, request: object) -> list[Range]:
+        """Mark the keys that a request of entry `index` can write as unknown, and return their ranges."""
         written = _written(request)
         for keys in written:
             self._losses.unknown.add(keys)
@@ -135,12 +140,13 @@ class EntryReplay:
             self._losses.undecided.append(index)
 
     def _doubt_revisions(self, count: int) -> None:
+        """Record that the original store may have made up to `count` revisions that the salvaged one lacks."""
         self.revisions_in_doubt += count
         if self._losses.exact_until is None:
             self._losses.exact_until = self._keyspace.revision
 
     def _skip(self, index: int, request: object) -> None:
-        """Record everything as lost that a request can have changed."""
+        """Record as lost everything that a request can have changed, instead of applying it."""
         losses = self._losses
         batch = Batch()
         self._lose_writes(index, request)

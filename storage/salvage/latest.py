@@ -30,7 +30,7 @@ _NOT_COPIED = (row_keys.STATE, row_keys.SWEEP, b"mjournal")
 
 
 def state_of(source: DamagedStore) -> store_state.State | None:
-    """None if it is unreadable. Raises UnknownFormat."""
+    """The applied state of a damaged store, or None if its row is unreadable. Raises UnknownFormat."""
     try:
         stored = source.get(row_keys.STATE)
     except StoreDamaged:
@@ -39,7 +39,8 @@ def state_of(source: DamagedStore) -> store_state.State | None:
 
 
 def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
-    """Fill an empty engine. If the source's state is unreadable, the target has applied no entry."""
+    """Copy the latest state of `source` into the empty engine `target`, and record in `losses` what is missing. If the
+    source's state row is unreadable, the target counts as having applied no entry."""
     for name, start, end, sign in (
         (AUTH, b"a", b"b", AUTH_REVISION),
         (LEASES, leases.RECORDS, leases.RECORDS_END, None),
@@ -68,7 +69,7 @@ def copy(source: DamagedStore, target: Engine, losses: Losses) -> None:
 
 
 def _copy_rows(source: DamagedStore, target: Engine, start: bytes, end: bytes) -> bool:
-    """Returns whether the range has no hole."""
+    """Copy the readable rows of [start, end), except those in _NOT_COPIED. Returns whether the range has no hole."""
     batch = Batch()
     is_complete = True
     for row in source.scan(start, end):
@@ -88,6 +89,8 @@ def _is_absent(source: DamagedStore, row: bytes) -> bool:
 
 
 class _Keys:
+    """Copies the latest version of each key from a damaged store, by the routes in the module's diagram."""
+
     def __init__(self, source: DamagedStore, target: Engine, losses: Losses) -> None:
         self._source = source
         self._losses = losses
@@ -115,6 +118,8 @@ class _Keys:
         self.rows.attach_keys(self._granted)
 
     def _from_latest(self, key: bytes, stored: bytes) -> None:
+        """Copy a key from the value of its `k` row. If that refers to an unreadable `r` row, the key becomes valueless
+        or unknown."""
         if not references.is_reference(stored):
             self._add(stored)
         elif (kv := self._value(stored[: references.SIZE])) is not None:
@@ -136,7 +141,8 @@ class _Keys:
             return None
 
     def _from_history(self, keys: Range) -> Iterator[Range]:
-        """Copy the keys from their newest changes. Yields the ranges where that is impossible."""
+        """Copy the keys in a range from their newest changes in the history.
+        Yields the ranges where that is impossible."""
         start, end = keys
         if not self._has_all_tombstones or not self._is_swept_in_order():
             yield keys
@@ -172,6 +178,8 @@ class _Keys:
             return False
 
     def _from_lookups(self, gaps: list[Range]) -> None:
+        """Mark the ranges `gaps` as unknown, and then recover by a lookup each key in them that
+        an intact table names."""
         with closing(self._source.without_damaged_tables()) as names:
             for gap in gaps:
                 self._losses.unknown.add(gap)
@@ -189,6 +197,8 @@ class _Keys:
             self._from_latest(key, stored)
 
     def _add_valueless(self, change: bytes, head: bytes) -> None:
+        """Add a key whose value is unreadable, from its `h` row. Zeros of about the original size stand
+        in for the value."""
         key = row_keys.history_user_key(change)
         main = row_keys.history_position(change)[0]
         lease = row_keys.lease_in_history(head)

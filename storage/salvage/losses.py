@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from storage import row_keys
 
 Range = tuple[bytes, bytes | None]
-"""The keys in [start, end). An end of None means unbounded."""
+"""A range of keys [start, end). An end of None means unbounded."""
 
 
 def only(key: bytes) -> Range:
@@ -51,7 +51,7 @@ class KeySet:
 
 
 def rows_of_keys(keys: Range) -> tuple[bytes, bytes]:
-    """The range of `k` rows."""
+    """The bounds of the `k` rows for a range of user keys."""
     return row_keys.LATEST + keys[0], row_keys.LATEST_END if keys[1] is None else row_keys.LATEST + keys[1]
 
 
@@ -61,26 +61,29 @@ def keys_of_rows(start: bytes, end: bytes) -> Range:
 
 @dataclass
 class Losses:
-    """The keys in `unknown` and `valueless` are left out of the result."""
+    """What a salvage has lost or cannot confirm. The keys in `unknown` and `valueless` are left out of the result."""
 
     unknown: KeySet = field(default_factory=KeySet)
-    """Nothing is known of these keys, not even whether they exist."""
+    """The keys of which nothing is known, not even whether they exist."""
     valueless: set[bytes] = field(default_factory=set)
-    """These keys exist, with a known mod revision and lease, but their values are unreadable."""
+    """The keys that exist, with a known mod revision and lease, but whose values are unreadable."""
     inexact: KeySet = field(default_factory=KeySet)
-    """The version and the create revision of these keys are unknown."""
+    """The keys whose version and create revision are unknown."""
     undecided: list[int] = field(default_factory=list)
-    """The entries with a request whose outcome depends on lost data. What it can have written is `unknown`."""
+    """The indexes of the entries with a request whose outcome depends on lost data. The keys that such a request can
+    have written are in `unknown`."""
     unconfirmed: KeySet = field(default_factory=KeySet)
-    """These keys can have been written by `uncommitted` entries."""
+    """The keys that the `uncommitted` entries can have written."""
     uncommitted: range = range(0)
-    """Replayed entries that the cluster may have discarded."""
+    """The indexes of the replayed entries that are not known to be committed,
+    so the cluster may have discarded them."""
     exact_until: int | None = None
-    """Later changes can have had other revisions in the original."""
+    """The last revision that is known to match the original store's, or None if all do. Later changes can have had
+    other revisions there."""
     tables: set[str] = field(default_factory=set)
     """The kinds of state other than keys that may be incomplete: AUTH, LEASES, and so on."""
     ends_early: bool = False
-    """Entries after the last replayed one are missing, or may be."""
+    """Whether entries after the last replayed one are missing, or may be."""
 
     def __bool__(self) -> bool:
         return bool(self.unknown or self.valueless or self.inexact or self.undecided or self.tables or self.ends_early)

@@ -34,29 +34,33 @@ from __future__ import annotations
 from typing import Final
 
 LARGE_DISK_BYTES: Final = 1 << 30
-"""A disk of at least this size gets the full reserves. A smaller one gets them in proportion."""
+"""The size from which a disk gets the full reserves. A smaller one gets them in proportion."""
 DISK_BYTES_MIN: Final = 160 << 20
-"""Two segments, the reserves and a few MiB of data. The reserves shrink no further."""
+"""The smallest supported disk: it holds two WAL segments, the reserves and a few MiB of data. Below this size, the
+reserves shrink no further."""
 
 GARBAGE_SHARE: Final = 4
-"""Blob garbage may take one part in this many of the free space."""
+"""The divisor that limits garbage in blob files: it may take one part in this many of the free space."""
 COMPACTION_BYTES: Final = 512 << 20
-"""The output of a compaction of level 0, with a margin."""
+"""The disk space that the output of a compaction of level 0 needs, with a margin."""
 REWRITE_BYTES_MAX: Final = 2 << 30
-"""RocksDB rewrites a large store in parts: a compaction reads up to 25 tables of 64 MiB, or level 0 and the next."""
+"""The most space that is kept free for rewriting a store. RocksDB rewrites a large store in parts: a compaction reads
+up to 25 tables of 64 MiB, or level 0 and the next."""
 DELETED_KEYS_MAX: Final = 5000
-"""A request deletes up to this many keys one by one, in one batch (storage/mvcc/range_tombstones.py)."""
+"""The most keys that a request deletes one by one, in one batch (storage/mvcc/range_tombstones.py)."""
 LONG_KEY_BYTES: Final = 1024
-"""The change of such a key is in a blob file, even without a value."""
+"""The key size from which a change is stored in a blob file, even without a value."""
 
 SEGMENT_BYTES: Final = 64 << 20
 RELEASE_BYTES: Final = 27 << 20
 POSTPONED_SPARE_BYTES: Final = 24 << 20
 HANDOVER_BYTES: Final = 20 << 20
 WAL_RESERVE_BYTES: Final = 12 << 20
-"""More than the largest entry, with the default --max-request-bytes."""
+"""The free space in the WAL, besides VOTES_BYTES, that a leader needs to accept proposals. It exceeds the largest
+entry, with the default --max-request-bytes."""
 VOTES_BYTES: Final = 256 << 10
-"""A few thousand terms and votes. Without it the member could not vote or campaign."""
+"""The space in the WAL that is kept for a few thousand terms and votes.
+Without it the member could not vote or campaign."""
 
 assert REWRITE_BYTES_MAX > COMPACTION_BYTES
 # On a large disk that is not full, a spare is ready while 7/16 of the current segment are still free.
@@ -70,27 +74,30 @@ class DiskSizes:
     def __init__(self, total_bytes: int = LARGE_DISK_BYTES) -> None:
         self.total_bytes = total_bytes
         self.is_small = 0 < total_bytes < LARGE_DISK_BYTES
-        """The WAL makes do with two segments whenever it can, so that the rest of the disk is left to the store."""
+        """Whether the disk is smaller than LARGE_DISK_BYTES. The WAL then uses only two segments whenever it can, so
+        that the rest of the disk is left to the store."""
         counted = max(total_bytes, DISK_BYTES_MIN) if self.is_small else LARGE_DISK_BYTES
 
         self.reserve_bytes = reserve = counted // 16 >> 20 << 20
-        """What writes, compactions and new segments leave free for flushes: all memtables, twice. It is also the size
-        of the reserve file."""
+        """The space that writes, compactions and new segments leave free for flushes: twice the size of all memtables.
+        It is also the size of the reserve file."""
         self.memtable_bytes_max = reserve // 4
         self.flush_free_bytes = reserve * 5 // 8
-        """Both memtables fit into it."""
+        """The free space below which no flush begins. Both memtables fit into it."""
         self.flush_bytes = 2 * self.memtable_bytes_max
-        """Flush after this many bytes of entries. They fill both memtables anyway, so this hardly adds files."""
+        """The bytes of applied entries after which the store is flushed. They fill both memtables anyway, so this
+        hardly adds files."""
         self.step_bytes = reserve // 4
         """The size of the tables that a compaction writes while space is short. It rewrites about two at a time."""
         self.margin_bytes = reserve // 4
-        """Hysteresis: a member accepts writes again only when this much more is free."""
+        """The hysteresis of the full-disk threshold: a member accepts writes again only when this much more is free."""
 
         next_segment = 0 if self.is_small else SEGMENT_BYTES
         self.reserve_file_headroom = 2 * reserve + next_segment
-        """The reserve file is created only with this much space for writes, so that it does not make the disk full."""
+        """The space for writes that the disk must have before the reserve file is created, so that the file does not
+        make it full."""
         self.transfer_free_bytes = 2 * (reserve + next_segment)
-        """What a received snapshot leaves free, so that the member accepts writes afterwards."""
+        """The space that a received snapshot must leave free, so that the member accepts writes afterwards."""
 
         assert reserve > self.flush_free_bytes > 2 * self.memtable_bytes_max
         assert self.transfer_free_bytes > next_segment + reserve + self.margin_bytes
@@ -100,7 +107,7 @@ class DiskSizes:
         assert counted > 2 * SEGMENT_BYTES + 2 * reserve + self.margin_bytes
 
     def describe(self) -> str:
-        """For the log."""
+        """A one-line summary of the disk's size and reserves, for a log message."""
         size = f"{self.total_bytes >> 20} MiB" if self.total_bytes else "of unknown size"
         return f"disk {size}: reserves 2 x {self.reserve_bytes >> 20} MiB"
 

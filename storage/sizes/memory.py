@@ -28,13 +28,15 @@ MIB = 1 << 20
 GIB = 1 << 30
 
 FIXED_BYTES = 144 * MIB
-"""Six interpreters, their code, which the kernel would otherwise read again and again, and one `etcdctl`."""
+"""The memory that a member needs besides its caches and peaks: six interpreters, their code, which the kernel would
+otherwise read again and again, and one `etcdctl`."""
 GATEWAY_BYTES = 12 * MIB
-"""Each further gateway process."""
+"""The memory of each gateway process beyond the first."""
 EXPORT_BYTES = 40 * MIB
-"""The process that exports a snapshot."""
+"""The memory of a process that exports a snapshot."""
 MINIMUM_BYTES = 192 * MIB
-"""With the sizes at their floors, a backup beside a health check takes about 150 MiB. The rest is for the code."""
+"""The lowest memory limit that is enough for a member. With the sizes at their floors, a backup beside a health check
+takes about 150 MiB. The rest is for the code."""
 LARGE_BYTES = 5 * GIB
 WRITE_RESPONSE_BYTES = 64 * MIB
 """The stored data that a write may return on any member (storage.mvcc.limits.RETURNED_BYTES_MAX)."""
@@ -42,77 +44,86 @@ WRITE_RESPONSE_BYTES = 64 * MIB
 
 @dataclass
 class Sizes:
-    """All sizes are in bytes, except for the numbers of `streams` and `exports`."""
+    """The sizes of a member's caches, queues and budgets. All are in bytes,
+    except for the counts `streams` and `exports`."""
 
     limit: int
 
     # ---- caches
 
     value_cache: int
-    """Values of 1 KB or more. The kernel caches their files too, so it is the first to shrink."""
+    """The size of the cache for values of 1 KB or more. The kernel caches their files too,
+    so it is the first to shrink."""
     block_cache: int
-    """RocksDB's indexes, filters and small values."""
+    """The size of RocksDB's cache for indexes, filters and small values."""
     memtable: int
-    """Each of RocksDB's two. Smaller ones make more files, and so more compactions."""
+    """The size of each of RocksDB's two memtables. Smaller ones make more files, and so more compactions."""
     key_cache: int
-    """The metadata of recently written keys. Its entries take up to twice as much."""
+    """The size of the cache for the metadata of recently written keys. Its entries take up to twice as much memory."""
     log_tail: int
-    """Raft's newest entries. Older ones are read from the WAL."""
+    """The memory for the newest entries of the Raft log. Older ones are read from the WAL."""
     event_ring: int
-    """The newest events. A watcher that is further behind reads the history."""
+    """The memory for the newest events. A watcher that is further behind reads the history."""
     heap_kept: int
-    """Freed memory that a process keeps for a few seconds (cluster/runtime/heap.py)."""
+    """The most freed memory that a process keeps for a few seconds (cluster/runtime/heap.py)."""
 
     # ---- clients (cluster/serving/budget.py)
 
     unread: int
-    """Finished responses. Beyond it, large ones wait."""
+    """The budget for finished responses that clients have not read yet. Beyond it, large responses wait."""
     building: int
-    """Unfinished responses. Beyond it, they are completed one at a time."""
+    """The budget for responses that are still being built. Beyond it, they are completed one at a time."""
     response: int
-    """The largest response to a read. It is in apply and in a gateway at once, so it takes twice as much."""
+    """The size limit of the response to a read. A response is in apply and in a gateway at once, so it takes twice as
+    much memory."""
     unread_max: int
-    """Beyond it, clients are disconnected. One more response fits when `unread` is nearly full."""
+    """The hard limit on unread responses, beyond which clients are disconnected. One more response fits when `unread`
+    is nearly full."""
     requests: int
-    """Requests that wait to be served. Beyond it, they are refused, so it has a high floor."""
+    """The budget for requests that wait to be served. Beyond it, requests are refused, so it has a high floor."""
     passed: int
-    """Large requests that the gateways have passed on. Beyond it, gRPC clients wait, before any is refused."""
+    """The budget for large requests that the gateways have passed on. Beyond it, gRPC clients wait, before any request
+    is refused."""
     unsent: int
-    """Requests that wait in a gateway for apply or watch."""
+    """The budget for requests that wait in a gateway to be sent to the apply or watch process."""
     arriving: int
-    """Incomplete requests in a gateway, for each protocol. From half of it on, gRPC clients wait."""
+    """The budget for partly received requests in a gateway, for each protocol. From half of it on,
+    gRPC clients wait."""
     arriving_max: int
     """How far `arriving` grows for many streams or large requests (cluster/gateway/limits.py)."""
     streams: int
-    """The calls of one connection whose incomplete requests are budgeted, regardless of --max-concurrent-streams."""
+    """The number of calls per connection whose incomplete requests are budgeted, regardless of
+    --max-concurrent-streams."""
     connection_window: int
-    """HTTP/2's flow control: what a connection may send before it can be slowed down."""
+    """The HTTP/2 flow control window of a connection: what it may send before it can be slowed down."""
     streamed: int
-    """Messages of streams that wait in a gateway. Beyond it, watchers pause, and later read the history."""
+    """The budget for stream messages that wait in a gateway. Beyond it, watchers pause, and later read the history."""
     revision_events: int
-    """The events of one revision. They are copied twice on their way."""
+    """The size limit for the events of one revision. They are copied twice on their way to a watcher."""
 
     # ---- writes
 
     proposals: int
-    """Writes that are proposed and not yet applied or committed."""
+    """The budget for writes that are proposed and not yet applied or committed."""
     entry_window: int
-    """Entries in flight to one follower, or to apply."""
+    """The limit on log entries in flight to one follower, or to the apply process."""
     change_window: int
-    """Changes in flight to the watch process. Beyond it, that process reads the history."""
+    """The limit on changes in flight to the watch process. Beyond it, that process reads the history."""
     transaction_cache: int
-    """Each of the caches that live for one transaction or scan: its lookups, and the survivors of a deletion."""
+    """The size of each cache that lives for one transaction or scan: that of its lookups, and that of the keys that
+    survive a range tombstone (storage.mvcc.survivors)."""
     previous_values: int
-    """What a transaction keeps for watchers. Beyond it, they read the history."""
+    """The limit on the previous values that a transaction keeps for watchers. Beyond it, watchers read the history."""
 
     # ---- snapshots
 
     exports: int
-    """Concurrent snapshots for clients. Each has a process, and takes one of the 64 slots of apply's poller."""
+    """The number of snapshots that clients can fetch concurrently. Each has a process, and takes one of the 64 slots of
+    apply's poller."""
     transfer_window: int
-    """Pieces of a snapshot that are in flight from another member."""
+    """The limit on the pieces of a snapshot that are in flight from another member."""
     import_memtable: int
-    """Each of the two memtables of an import or a restore, during which the node does not run."""
+    """The size of each of the two memtables of an import or a restore, during which the node does not run."""
 
     def check(self) -> None:
         assert self.unread_max >= 2 * self.unread, "short responses have as much room again as large ones"
@@ -125,7 +136,7 @@ class Sizes:
         assert self.unread_max > self.revision_events, "the events of one revision do not disconnect their watcher"
 
     def describe(self) -> str:
-        """For the log."""
+        """A one-line summary of the main sizes, for a log message."""
         caches = _cache_bytes(
             self.value_cache, self.block_cache, self.memtable, self.key_cache, self.log_tail, self.event_ring
         )
@@ -151,8 +162,9 @@ def derive(
     request_bytes: int = 0,
     gateways: int = 1,
 ) -> Sizes:
-    """The sizes for a member with `limit` bytes. The other arguments are its settings, which win: a cache of a given
-    size changes the room, and a value as large as a request can always be read and watched."""
+    """The sizes for a member that may use `limit` bytes of memory. The other arguments are its settings, which take
+    precedence: a cache of a given size changes the room for peaks, and a value as large as a request can always be read
+    and watched."""
     spare = max(limit - FIXED_BYTES - GATEWAY_BYTES * max(gateways - 1, 0), 0)
     if value_cache is None:
         value_cache = _between(2 * MIB, spare // 8, 128 * MIB)

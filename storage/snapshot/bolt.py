@@ -43,23 +43,25 @@ from kvorum._shared.bbolt import (
 PAGE_BYTES: Final = 4096
 
 _FIRST: Final = 3
-"""The first page after the meta pages and the free list."""
+"""The number of the first page after the meta pages and the free list."""
 _HEADER_BYTES: Final[int] = PAGE.size
 _ELEMENT_BYTES: Final[int] = LEAF_ELEMENT.size
 _PADDING_BYTES: Final = 512
 _PADDING_DIVISOR: Final = 16
-"""A leaf can end with so many bytes of padding, or with this part of its size. So any leaf of 64 KiB can end."""
+"""The limit on a leaf's padding, as a divisor of its size. A leaf can end if its padding is within this limit or within
+_PADDING_BYTES, so any leaf of 64 KiB can end."""
 
 
 Source = Callable[[], Iterable[Entry]]
-"""Returns a bucket's entries, each once, in ascending order of their keys. Each call returns the same."""
+"""A function that returns a bucket's entries, each once, in ascending order of their keys. Every call must return the
+same entries."""
 Buckets = Mapping[bytes, Source]
 """The source of each bucket, by name."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """The page of a database's root, and how many pages the database has."""
+    """The layout of a database: the number of its root page, and how many pages it has."""
 
     root: int
     end: int
@@ -71,7 +73,8 @@ class Plan:
 
 
 def plan(buckets: Buckets) -> Plan:
-    """Walk over all entries once. Raises ValueError if keys are empty, repeat, or are out of order."""
+    """Compute the layout of the database, in one pass over all entries. Raises ValueError if keys are empty, repeat, or
+    are out of order."""
     file = _File(builds=False)
     for _ in file.pages(buckets):
         pass
@@ -102,7 +105,7 @@ class _Branch:
 
 
 class _File:
-    """Lays out the pages after the free list. Unless it `builds` them, it only counts them."""
+    """Lays out the pages after the free list. With `builds`, it also encodes them; otherwise it only counts them."""
 
     def __init__(self, *, builds: bool) -> None:
         self.root = 0
@@ -167,7 +170,7 @@ class _File:
         branch.used += size
 
     def _leaf(self, flags: int, keys: list[bytes], values: list[bytes], used: int) -> int:
-        """Append a leaf of `used` bytes, and return its page."""
+        """Append a leaf of `used` bytes, and return its page number."""
         if self._builds:
             count = len(keys)
             pack = LEAF_ELEMENT.pack
@@ -184,7 +187,7 @@ class _File:
         return self._allocate(used)
 
     def _branch(self, branch: _Branch) -> int:
-        """Append a branch, and return its page."""
+        """Append a branch, and return its page number."""
         if self._builds:
             heads: list[bytes] = []
             offset = BRANCH_ELEMENT.size * len(branch.children)

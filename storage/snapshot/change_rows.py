@@ -18,8 +18,11 @@ BATCH_BYTES = 2 << 20
 
 
 class ChangeRows:
-    """Call the methods in the order of the changes. Only changes from revision `swept` on are listed for the next
-    compaction. The first large value raises the store's format to `newest_format`, which is 6 or later."""
+    """Writes the rows of changes to an engine, in batches. Call the methods in the order of the changes.
+
+    Only changes from revision `swept` on are listed for the next compaction. The first large value raises the store's
+    format to `newest_format`, which is 6 or later.
+    """
 
     def __init__(self, engine: Engine, swept: int, newest_format: int = formats.STORE_COMPRESSED) -> None:
         self._engine = engine
@@ -30,13 +33,13 @@ class ChangeRows:
         self._ending: dict[int, int] = {}
         self.count = 0
         self.size = 0
-        """What the changes add to store_state.State.size."""
+        """The bytes that the changes add to store_state.State.size."""
         self.format = formats.STORE
         """The format that the store's state must have. It depends on whether a value was large."""
 
     @property
     def full(self) -> bool:
-        """Whether it is time to `write`."""
+        """Whether the pending batch is so large that the caller should call `write`."""
         return self._batch.size > BATCH_BYTES
 
     def put(self, main: int, sub: int, key: bytes, kv: bytes, lease: int, version: int) -> None:

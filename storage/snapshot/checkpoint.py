@@ -49,12 +49,14 @@ LENGTH = struct.Struct("<I")
 
 
 class File(NamedTuple):
-    """One file in the plan."""
+    """One file in the plan with which a checkpoint's stream begins.
+    `follows` says whether the stream has its content."""
 
     name: str
     size: int
     tag: str
-    """Empty for the small files, which are always sent."""
+    """The identifier of the file's content (storage/snapshot/tags.py). Empty for the small files,
+    which are always sent."""
     follows: bool
 
     @property
@@ -97,7 +99,8 @@ class Checkpoint:
         return cls(copy, [*small, *data], store)
 
     def stream(self, have: Collection[str]) -> tuple[int, Iterator[bytes]]:
-        """The size of the stream without its last checksum, and its bytes. `have`: labels of the receiver's files.
+        """Return the size of the stream without its last checksum, and an iterator of its bytes. `have` holds the
+        labels of the files that the receiver already has, which are not sent.
         The iterator raises StoreDamaged, or OSError."""
         files = []
         for name, fd in self._files:
@@ -154,7 +157,8 @@ def copy_path(store: Path, suffix: str) -> Path:
 
 
 def remove_copies(store: Path, suffix: str = "*") -> None:
-    """Remove the temporary directory with this suffix and the views of this process id, or all of them."""
+    """Remove the store's temporary directory with this suffix, and the pinned copies of the process with this id. By
+    default, remove those of all processes."""
     copies.remove_pinned(store, suffix)
     pattern = copy_path(store, suffix)
     for copy in pattern.parent.glob(pattern.name):

@@ -39,18 +39,18 @@ _FILE = re.compile(r"\d+\.(?:sst|blob)\b|CURRENT|MANIFEST")
 
 class Note(NamedTuple):
     flushed: int
-    """The store on disk has applied at least this entry."""
+    """The index of an entry that the store on disk is known to have applied."""
     other_members: int
     """How many members the cluster has besides this member."""
 
 
 def write_note(store: Path, note: Note) -> None:
-    """Raises OSError."""
+    """Replace the store's NOTE file, without a sync. Raises OSError."""
     _replace(store / "NOTE", json.dumps(note))
 
 
 def read_note(store: Path) -> Note | None:
-    """None if the store has none, or a power loss has left it incomplete."""
+    """The content of the store's NOTE file. None if there is none, or if a power loss has left it incomplete."""
     try:
         flushed, members = json.loads((store / "NOTE").read_bytes())
         return Note(int(flushed), int(members))
@@ -107,7 +107,7 @@ def withdraw_if_intact(store: Path) -> bool:
 
 
 def remedy(data_dir: str, wal_dir: str) -> str:
-    """What an operator can do if no member has an intact store."""
+    """The advice for an operator on what to do if no member has an intact store."""
     has_default_wal = Path(wal_dir) == Path(data_dir, "wal")
     directories = shlex.join([data_dir] if has_default_wal else ["--wal-dir", wal_dir, data_dir])
     return (
@@ -117,7 +117,7 @@ def remedy(data_dir: str, wal_dir: str) -> str:
 
 
 def aside(store: Path) -> Path:
-    """Where a damaged store is kept."""
+    """The directory store.damaged, where a damaged store is kept."""
     return auxiliary(store, "damaged")
 
 
@@ -138,15 +138,16 @@ def set_aside(store: Path) -> None:
 
 
 def is_replayed(store: Path) -> bool:
-    """Whether store.damaged was set aside for a replay of the log. Release 0.2.0 also did so without a replacement."""
+    """Whether store.damaged was set aside for a replay of the log. Release 0.2.0 also set a store aside without
+    replacing it."""
     return exists(aside(store) / "REPLAYED")
 
 
 def put_back(store: Path) -> bool:
     """Put store.damaged in place of a store without data. Returns whether it did. Call `replacement.recover` first.
 
-    Only an empty store is deleted, and a missing one counts as empty, so a crash at any point is harmless. Raises
-    OSError."""
+    Only an empty store is deleted, and a missing one counts as empty, so a crash at any point
+    is harmless. Raises OSError."""
     kept = aside(store)
     if not exists(kept) or not _is_empty(store):
         return False
@@ -170,8 +171,9 @@ def _is_empty(store: Path) -> bool:
 
 
 def _set_files_aside(store: Path) -> None:
-    """store.damaged appears by one rename, with hard links, and then the store is emptied. A crash in between leaves
-    the damaged store in place, whose damage is found again."""
+    """Set aside an anchored store, which cannot be renamed. store.damaged is built from hard links and appears by one
+    rename, and then the store is emptied. A crash in between leaves the damaged store in place,
+    whose damage is found again."""
     if not exists(aside(store)):
         links = auxiliary(store, "old")
         links.mkdir(0o700)
@@ -184,13 +186,13 @@ def _set_files_aside(store: Path) -> None:
 
 
 def remove_aside(store: Path) -> None:
-    """Delete the damaged store, and what a crash has left of an earlier one. May take a second for each few GB. Raises
-    OSError."""
+    """Delete the damaged store, and what a crash has left of an earlier one. May take a second for each
+    few GB. Raises OSError."""
     _remove(aside(store))
 
 
 def _remove(directory: Path) -> None:
-    """Rename the directory before deleting it, so that a crash does not leave a part of it under its name."""
+    """Delete a directory. It is renamed first, so that a crash does not leave a part of it under its name."""
     trash = directory.with_name("trash")
     if exists(trash):
         shutil.rmtree(trash)

@@ -50,11 +50,12 @@ _MASK = (1 << 64) - 1
 _EMPTY = (b"cluster", b"members_removed")
 _PUT: Final[int] = protobuf.put_event(b"")[0]
 _SEPARATOR: Final = b"_\0\0\0\0"
-"""Follows the revision in etcd's key. It includes the upper half of the sub-revision, which an `r` key lacks."""
+"""The bytes that follow the revision in etcd's key. They include the upper half of the sub-revision,
+which an `r` key lacks."""
 
 
 def snapshot(keyspace: Keyspace) -> tuple[int, Iterator[bytes]]:
-    """The size of the database in bytes, and an iterator of its bytes in pieces of some KiB, with the checksum last.
+    """Export the keyspace. Returns the database's size, and its bytes in pieces of some KiB, followed by the checksum.
 
     Finding the size takes about a third of the time, before this returns.
     """
@@ -97,8 +98,8 @@ def _changes(keyspace: Keyspace) -> Iterator[Entry]:
 
 
 def _expanded(keyspace: Keyspace, main: int) -> Iterator[Entry]:
-    """The changes of a revision that has a range tombstone. If that is its only change, and the deleted keys are listed
-    already, no events are built."""
+    """The entries of bucket `key` for a revision that has a range tombstone, with one deletion for each key. If the
+    tombstone is the revision's only change and its keys are already listed, no events are built."""
     engine = keyspace.engine
     tombstone = next(one for one in keyspace.tombstones.all if one.main == main)
     later = engine.first(row_keys.revision_key(main, 1), row_keys.revision_key(main + 1, 0))

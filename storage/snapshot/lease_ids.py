@@ -26,7 +26,8 @@ from storage.state import leases
 
 
 def replace_all(engine: Engine, salt: bytes) -> None:
-    """Raises the engine's errors."""
+    """Give every lease a new ID, derived from its old one and `salt`, and move its keys to it.
+    Raises the engine's errors."""
     keyspace = Keyspace(engine)
     while keyspace.tombstones.unclean:  # the lease index has stale entries until then
         keyspace.sweep()
@@ -49,7 +50,8 @@ def replace_all(engine: Engine, salt: bytes) -> None:
 
 
 def _unused_id(salt: bytes, old: int, taken: set[int]) -> int:
-    """A positive ID, like those that the server chooses."""
+    """A new lease ID that is derived from `old` and `salt`, and is not in `taken`. It is positive, like those that the
+    server chooses."""
     digest = b"%d %b" % (old, salt)
     new = 0
     while new in taken:

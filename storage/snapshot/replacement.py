@@ -47,7 +47,8 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]*(\.sst|\.blob|\.json)?")
 _LABEL = re.compile(r".+\.(sst|blob)\.[0-9a-f]+")
 _HEX = frozenset("0123456789abcdef")
 SYNC_BYTES = 8 << 20
-"""A file is synced after each SYNC_BYTES, so that a WAL sync does not wait behind a whole file."""
+"""The bytes after which a file that is being received is synced again, so that a WAL sync does not wait
+behind a whole file."""
 
 
 class Rejected(Exception):
@@ -55,7 +56,7 @@ class Rejected(Exception):
 
 
 class Incoming:
-    """The store that is being received for `store`. If that `is_damaged`, none of its files is reused."""
+    """Receives a snapshot that will replace `store`. With `is_damaged`, none of the files of `store` is reused."""
 
     def __init__(self, store: Path, *, is_damaged: bool = False) -> None:
         self._store = store
@@ -104,7 +105,8 @@ class Incoming:
         return self._finish(plan)
 
     def _make_room(self, plan: list[File]) -> None:
-        """Files that are not in the plan are kept while there is space, in case their source is asked again."""
+        """Ensure that the disk has space for the plan's files, or raise OSError. Files of earlier transfers that are
+        not in the plan are deleted only if necessary, in case their source is asked again."""
         wanted = sum(file.size for file in plan if file.follows)
         needed = wanted + disk_sizes(self._next).transfer_free_bytes
         if free_bytes(self._next) < needed:
@@ -120,7 +122,8 @@ class Incoming:
     def _receive_file(
         self, file: File, read: Callable[[int], bytes], account: Callable[[bytes], None]
     ) -> Iterator[int]:
-        """Yields the sizes of the pieces that were written."""
+        """Receive one file, sync it, and verify its checksum, which is then passed to `account`. Yields the size of
+        each piece that was written."""
         final = self._next / (file.label if file.tag else file.name)
         part = final.with_name(f"{final.name}.part")
         checksum = hashlib.sha256()
@@ -146,6 +149,7 @@ class Incoming:
         part.rename(final)
 
     def _finish(self, plan: list[File]) -> Contents:
+        """Check that the received files open as a store, sync them, and rename store.next to store.ready."""
         for file in plan:
             if file.tag:  # the label stays until the store has opened, so that the next attempt finds the file
                 os.link(self._next / file.label, self._next / file.name)
@@ -182,8 +186,8 @@ def _is_same_file(one: Path, other: Path) -> bool:
 
 
 def ready(store: Path) -> Contents | None:
-    """The snapshot that waits in store.ready. One without a valid CONTENTS does not count, and the next transfer
-    replaces it."""
+    """The description of the snapshot that waits in store.ready, or None. A snapshot without a valid CONTENTS does not
+    count, and the next transfer replaces it."""
     try:
         index, term, row = json.loads((auxiliary(store, "ready") / "CONTENTS").read_text())
         return Contents(index, term, bytes.fromhex(row))
@@ -192,7 +196,8 @@ def ready(store: Path) -> Contents | None:
 
 
 def install(store: Path) -> None:
-    """Put store.ready in place of the store, which must be closed. See the module. Raises OSError."""
+    """Put store.ready in place of the store, which must be closed. The log must already begin durably at the snapshot's
+    entry. Raises OSError."""
     hit("replacement.install")
     remove_old(store)
     if store_dir.is_anchored(store):

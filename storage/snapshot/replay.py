@@ -31,11 +31,12 @@ from storage.state import leases as stored_leases
 from storage.state.leases import Leases
 
 SWEEP_BYTES = 64 << 20
-"""A compaction is swept at once if the store has grown by this much since the last sweep."""
+"""The growth of the store since the last sweep from which a replayed compaction is swept at once."""
 
 
 class Replay:
-    """The methods raise Damaged for a change that cannot follow the earlier ones."""
+    """Applies the changes of a change feed to a restored store. The methods raise Damaged for a change that cannot
+    follow the earlier ones."""
 
     def __init__(self, engine: Engine, restored: restore.Found, newest_format: int = formats.STORE_COMPRESSED) -> None:
         self._engine = engine
@@ -140,8 +141,8 @@ class Replay:
         return restore.Found(self.revision + bump, self._restored.changes + self._rows.count, len(self._granted))
 
     def fingerprint(self) -> bytes:
-        """After `finish`, a checksum that tells the points of one history apart. It does not depend on the snapshot
-        from which the point was reached."""
+        """A checksum that identifies the point of the history that the store has reached, whichever snapshot it began
+        with. Call it after `finish`."""
         users = auth.stored(self._engine)
         checksum = hashlib.sha256(b"%d %d %d %d" % (self.revision, self.compacted, users.revision, users.on))
         for row, lease in self._engine.scan(stored_leases.RECORDS, stored_leases.RECORDS_END):

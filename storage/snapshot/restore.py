@@ -49,7 +49,7 @@ _REVISION_MAX = (1 << 63) - 1
 
 
 class Found(NamedTuple):
-    """What the store contains."""
+    """A summary of a restored store: its revision, and its numbers of changes and leases."""
 
     revision: int
     changes: int
@@ -66,7 +66,7 @@ def restore(
     newest_format: int = formats.STORE_COMPRESSED,
     progress: Callable[[int], None] = lambda changes: None,
 ) -> Found:
-    """Fill an empty engine, in one pass over the snapshot's keys.
+    """Fill an empty engine from a snapshot, in one pass over the snapshot's keys.
 
     Args:
       bump: added to the snapshot's revision.
@@ -102,7 +102,8 @@ def restore(
 
 
 def bumped(state: store_state.State, bump: int, mark_compacted: bool) -> store_state.State:
-    """The state with these arguments of `restore` applied. Raises Damaged if the revision is then too large."""
+    """The state with `bump` added to its revision and, with `mark_compacted`, compacted at that revision. Raises
+    Damaged if the revision is then too large."""
     revision = state.revision + bump
     if revision > _REVISION_MAX:
         raise Damaged(f"revision {revision} exceeds the range of etcd's API")
@@ -113,7 +114,7 @@ def bumped(state: store_state.State, bump: int, mark_compacted: bool) -> store_s
 def _changes(
     snapshot: Database, rows: ChangeRows, compacted: int, granted: set[int], progress: Callable[[int], None]
 ) -> int:
-    """Write the changes. Returns the newest revision."""
+    """Write the changes in the snapshot's bucket `key` to `rows`. Returns the newest revision."""
     ended = {pb.Event.FromString(event).kv.lease for _, event in snapshot.entries(DELETIONS)}
     known = granted | ended  # the history names only these leases
     stored = _stored_deletions(snapshot, compacted)
@@ -227,5 +228,5 @@ def _auth(snapshot: Database, engine: Engine) -> None:
 
 
 def _compaction(revision_key: bytes | None) -> int:
-    """The revision of a compaction, -1 if there was none."""
+    """Decode the revision of a compaction from its value in the bucket `meta`; -1 if there was none."""
     return -1 if revision_key is None else int(_REVISION.unpack(revision_key)[0])

@@ -22,6 +22,7 @@ from storage.failpoint import hit
 
 
 def is_anchored(store: Path) -> bool:
+    """Whether the store's directory is a link or a mount point, and so must not be replaced by a rename."""
     if exists(store.with_name(f"{store.name}.ready")):  # release 89e0005 has begun a replacement by renames
         return False
     try:
@@ -36,7 +37,8 @@ def auxiliary(store: Path, suffix: str) -> Path:
 
 
 def forced(store: Path) -> Path:
-    """Where the survivor of a cluster builds its next store (cluster/datadir/revision_bump.py)."""
+    """The directory in which the surviving member of a cluster builds its next store
+    (cluster/datadir/revision_bump.py)."""
     return auxiliary(store, "forced")
 
 
@@ -46,7 +48,8 @@ def files(directory: Path) -> list[Path]:
 
 
 def replace_files(store: Path, source: Path | None) -> None:
-    """Give an anchored store the durable files of its subdirectory `source`, or none. Raises OSError."""
+    """Replace all files of an anchored store by the durable files of its subdirectory `source`. With None, the store is
+    emptied. Raises OSError."""
     clearing, _ = _stages(store)
     if source is None:
         clearing.mkdir(0o700)
