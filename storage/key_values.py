@@ -42,7 +42,8 @@ def _key_end(kv: bytes) -> int:
 
 def _value_start(kv: bytes) -> int:
     """The offset of the value field (in a brief, the place field), or of where it would be."""
-    at, left = _key_end(kv), 6  # three tags and three numbers: each ends with a byte below 128
+    at = _key_end(kv)
+    left = 6  # three tags and three numbers: each ends with a byte below 128
     while left:
         if kv[at] < 128:
             left -= 1

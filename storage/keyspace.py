@@ -438,7 +438,8 @@ class Keyspace:
 
     def _list_deleted_keys(self, tombstone: RangeTombstone) -> None:
         """Run one step of storing the list of the keys that `tombstone` deleted (storage.mvcc.deleted_keys)."""
-        steps, self._listing = self._listing, None  # after an error, the list resumes at its stored blocks
+        steps = self._listing
+        self._listing = None  # after an error, the list resumes at its stored blocks
         if steps is None:
             low = deleted_keys.resume_at(self.engine, tombstone)
             steps = deleted_keys.steps(tombstone, deleted_by(self.engine, self.tombstones, tombstone, low))

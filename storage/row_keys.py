@@ -52,8 +52,10 @@ first (storage.mvcc.compaction)."""
 KEY_COUNTS = b"\xffcounts"
 DELETED, DELETED_END = b"\xffdeleted/", b"\xffdeleted0"
 """The bounds of the rows that list the keys deleted by range tombstones (storage.mvcc.deleted_keys)."""
-SHARING, DESCRIBING = b"\xffsharing", b"\xffdescribing"
-"""The keys of the rows that hold the cursor of storage.engine.references.convert, in formats 5 and 6."""
+SHARING = b"\xffsharing"
+"""The key of the row that holds the cursor of storage.engine.references.convert in format 5."""
+DESCRIBING = b"\xffdescribing"
+"""The key of the row that holds the cursor of storage.engine.references.convert from format 6 on."""
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"
@@ -66,13 +68,15 @@ store's format, so all members must use the same value."""
 
 PADDED_ENTRY_BYTES: Final = 64 << 10
 BLOCK_BYTES = 8 << 10
-PADDING_KEYS, PADDING = (b"i", b"n"), bytes(BLOCK_BYTES)
-"""The keys and the value of the padding rows, which keep large values out of the blocks of small rows.
+PADDING_KEYS = (b"i", b"n")
+"""The keys of the padding rows, which keep large values out of the blocks of small rows.
 
 RocksDB reads whole blocks, and ends a block after the row that reaches BLOCK_BYTES. In a file with few `h` rows,
 they would share a block with the next value, which can be a megabyte, and every lookup would read it. So whenever a log
 entry has at least PADDED_ENTRY_BYTES, a row that fills a block is written after `h`, and another after `m`.
 """
+PADDING = bytes(BLOCK_BYTES)
+"""The value of a padding row, which fills one block."""
 
 CHANGE_BYTES: Final = 32
 """The approximate overhead of a change in etcd's database, besides its KeyValue. It must not exceed etcd's real

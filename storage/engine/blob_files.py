@@ -108,7 +108,8 @@ def saved_bytes(path: Path) -> int:
     with open(path, "rb", _READ_BYTES) as file:
         if file.read(len(_LZ4_HEADER)) != _LZ4_HEADER:
             return 0
-        at, end = len(_LZ4_HEADER), os.fstat(file.fileno()).st_size - _FOOTER.size
+        at = len(_LZ4_HEADER)
+        end = os.fstat(file.fileno()).st_size - _FOOTER.size
         while at < end:
             key_size, value_size, _, _ = _RECORD.unpack(file.read(_RECORD.size))
             following = at + _RECORD.size + key_size + value_size

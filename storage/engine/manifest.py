@@ -17,9 +17,10 @@ from pathlib import Path
 from storage.engine.blob_files import checksum
 from storage.protobuf import varint
 
-TABLE_BYTES, BLOB_BYTES = 128, 32
-"""The approximate maximum size of the MANIFEST entry of a table (besides its first and last key),
-and of a blob file."""
+TABLE_BYTES = 128
+"""The approximate maximum size of a table's entry in MANIFEST, besides its first and last key."""
+BLOB_BYTES = 32
+"""The approximate maximum size of a blob file's entry in MANIFEST."""
 
 _BLOCK_BYTES = 32 << 10
 _HEAD = struct.Struct("<IHB")

@@ -20,9 +20,10 @@ from storage.engine.references import Lookup, briefly
 RANGES_MAX = 8
 RANGE_BYTES = 1 << 20
 """The memory limit of one cached range. It allows at most about 5,000 rows."""
-PARENT_SCANS, PARENT_BYTES = 16, 128 << 10
-"""The number of scans after which a parent range is loaded, and its size limit.
-The low limit makes a failed attempt cheap."""
+PARENT_SCANS = 16
+"""The number of scans within a parent range after which it is loaded."""
+PARENT_BYTES = 128 << 10
+"""The memory limit of a cached parent range. It is low, so that a failed attempt to load one is cheap."""
 RETRY_SCANS = 10_000
 """The number of scans after which a range that was too large is tried again."""
 IDLE_ROWS = 20_000

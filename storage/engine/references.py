@@ -27,8 +27,10 @@ from storage.engine.rocks_errors import StoreDamaged
 
 SIZE: Final = 13
 """The length of a reference without its description."""
-STEP_ROWS, STEP_BYTES = 2000, 1 << 20
-"""The most rows, and the most bytes, that one step of `convert` reads."""
+STEP_ROWS = 2000
+"""The most rows that one step of `convert` reads."""
+STEP_BYTES = 1 << 20
+"""The bytes of rows after which a step of `convert` ends."""
 CONVERTED: Final = b""
 """The value of the conversion's cursor once all rows are converted."""
 

@@ -165,7 +165,8 @@ class RocksEngine:
         elif data_files(path):  # RocksDB would begin a new store, and delete them
             raise StoreDamaged(f"{path / 'CURRENT'} is missing")
         self.disk = disk_sizes(path)
-        self._path, self._options = path, options or store_options(self.disk)
+        self._path = path
+        self._options = options or store_options(self.disk)
         self._changed_options: dict[str, str] = {}
         self._manifest_limit = rocks_options.MANIFEST_BYTES if access is None else None
         self._manifest_checked = ""

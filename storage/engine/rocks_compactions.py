@@ -87,7 +87,8 @@ class Compactions:
         self._errors_checked = 0
         self.waste = MarkerWaste()
         self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
-        self._measured_bytes = self._raw_bytes = 0  # of the tables: their files, and their rows
+        self._measured_bytes = 0  # the size of the table files at the last measurement
+        self._raw_bytes = 0  # the uncompressed size of their rows
         self._mean_key_bytes = 0
         self._blob_sizes = BlobSizes(Path(db.path()), lambda: self.listing().files)
 
@@ -362,7 +363,8 @@ class Compactions:
     def close(self) -> bool:
         """Cancel any manual compaction, and stop the threads. Returns whether a compaction was cancelled, after which
         RocksDB does no more background work."""
-        self._closing, cancelled = True, not self._is_not_compacting
+        self._closing = True
+        cancelled = not self._is_not_compacting
         if cancelled:
             self._db.cancel_all_background(False)
         self._blob_sizes.cancel()

@@ -48,11 +48,15 @@ from storage.migrations.old_log import OldLog
 from storage.sizes.disk import SEGMENT_BYTES
 from storage.snapshot.store_dir import sync
 
-APPEND_BYTES, APPEND_ENTRIES = 4 << 20, 10_000
-"""The approximate limits of one append to the new WAL, in bytes and in entries."""
+APPEND_BYTES = 4 << 20
+"""The approximate size limit of one append to the new WAL."""
+APPEND_ENTRIES = 10_000
+"""The most entries in one append to the new WAL."""
 
-_COPY, _INSTALLING = "migrated", "installing"
-"""The subdirectory with the new files, before and after the old files are deleted."""
+_COPY = "migrated"
+"""The name of the subdirectory with the new files, until the old files are deleted."""
+_INSTALLING = "installing"
+"""The name of the subdirectory with the new files, once the old files are deleted."""
 
 _OPEN_RETRIES = 5
 """How often the opening of a store is retried. A running member can delete a file of its store while another process

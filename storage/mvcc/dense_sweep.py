@@ -82,7 +82,8 @@ def step(engine: Engine, batch: Batch, sweep: Sweep, share: float) -> Step:
     upto = row_keys.history_bound(sweep.target)
     below = row_keys.history_bound(sweep.target - 1)
     rows: list[tuple[bytes, bytes]] = []
-    whole = size = 0  # rows[:whole] belong to keys that are finished
+    whole = 0  # rows[:whole] belong to keys that are finished
+    size = 0
     end = b""  # the upper bound of the current key's rows, once one of them is at or below the target
     for read, row in enumerate(engine.scan(sweep.key_cursor, row_keys.HISTORY_END)):
         change = row[0]

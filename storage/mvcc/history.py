@@ -27,8 +27,10 @@ SKIPS_MAX: Final = 2
 A seek costs as much as three rows."""
 _REVISIONS: Final = ord("r")
 
-STEP_ROWS, STEP_VALUES = 500, 100
-"""The maximum number of rows that a step of `revision_changes` reads, and of previous values that it loads."""
+STEP_ROWS = 500
+"""The maximum number of rows that a step of `revision_changes` reads."""
+STEP_VALUES = 100
+"""The maximum number of previous values that a step of `revision_changes` loads."""
 
 STEP_BYTES = 1 << 20
 """The bytes of previous values after which a step of `revision_changes` ends."""
@@ -137,7 +139,8 @@ class HistoricalState:
         bound = self._bound
         done = b""
         skips = 0
-        current = found = b""  # the last key that was visited, and the last that exists
+        current = b""  # the last key that was visited
+        found = b""  # the last visited key that exists
         for entry, head in entries:
             owner = entry[:-12]
             if survivors is not None and owner != current:
@@ -225,7 +228,9 @@ def changes_in(
     """The changes in these `r` rows, with the size limits that `events` describes. `wants_prev(revision, event)` says
     whether to load a change's previous value."""
     found: list[Change] = []
-    whole, size, current = 0, 0, -1  # `whole` counts the changes of complete revisions in `found`
+    whole = 0  # how many of the changes so far belong to complete revisions
+    size = 0
+    current = -1
     cursor = HistoryCursor(engine)
     before: HistoricalState | None = None
     puts = 0  # the revision is known to begin with this many puts

@@ -24,7 +24,8 @@ class HistoryCursor:
         self._probe: Probe | None = None
         self._reached = b""  # the key at `_probe`, if `first` has left it at a row
         self._events: Probe | None = None
-        self._main = self._sub = -1  # the position of the last event
+        self._main = -1  # the revision of the last event
+        self._sub = -1  # its sub-revision
         self._is_at_event = False  # `_events` has returned that event last
 
     def first(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:

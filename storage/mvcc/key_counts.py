@@ -219,7 +219,9 @@ class KeyCounts:
                 size += len(created[-1])
         numbers = struct.unpack_from(f"<{2 * count}I", row, _HEAD.size)
         at = _HEAD.size + 8 * count
-        self._bounds, self._sizes, self._reached = [], list(numbers[:count]), None
+        self._bounds = []
+        self._sizes = list(numbers[:count])
+        self._reached = None
         for length in numbers[count:]:
             self._bounds.append(row[at : at + length])
             at += length

@@ -22,7 +22,8 @@ def page(
     """One page of the key and folder names (pages.child) in `ranges`, which are sorted and disjoint."""
     response = pb.ListResponse()
     rows = LatestState(engine, {})  # includes the keys of ended leases, since a page can end among them
-    cost, cursor = 0, b""  # the keys below the cursor are done
+    cost = 0
+    cursor = b""  # the keys below the cursor are done
     for start, end in ranges:
         cursor = max(cursor, start)
         while end is None or cursor < end:

@@ -327,7 +327,8 @@ def _encoded(rows: Batches, keys_only: bool, meter: Meter, page: Page, keys_max:
             last = kvs[-1]
         if meter.charge(_cost(rows, len(kvs))):
             yield
-    page.count, page.last = count, key_values.key_of(last) if last else b""
+    page.count = count
+    page.last = key_values.key_of(last) if last else b""
     return pieces
 
 

@@ -63,7 +63,8 @@ class SortedRuns:
                 yield 0
             else:
                 yield _size(pair)
-        self._runs, self._count = [run], len(run)
+        self._runs = [run]
+        self._count = len(run)
 
     def items(self) -> Iterator[bytes]:
         self._close_run()

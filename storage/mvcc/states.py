@@ -91,8 +91,10 @@ class Batches:
     def __init__(self) -> None:
         self.done = False
         """Whether the cursor has reached the end of the range."""
-        self.size = self.skipped = 0
-        """The bytes of the last batch, and the rows that were skipped for it."""
+        self.size = 0
+        """The size of the last batch in bytes."""
+        self.skipped = 0
+        """The number of rows that were skipped for the last batch."""
 
     def take(self, count_max: int, bytes_max: int) -> list[bytes]:
         """The next batch: at most `count_max` keys, and about `bytes_max`. Skipped rows also end a batch, so it can be
@@ -117,7 +119,8 @@ class ValueBatches(Batches):
     def take(self, count_max: int, bytes_max: int) -> list[bytes]:
         kvs = self._values.next_batch(count_max, bytes_max)
         self._taken += len(kvs)
-        self.done, self.size = not kvs, total_size(kvs)
+        self.done = not kvs
+        self.size = total_size(kvs)
         return kvs
 
     def rest(self) -> Iterator[object]:

@@ -72,7 +72,8 @@ def _measure(
         if cost >= pages.PAGE_COST:
             return keys, _NEWEST + start
         low, high = row_keys.history_start(start), row_keys.HISTORY_END if end is None else row_keys.history_start(end)
-        owner, total = b"", _Sum(start)  # the current key, as its `h` rows begin
+        owner = b""  # the current key, as its `h` rows begin
+        total = _Sum(start)
         if cursor and start == first and position != _NEWEST:
             owner = low
             low = low + position

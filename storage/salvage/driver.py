@@ -114,7 +114,8 @@ class Salvage:
                 self.reasons += [reason for reason in source.reasons if reason not in self.reasons]
             keyspace = Keyspace(engine)
             if source is None or latest.state_of(source):
-                index, stretch = keyspace.state.applied, self._continuing(keyspace.state)
+                index = keyspace.state.applied
+                stretch = self._continuing(keyspace.state)
             else:  # the replay is blind, so it may begin too early
                 index = note.flushed if note else 0
                 stretch = next((one for one in reversed(self._log.stretches) if one.prev <= index), None)

@@ -123,9 +123,10 @@ def is_replaced(auth: Auth, name: str, revision: int) -> bool:
     return auth.added.get(name, 0) > revision
 
 
-NODE, NOBODY = "\0", "\0\0"
-"""Pseudo user names in the watch process: for a member's own processes, and for a certificate that names no user. Real
-users cannot have these names."""
+NODE = "\0"
+"""The pseudo user name of a member's own processes in the watch process. No real user can have it."""
+NOBODY = "\0\0"
+"""The pseudo user name in the watch process for a certificate that names no user. No real user can have it."""
 
 
 def packed(auth: Auth) -> bytes:

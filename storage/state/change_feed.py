@@ -54,7 +54,9 @@ class ChangeFeed:
         """A response without changes, whose position is that after the last commit."""
         state = self._state
         position = self._position
-        position.history, position.revision, position.index = self._journal.history, state.revision, state.applied
+        position.history = self._journal.history
+        position.revision = state.revision
+        position.index = state.applied
         position.time_ms = self._journal.rings.fine_ms
         row = self._engine.get(journal.row_key(self._journal.last))
         assert row is not None, "the journal has lost its newest row"
@@ -63,7 +65,8 @@ class ChangeFeed:
         end = row_keys.revision_key(state.revision + 1, 0)
         last = next(self._engine.scan(first, end, reverse=True), None)
         if last is not None:
-            self._event_sub, self._event_crc = row_keys.revision_position(last[0])[1], crc32(last[1])
+            self._event_sub = row_keys.revision_position(last[0])[1]
+            self._event_crc = crc32(last[1])
         return self._response([], False)
 
     def after(self, position: pb.ChangePosition, max_bytes: int) -> pb.ChangesResponse:
@@ -116,7 +119,9 @@ class ChangeFeed:
     # ---- moving the position
 
     def _pass_row(self, offset: int, row: bytes) -> None:
-        self._offset, self._row_offset, self._row_crc = offset + len(row), offset, crc32(row)
+        self._offset = offset + len(row)
+        self._row_offset = offset
+        self._row_crc = crc32(row)
 
     def _pass_events(self, events: list[bytes]) -> bytes:
         """Move past the next events, and return them as a ChangeList."""

@@ -46,8 +46,10 @@ _SUM_MODULUS: Final = 2**32 - 5  # a prime
 _MAIN_END: Final = 9  # in the key of an `r` row
 STOP_COST: Final = 16 * KEY_COST
 ATTEMPTS = 10
-LOAD_KEYS, LOAD_BYTES = 32, 1 << 20
-"""The most values, and about the most bytes, that are fetched together."""
+LOAD_KEYS = 32
+"""The most values that the ordered hash fetches together."""
+LOAD_BYTES = 1 << 20
+"""The approximate size limit of the values that the ordered hash fetches together."""
 LOAD_COST: Final = 4 * KEY_COST
 _END = b"\xff"
 """An upper bound for the keys of all replicated rows. Rows that begin with FF can differ between members."""

@@ -150,7 +150,8 @@ class Journal:
     def auth_changed(self, revision: int, before: Auth, after: Auth) -> None:
         if self.state.history and after is not before:
             change = self._add(revision).auth
-            change.enabled, change.revision = after.on, after.revision
+            change.enabled = after.on
+            change.revision = after.revision
             if after.users is not before.users:
                 change.users.extend([user for name, user in after.users.items() if before.users.get(name) is not user])
                 change.deleted_users.extend([name for name in before.users if name not in after.users])

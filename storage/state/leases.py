@@ -254,7 +254,8 @@ class Changes:
         """Grant a lease in log entry `index`. Raises LeaseExists."""
         if self.ttl(id) is not None:
             raise errors.LeaseExists
-        self.granted[id], self.granted_at[id] = ttl, index
+        self.granted[id] = ttl
+        self.granted_at[id] = index
         self.remaining.pop(id, None)
         self._batch.put(_lease_key(id), _RECORD.pack(ttl, 0, index))
 
