@@ -101,10 +101,10 @@ def arm(text: str) -> None:
 def _stamp_of(path: str) -> tuple[int, int] | None:
     """A value that changes with the file's content, provided that the file is replaced by a rename."""
     try:
-        found = os.stat(path)
+        stat = os.stat(path)
     except FileNotFoundError:
         return None
-    return found.st_ino, found.st_mtime_ns
+    return stat.st_ino, stat.st_mtime_ns
 
 
 def hit(name: str) -> None:

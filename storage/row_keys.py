@@ -176,13 +176,13 @@ def deletions(keys: Sequence[bytes], main: int, sub: int) -> list[tuple[bytes, b
     """Return (`h` key, event) for each key that revision `main` deletes, starting at sub-revision `sub`."""
     inverted = b"\0\0" + _MAIN.pack(_MAIN_MAX - main)
     end = tags.KEY_VALUE_MOD_REVISION + varint(main)
-    found = []
+    pairs = []
     for key in keys:
         history = b"h" + key.replace(b"\0", b"\0\xff") + inverted + _SUB.pack(SUB_MAX - sub)
         event = DELETE_TYPE + field(tags.EVENT_KV, field(tags.KEY_VALUE_KEY, key) + end)
-        found.append((history, event))
+        pairs.append((history, event))
         sub += 1
-    return found
+    return pairs
 
 
 def older_end(entry: bytes) -> bytes:

@@ -59,13 +59,13 @@ def pack_state(state: State) -> bytes:
 
 
 def unpack_state(data: bytes) -> State:
-    found = data[0] if data else 0
-    if found not in formats.STORES:
-        raise UnknownFormat(formats.mismatch("the store", found, max(formats.STORES)))
+    stored_format = data[0] if data else 0
+    if stored_format not in formats.STORES:
+        raise UnknownFormat(formats.mismatch("the store", stored_format, max(formats.STORES)))
     if len(data) != _STATE.size:
         raise UnknownFormat("the store's state is damaged")
     _, applied, term, revision, compacted, size = _STATE.unpack(data)
-    return State(applied, term, revision, compacted, size, found)
+    return State(applied, term, revision, compacted, size, stored_format)
 
 
 class Sweep(NamedTuple):

@@ -24,26 +24,26 @@ def is_step_full(count: int, count_max: int, size: int) -> bool:
 
 def step_keys(keys: Iterator[bytes], count_max: int) -> list[bytes]:
     """Take as many keys from `keys` as fit into one step. The others stay in the iterator."""
-    found = []
+    taken = []
     size = 0
     for key in keys:
-        found.append(key)
+        taken.append(key)
         size += len(key)
-        if is_step_full(len(found), count_max, size):
+        if is_step_full(len(taken), count_max, size):
             break
-    return found
+    return taken
 
 
 def step_rows(rows: Iterator[tuple[bytes, bytes]], count_max: int) -> list[tuple[bytes, bytes]]:
     """Take as many rows from `rows` as fit into one step. Only their keys are measured, so the values must be small."""
-    found = []
+    taken = []
     size = 0
     for row in rows:
-        found.append(row)
+        taken.append(row)
         size += len(row[0])
-        if is_step_full(len(found), count_max, size):
+        if is_step_full(len(taken), count_max, size):
             break
-    return found
+    return taken
 
 
 class Batch:

@@ -70,10 +70,10 @@ def last_of_step(files: Sequence[BlobFile], last: int, spare_bytes: int) -> int:
     """The number of the newest file, up to `last`, that the next step collects. A step uses at most half of
     `spare_bytes` of disk space, but always takes the oldest file."""
     room = min(STEP_BYTES, spare_bytes // 2)
-    found = files[0].number
+    newest = files[0].number
     for file in files:
         room -= file.size - file.garbage
         if room < 0 or file.number > last:
             break
-        found = file.number
-    return found
+        newest = file.number
+    return newest

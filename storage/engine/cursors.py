@@ -180,9 +180,9 @@ class RowValues:
 
     def next_batch(self, count_max: int, bytes_max: int) -> list[bytes]:
         cursor = self._cursor
-        found: list[bytes] = []
+        values: list[bytes] = []
         size = 0
-        while len(found) < count_max and size < bytes_max:
+        while len(values) < count_max and size < bytes_max:
             last = self._last
             if last is not None:
                 cursor.step()
@@ -198,6 +198,6 @@ class RowValues:
             if self._targets is not None and is_reference(value):
                 value = resolved(cursor.key(), value, self._targets)
             self._last = value
-            found.append(value)
+            values.append(value)
             size += len(value)
-        return found
+        return values

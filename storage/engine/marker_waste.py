@@ -47,8 +47,8 @@ class MarkerWaste:
         if not self._has_grown:
             return []
         self._has_grown = False
-        return sorted([one for one in self._ranges.values() if one.seconds >= SECONDS_MIN], reverse=True)
+        return sorted([waste for waste in self._ranges.values() if waste.seconds >= SECONDS_MIN], reverse=True)
 
     def forget(self, start: bytes, end: bytes) -> None:
         """Forget the ranges that overlap [start, end], which is being compacted."""
-        self._ranges = {bound: one for bound, one in self._ranges.items() if one.end < start or end < one.start}
+        self._ranges = {bound: waste for bound, waste in self._ranges.items() if waste.end < start or end < waste.start}

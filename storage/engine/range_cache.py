@@ -75,18 +75,18 @@ class RangeCache:
     def get(self, start: bytes, end: bytes, scan: Scan) -> CachedRange | None:
         """The rows of [start, end) from the cache, or None. Loads the range or its parent with `scan` once it has been
         missed often enough. The next write may change the result."""
-        found = self._containing(start, end)
-        if found is None and len(start) + len(end) <= _BOUND_BYTES_MAX:
-            found = self._missed((start, end), 2, RANGE_BYTES, scan)
-            if found is None and (parent := _parent(start, end)) is not None:
-                found = self._missed(parent, PARENT_SCANS, PARENT_BYTES, scan)
-        if found is None:
+        cached = self._containing(start, end)
+        if cached is None and len(start) + len(end) <= _BOUND_BYTES_MAX:
+            cached = self._missed((start, end), 2, RANGE_BYTES, scan)
+            if cached is None and (parent := _parent(start, end)) is not None:
+                cached = self._missed(parent, PARENT_SCANS, PARENT_BYTES, scan)
+        if cached is None:
             return None
-        found.idle = 0
-        self._ranges[found.start, found.end] = found
+        cached.idle = 0
+        self._ranges[cached.start, cached.end] = cached
         if len(self._ranges) > RANGES_MAX:
             del self._ranges[next(iter(self._ranges))]
-        return found.part(start, end)
+        return cached.part(start, end)
 
     def _containing(self, start: bytes, end: bytes) -> CachedRange | None:
         """Remove and return the cached range that contains [start, end), so that the caller can add it again as the
@@ -101,9 +101,9 @@ class RangeCache:
         if it fits."""
         misses = self._misses.pop(bounds, 0) + 1
         if misses >= scans:
-            found = _loaded(bounds[0], bounds[1], scan(bounds[0], bounds[1]), bytes_max)
-            if found is not None:
-                return found
+            cached = _loaded(bounds[0], bounds[1], scan(bounds[0], bounds[1]), bytes_max)
+            if cached is not None:
+                return cached
             misses = -RETRY_SCANS
         self._misses[bounds] = misses
         if len(self._misses) > 2 * RANGES_MAX:
@@ -135,14 +135,14 @@ def _parent(start: bytes, end: bytes) -> Bounds | None:
 
 
 def _loaded(start: bytes, end: bytes, rows: Iterator[tuple[bytes, bytes]], bytes_max: int) -> CachedRange | None:
-    found = CachedRange(start, end)
+    cached = CachedRange(start, end)
     for key, value in rows:
-        found.keys.append(key)
-        found.values.append(value)
-        found.size += _ROW_BYTES + len(key) + len(value)
-        if found.size > bytes_max:
+        cached.keys.append(key)
+        cached.values.append(value)
+        cached.size += _ROW_BYTES + len(key) + len(value)
+        if cached.size > bytes_max:
             return None
-    return found
+    return cached
 
 
 class CachedRows:

@@ -93,18 +93,18 @@ def shared(batch: Batch, described: bool) -> Batch:
     `batch` is not modified."""
     rows = batch.rows
     large = row_keys.LARGE_BYTES
-    found: dict[bytes, bytes | None] = {}
+    reference_rows: dict[bytes, bytes | None] = {}
     for row, event in rows.items():
         if event is not None and len(event) >= large and len(row) == SIZE and row[0] == _REVISION:
             latest = row_keys.LATEST + protobuf.event_key(event)
             kv = rows.get(latest)
             if kv is not None and kv == protobuf.event_kv(event):
-                found[latest] = _reference(row, kv, described)
-    if not found:
+                reference_rows[latest] = _reference(row, kv, described)
+    if not reference_rows:
         return batch
     result = Batch()
     result.ranges = batch.ranges
-    result.rows = rows | found
+    result.rows = rows | reference_rows
     return result
 
 

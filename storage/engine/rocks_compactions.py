@@ -276,17 +276,18 @@ class Compactions:
         """Start to compact the first range whose deletion markers have wasted enough time to justify the cost."""
         candidates = self.waste.candidates()
         tables = self._db.live_files() if candidates else []
-        for one in candidates:
+        for candidate in candidates:
             # The tables of level 0 span all keys, so all of them are merged with the whole next level.
             upper = sorted({0, *[table["level"] for table in tables]})[:2]
             size = self._property("cur-size-all-mem-tables") + sum(
                 table["size"]
                 for table in tables
-                if table["level"] in upper or (table["start_key"] <= one.end and one.start <= table["end_key"])
+                if table["level"] in upper
+                or (table["start_key"] <= candidate.end and candidate.start <= table["end_key"])
             )
-            if size <= min(one.bytes_max, filesystem.free_bytes(self._db.path()) - self._reserve_bytes):
-                self.waste.forget(one.start, one.end)
-                self._collection = self._thread.submit(self._compact, one.start, one.end, _to_last_level())
+            if size <= min(candidate.bytes_max, filesystem.free_bytes(self._db.path()) - self._reserve_bytes):
+                self.waste.forget(candidate.start, candidate.end)
+                self._collection = self._thread.submit(self._compact, candidate.start, candidate.end, _to_last_level())
                 return
 
     def _end_collection(self, collection: Future[None]) -> None:
@@ -382,9 +383,11 @@ def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
         lower = [table for table in tables if table["level"] == below]
         for upper in (table for table in tables if table["level"] == level):
             overlap = [
-                one for one in lower if one["start_key"] <= upper["end_key"] and upper["start_key"] <= one["end_key"]
+                other
+                for other in lower
+                if other["start_key"] <= upper["end_key"] and upper["start_key"] <= other["end_key"]
             ]
-            largest = max(largest, upper["size"] + sum(one["size"] for one in overlap) - step_bytes)
+            largest = max(largest, upper["size"] + sum(other["size"] for other in overlap) - step_bytes)
     return largest
 
 

@@ -60,8 +60,8 @@ class CursorHandle:
             return False
         start = self._position if last is None else last + b"\0"
         began = time.thread_time()
-        found = self._handles.first_key(start, self.end) if self.twin is None else _first_key(self.twin, start)
-        self._position = self.end if found is None else found
+        next_key = self._handles.first_key(start, self.end) if self.twin is None else _first_key(self.twin, start)
+        self._position = self.end if next_key is None else next_key
         self.cursor.raw.seek(self._position)
         self.cursor.check()
         seconds = time.thread_time() - began
@@ -70,7 +70,7 @@ class CursorHandle:
         if seconds > self._free:
             self._handles.on_waste(start, self._position, self.end, seconds - self._free)
         self._free = max(0.0, self._free - seconds)
-        return found is not None
+        return next_key is not None
 
     def backwards(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows from the cursor's position down to `start`."""

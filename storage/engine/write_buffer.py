@@ -55,11 +55,11 @@ class WriteBuffer:
 
     def get_many(self, keys: Sequence[bytes], *, brief: bool = False) -> list[bytes | None]:
         rows = self._pending.rows
-        found = self._engine.get_many(keys, brief=brief)
+        values = self._engine.get_many(keys, brief=brief)
         for at, key in enumerate(keys):
             if key in rows:
-                found[at] = rows[key]
-        return found
+                values[at] = rows[key]
+        return values
 
     def scan(self, start: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         return self._drained().scan(start, end, reverse=reverse)

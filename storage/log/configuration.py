@@ -53,7 +53,7 @@ def encode(configuration: Configuration, context: bytes = b"") -> bytes:
     """Encode a configuration and its context as the data of a CONFIG entry.
     The configuration must be one that `decode` accepts."""
     *lists, auto_leave = configuration
-    ids = [id for one in lists for id in one]
+    ids = [id for group in lists for id in group]
     head = _HEAD.pack(VERSION, _AUTO_LEAVE * auto_leave, *map(len, lists))
     return head + struct.pack(f"<{len(ids)}Q", *ids) + context
 

@@ -85,7 +85,7 @@ def read(directory: Path, ids: tuple[int, int]) -> OldLog:
     OSError, also while the entries are consumed."""
     sequence = listing(directory).segments[-1]
     newest = _scan(_header(directory, sequence, ids), is_newest=True)
-    kept = [_scan(_header(directory, each, ids), is_newest=False) for each in range(newest.oldest, sequence)]
+    kept = [_scan(_header(directory, older, ids), is_newest=False) for older in range(newest.oldest, sequence)]
     kept.append(newest)
     for before, header in zip(kept, (segment.header for segment in kept[1:]), strict=False):
         recorded = (header.log_id, header.prev_end, header.prev_chain, header.prev, header.hard_state)

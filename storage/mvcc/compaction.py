@@ -152,7 +152,7 @@ def _next_tombstone(sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Sweep
 def _sweep_tombstone(engine: Engine, batch: Batch, sweep: Sweep, tombstones: Sequence[RangeTombstone]) -> Step:
     """Sweep the next STEP_CHANGES changes that the range tombstone at the cursor has ended. The list of its deleted
     keys must be complete."""
-    (tombstone,) = [one for one in tombstones if (one.main, one.sub) == (sweep.main, sweep.sub)]
+    (tombstone,) = [stored for stored in tombstones if (stored.main, stored.sub) == (sweep.main, sweep.sub)]
     if sweep.older:
         return _free_oldest(engine, batch, sweep, 0)
     if tombstone.main < sweep.target:

@@ -85,24 +85,24 @@ class HistoricalState:
     def get_with(self, cursor: HistoryCursor, key: bytes) -> bytes | None:
         """The encoded KeyValue of `key`, or None. Unlike `get`, it reads through `cursor`,
         which is faster for many keys."""
-        found = cursor.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
-        if found is None or not self._exists(found):
+        row = cursor.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
+        if row is None or not self._exists(row):
             return None
-        return _kv(cursor.event(row_keys.revision_key_of(found[0])))
+        return _kv(cursor.event(row_keys.revision_key_of(row[0])))
 
     def find(self, key: bytes) -> bytes | None:
-        found = self._row(key)
-        return None if found is None else row_keys.revision_key_of(found[0])
+        row = self._row(key)
+        return None if row is None else row_keys.revision_key_of(row[0])
 
     def lease(self, key: bytes) -> int:
         """The lease of the key; 0 if it has none or does not exist."""
-        found = self._row(key)
-        return 0 if found is None else row_keys.lease_in_history(found[1])
+        row = self._row(key)
+        return 0 if row is None else row_keys.lease_in_history(row[1])
 
     def _row(self, key: bytes) -> tuple[bytes, bytes] | None:
         """The `h` row of the key, if the key exists."""
-        found = self._engine.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
-        return found if found is not None and self._exists(found) else None
+        row = self._engine.first(row_keys.history_key(key, self._revision, self._sub), row_keys.history_end(key))
+        return row if row is not None and self._exists(row) else None
 
     def _exists(self, row: tuple[bytes, bytes]) -> bool:
         """Whether a key exists in this state, given the `h` row of its newest change up to this state."""
@@ -140,11 +140,11 @@ class HistoricalState:
         done = b""
         skips = 0
         current = b""  # the last key that was visited
-        found = b""  # the last visited key that exists
+        last_existing = b""  # the last visited key that exists
         for entry, head in entries:
             owner = entry[:-12]
             if survivors is not None and owner != current:
-                if current != found:
+                if current != last_existing:
                     survivors.missed(current)
                 current = owner
                 following = survivors.skip(owner)
@@ -165,7 +165,7 @@ class HistoricalState:
             if not is_selected or (self._hides and self._ended(entry, head)):
                 yield None
             else:
-                found = owner
+                last_existing = owner
                 yield entry, row_keys.revision_key_of(entry)
                 if survivors is not None:
                     end = row_keys.older_end(entry)
@@ -178,7 +178,9 @@ class HistoricalState:
         if not rows:
             return [self._load_latest(handle, brief) for handle in handles]
         events = iter(self._engine.get_many(rows))
-        return [_kv(next(events)) if one[0] == _REVISIONS else self._load_latest(one, brief) for one in handles]
+        return [
+            _kv(next(events)) if handle[0] == _REVISIONS else self._load_latest(handle, brief) for handle in handles
+        ]
 
     def load_one(self, handle: bytes, brief: bool) -> bytes:
         return _kv(self._engine.get(handle)) if handle[0] == _REVISIONS else self._load_latest(handle, brief)
@@ -227,7 +229,7 @@ def changes_in(
 ) -> list[Change]:
     """The changes in these `r` rows, with the size limits that `events` describes. `wants_prev(revision, event)` says
     whether to load a change's previous value."""
-    found: list[Change] = []
+    changes: list[Change] = []
     whole = 0  # how many of the changes so far belong to complete revisions
     size = 0
     current = -1
@@ -238,11 +240,11 @@ def changes_in(
         main, sub = row_keys.revision_position(row)
         if main != current:
             current = main
-            whole = len(found)
+            whole = len(changes)
             before = None
             puts = 0
-            if found and size + len(event) > max_bytes:
-                return found
+            if changes and size + len(event) > max_bytes:
+                return changes
         if sub == puts and not protobuf.is_deletion(event):
             puts += 1
         prev = b""
@@ -252,11 +254,11 @@ def changes_in(
             prev = before.get_with(cursor, protobuf.event_key(event)) or b""
         size += len(event) + len(prev)
         if size > max_bytes and whole:
-            return found[:whole]
-        if size > max(max_bytes, REVISION_BYTES_MAX) and found:
+            return changes[:whole]
+        if size > max(max_bytes, REVISION_BYTES_MAX) and changes:
             return [Change(main, RangeTombstone(main, 0, WHOLE_REVISION, None).event(), b"")]
-        found.append(Change(main, event, prev))
-    return found
+        changes.append(Change(main, event, prev))
+    return changes
 
 
 def revision_changes(
@@ -343,16 +345,16 @@ def busy_prefixes(engine: Engine, revision: int, compacted: int, count: int) -> 
     A prefix is the key up to its last "/", or the whole key if it has none. The search ends early if the values are
     large, and at the compaction revision, below which RocksDB might have to skip millions of deleted rows.
     """
-    found: dict[bytes, int] = {}
+    counts: dict[bytes, int] = {}
     size = 0
     first = row_keys.revision_key(compacted + 1, 0)
     end = row_keys.revision_key(revision + 1, 0)
     for _, event in engine.scan(first, end, reverse=True):
         key = protobuf.parse_event(event).kv.key
         prefix = key[: key.rfind(b"/") + 1] or key
-        found[prefix] = found.get(prefix, 0) + 1
+        counts[prefix] = counts.get(prefix, 0) + 1
         count = count - 1
         size = size + len(event)
         if not count or size > SAMPLE_BYTES_MAX:
             break
-    return sorted(found.items(), key=lambda one: (-one[1], one[0]))[:PREFIXES_MAX]
+    return sorted(counts.items(), key=lambda pair: (-pair[1], pair[0]))[:PREFIXES_MAX]

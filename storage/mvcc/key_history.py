@@ -48,7 +48,9 @@ def _changes(
 ) -> Iterator[tuple[int, bytes | None]]:
     """Yield the revision of each version, and the handle of its value or None for a deletion."""
     start = row_keys.history_start(key)
-    covering = [one for one in tombstones.all[: tombstones.count_upto(revision)] if one.low <= start < one.high]
+    covering = [
+        stored for stored in tombstones.all[: tombstones.count_upto(revision)] if stored.low <= start < stored.high
+    ]
     oldest = revision + 1  # the revision of the last version
     for row, head in engine.scan(row_keys.history_key(key, revision, row_keys.SUB_MAX), row_keys.history_end(key)):
         if is_uncovered(tombstones.uncovered, row):

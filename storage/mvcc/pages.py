@@ -28,13 +28,13 @@ def upper_bound(prefix: bytes) -> bytes | None:
 
 def clipped(ranges: Sequence[KeyRange], start: bytes, end: bytes | None) -> list[KeyRange]:
     """The parts of `ranges` within [start, end)."""
-    found: list[KeyRange] = []
+    parts: list[KeyRange] = []
     for low, high in ranges:
         first = max(low, start)
         last = high if end is None else end if high is None else min(high, end)
         if last is None or first < last:
-            found.append((first, last))
-    return found
+            parts.append((first, last))
+    return parts
 
 
 def child(key: bytes, depth: int, separator: bytes) -> tuple[bytes, bool]:

@@ -162,13 +162,13 @@ class RangeTombstones:
             self.ending = {**self.ending, **ending}
 
     def cleaned(self, tombstone: RangeTombstone) -> None:
-        self.unclean = tuple([one for one in self.unclean if one is not tombstone])
+        self.unclean = tuple([other for other in self.unclean if other is not tombstone])
         if self.ending.get(tombstone.lease) == tombstone.main:
             self.ending = {lease: main for lease, main in self.ending.items() if lease != tombstone.lease}
 
     def remove(self, tombstone: RangeTombstone) -> None:
         """Unregister a tombstone that the sweep has deleted."""
-        self.all = tuple([one for one in self.all if one is not tombstone])
+        self.all = tuple([other for other in self.all if other is not tombstone])
         self._coverages.clear()
 
     def count_upto(self, main: int, sub: int = row_keys.SUB_MAX) -> int:
@@ -180,14 +180,14 @@ class RangeTombstones:
         the cache."""
         cached = self._coverages
         count = len(self.all) if count < 0 else count
-        found = cached.pop(count, None)
-        if found is None:
-            known = max([each for each in cached if each < count], default=0)
-            found = Coverage(cached.get(known), self.all[known:count])
+        coverage = cached.pop(count, None)
+        if coverage is None:
+            known = max([length for length in cached if length < count], default=0)
+            coverage = Coverage(cached.get(known), self.all[known:count])
             if len(cached) >= COVERAGES_MAX:
                 del cached[next(iter(cached))]
-        cached[count] = found
-        return found
+        cached[count] = coverage
+        return coverage
 
 
 def _position(tombstone: RangeTombstone) -> tuple[int, int]:

@@ -281,7 +281,7 @@ def _selected(
     passed = 0
     kept_before = meter.kept
     best = SortedRuns(limit, order is not None and order.backwards)
-    found: list[bytes] = []  # the returned keys, if the request has no sort order
+    in_key_order: list[bytes] = []  # the returned keys, if the request has no sort order
     while not rows.done and passed < passed_max:
         kvs = rows.take(min(_BATCH_KEYS, passed_max - passed + count // 16), PIECE_BYTES)  # overshoot only a little
         count += len(kvs)
@@ -292,7 +292,7 @@ def _selected(
                 if order is not None:
                     meter.kept += best.add(order.rank(kv), item)
                 elif passed <= limit:
-                    found.append(meter.keep(item))
+                    in_key_order.append(meter.keep(item))
         if meter.charge(_cost(rows, len(kvs))):
             yield
         if best.is_worth_pruning and not rows.done:
@@ -301,7 +301,7 @@ def _selected(
                 if meter.charge(_SKIP_COST):
                     yield
     waiting = meter.kept - kept_before
-    chosen = EntryBatches(_entries(iter(found) if order is None else best.items()), state, strips)
+    chosen = EntryBatches(_entries(iter(in_key_order) if order is None else best.items()), state, strips)
     pieces = yield from _encoded(chosen, False, meter, Page(), NO_LIMIT, NO_LIMIT)
     meter.kept -= waiting
     pieces.append(meter.keep(_count(count if known is None else known, more=passed > limit)))

@@ -98,7 +98,10 @@ class RecentState(HistoricalState):
     def _is_logged(self, start: bytes, end: bytes | None) -> bool:
         """Whether the log of recent keys has all deletions in [start, end), which holds if no later range tombstone
         overlaps it."""
-        return not any((end is None or one.start < end) and (one.end is None or start < one.end) for one in self._later)
+        return not any(
+            (end is None or tombstone.start < end) and (tombstone.end is None or start < tombstone.end)
+            for tombstone in self._later
+        )
 
     def find(self, key: bytes) -> bytes | None:
         kv = self._latest.find(key)

@@ -52,8 +52,10 @@ def pack(selection: Iterable[Selected]) -> bytes:
     """Encode a selection. The ranges are sorted, so their order does not affect the result."""
     return b"".join(
         [
-            _RANGE.pack(len(one.start), len(one.end), one.puts, one.deletions, one.prev) + one.start + one.end
-            for one in sorted(selection)
+            _RANGE.pack(len(wanted.start), len(wanted.end), wanted.puts, wanted.deletions, wanted.prev)
+            + wanted.start
+            + wanted.end
+            for wanted in sorted(selection)
         ]
     )
 
@@ -78,7 +80,7 @@ class SelectedHistory:
         self._engine = engine
         self._tombstones = tombstones
         self._selection = selection
-        self._with_prev = [one for one in selection if one.prev]
+        self._with_prev = [wanted for wanted in selection if wanted.prev]
         self.covered = first - 1
         self.last = last
         self.overhead = 0
@@ -87,7 +89,9 @@ class SelectedHistory:
         self._unsearched = list(selection)
         self._resume = b""  # the `h` key at which the search of _unsearched[-1] continues
         self._positions = [
-            (one.main, one.sub) for one in tombstones.all if first <= one.main <= last and self._hit(one)
+            (tombstone.main, tombstone.sub)
+            for tombstone in tombstones.all
+            if first <= tombstone.main <= last and self._hit(tombstone)
         ]
         self._exhausted_at = 0  # the revision up to which the step's rows have been consumed entirely
 
@@ -108,9 +112,9 @@ class SelectedHistory:
 
     def _hit(self, tombstone: RangeTombstone) -> bool:
         """Whether the tombstone overlaps a selected range whose deletions are wanted."""
-        for one in self._selection:
-            begins_before_end = tombstone.end is None or one.start < tombstone.end
-            if one.deletions and begins_before_end and (not one.end or tombstone.start < one.end):
+        for wanted in self._selection:
+            begins_before_end = tombstone.end is None or wanted.start < tombstone.end
+            if wanted.deletions and begins_before_end and (not wanted.end or tombstone.start < wanted.end):
                 return True
         return False
 
@@ -157,10 +161,10 @@ class SelectedHistory:
                 self._unsearched.pop()
         self._credit -= self.overhead
         if not self._unsearched or len(self._positions) > 2 * POSITIONS_MAX:
-            positions = sorted({one for one in self._positions if one[0] > self.covered}, reverse=True)
+            positions = sorted({position for position in self._positions if position[0] > self.covered}, reverse=True)
             if len(positions) > POSITIONS_MAX:
                 self.last = min(self.last, positions[-POSITIONS_MAX][0])
-            self._positions = [one for one in positions if one[0] <= self.last]
+            self._positions = [position for position in positions if position[0] <= self.last]
 
     def _search_range(self, selected: Selected, overhead_max: int) -> bytes:
         """Collect the positions of one range's changes from `h`, until a seek is due or `overhead_max` is reached.
@@ -191,7 +195,11 @@ class SelectedHistory:
 def _selects(selection: Sequence[Selected], event: bytes) -> bool:
     key = protobuf.event_key(event)
     is_deletion = protobuf.is_deletion(event)
-    for one in selection:
-        if one.start <= key and (not one.end or key < one.end) and (one.deletions if is_deletion else one.puts):
+    for wanted in selection:
+        if (
+            wanted.start <= key
+            and (not wanted.end or key < wanted.end)
+            and (wanted.deletions if is_deletion else wanted.puts)
+        ):
             return True
     return False

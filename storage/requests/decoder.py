@@ -93,22 +93,22 @@ class _Decoder:
         self._at = 0
 
     def txn(self, end: int, depth: int, ops_max: int) -> Txn:
-        found = Txn([], [], [])
+        decoded = Txn([], [], [])
         while self._at < end:
             if depth >= DEPTH_MAX:  # an even limit, so the request inside an operation is within it too
                 raise errors.Malformed
             tag = self._number(end)
             if tag == _TXN_COMPARE:
-                found.compare.append(self._compare(self._field_end(end)))
+                decoded.compare.append(self._compare(self._field_end(end)))
             elif tag == _TXN_SUCCESS:
-                found.success.append(self._op(self._field_end(end), depth + 1))
+                decoded.success.append(self._op(self._field_end(end), depth + 1))
             elif tag == _TXN_FAILURE:
-                found.failure.append(self._op(self._field_end(end), depth + 1))
+                decoded.failure.append(self._op(self._field_end(end), depth + 1))
             else:
                 raise errors.Malformed
-            if len(found.compare) > ops_max or len(found.success) > ops_max or len(found.failure) > ops_max:
+            if len(decoded.compare) > ops_max or len(decoded.success) > ops_max or len(decoded.failure) > ops_max:
                 raise errors.TooManyOps
-        return found
+        return decoded
 
     def _compare(self, end: int) -> Compare:
         key = b""

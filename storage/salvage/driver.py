@@ -101,7 +101,9 @@ class Salvage:
             yield self._attempt(None, None)
 
     def _continuing(self, state: store_state.State) -> Stretch | None:
-        return next((one for one in reversed(self._log.stretches) if one.continues(state.applied, state.term)), None)
+        return next(
+            (stretch for stretch in reversed(self._log.stretches) if stretch.continues(state.applied, state.term)), None
+        )
 
     def _attempt(self, source: DamagedStore | None, note: damage.Note | None) -> Salvaged:
         """Copy what is readable in `source` into a new store, and replay the WAL on top of it. A `source` of None
@@ -118,7 +120,9 @@ class Salvage:
                 stretch = self._continuing(keyspace.state)
             else:  # the replay is blind, so it may begin too early
                 index = note.flushed if note else 0
-                stretch = next((one for one in reversed(self._log.stretches) if one.prev <= index), None)
+                stretch = next(
+                    (candidate for candidate in reversed(self._log.stretches) if candidate.prev <= index), None
+                )
                 losses.ends_early = source.has_later_files()
             replay = EntryReplay(keyspace, losses)
             if stretch is not None:

@@ -53,7 +53,7 @@ class EntryReplay:
                     losses.unconfirmed.add(keys)
         undecided: list[Range] = []
         for request in requests:
-            self._screen(entry.index, request, undecided)
+            self._spread_losses(entry.index, request, undecided)
         if losses.tables:
             for request in requests:
                 self._skip(entry.index, request)
@@ -69,7 +69,7 @@ class EntryReplay:
         for keys in undecided:
             losses.unknown.add(keys)
 
-    def _screen(self, index: int, request: object, undecided: list[Range]) -> None:
+    def _spread_losses(self, index: int, request: object, undecided: list[Range]) -> None:
         """Record how a request spreads the losses, and append the key ranges that it makes unknown to `undecided`."""
         losses = self._losses
         if isinstance(request, Op):

@@ -101,7 +101,7 @@ def _expanded(keyspace: Keyspace, main: int) -> Iterator[Entry]:
     """The entries of bucket `key` for a revision that has a range tombstone, with one deletion for each key. If the
     tombstone is the revision's only change and its keys are already listed, no events are built."""
     engine = keyspace.engine
-    tombstone = next(one for one in keyspace.tombstones.all if one.main == main)
+    tombstone = next(stored for stored in keyspace.tombstones.all if stored.main == main)
     later = engine.first(row_keys.revision_key(main, 1), row_keys.revision_key(main + 1, 0))
     if later is None and deleted_keys.is_listed(engine, tombstone):
         for at, listed in enumerate(deleted_keys.listed(engine, tombstone)):

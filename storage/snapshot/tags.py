@@ -50,9 +50,9 @@ def record_origins(store: Path, tags: Mapping[str, str]) -> None:
 
 
 def _own_tag(name: str, fd: int) -> str:
-    found = os.fstat(fd)
-    checksum = hashlib.sha256(found.st_size.to_bytes(8, "little"))
-    checksum.update(os.pread(fd, _TAIL_BYTES, max(0, found.st_size - _TAIL_BYTES)))
+    stat = os.fstat(fd)
+    checksum = hashlib.sha256(stat.st_size.to_bytes(8, "little"))
+    checksum.update(os.pread(fd, _TAIL_BYTES, max(0, stat.st_size - _TAIL_BYTES)))
     if name.endswith(".blob"):
-        checksum.update(f"{found.st_ino} {found.st_mtime_ns}".encode())
+        checksum.update(f"{stat.st_ino} {stat.st_mtime_ns}".encode())
     return checksum.hexdigest()[:16]

@@ -143,7 +143,7 @@ class Changes:
 
     def _set_excess(self, request: pb.AlarmRequest, excess: pb.QuotaExcess | None) -> None:
         if request.alarm == NOSPACE:
-            self.by_quota = {member: each for member, each in self.by_quota.items() if member != request.memberID}
+            self.by_quota = {member: stored for member, stored in self.by_quota.items() if member != request.memberID}
             if excess is not None:
                 self.by_quota[request.memberID] = excess
 

@@ -315,14 +315,14 @@ def role_grant_permission(auth: Auth, request: pb.AuthRoleGrantPermissionRequest
     if not new.key or (new.range_end not in (b"", b"\0") and new.range_end <= new.key):
         raise errors.InvalidAuthManagement
     role = _role(auth, request.name)
-    others = [each for each in role.keyPermission if (each.key, each.range_end) != (new.key, new.range_end)]
-    permissions = sorted([*others, new], key=lambda each: (each.key, each.range_end))
+    others = [perm for perm in role.keyPermission if (perm.key, perm.range_end) != (new.key, new.range_end)]
+    permissions = sorted([*others, new], key=lambda perm: (perm.key, perm.range_end))
     return {}, {request.name: pb.Role(name=role.name, keyPermission=permissions)}
 
 
 def role_revoke_permission(auth: Auth, request: pb.AuthRoleRevokePermissionRequest) -> _Changes:
     role = _role(auth, request.role)
-    left = [each for each in role.keyPermission if (each.key, each.range_end) != (request.key, request.range_end)]
+    left = [perm for perm in role.keyPermission if (perm.key, perm.range_end) != (request.key, request.range_end)]
     if len(left) == len(role.keyPermission):
         raise errors.PermissionNotGranted
     return {}, {request.role: pb.Role(name=role.name, keyPermission=left)}

@@ -191,12 +191,12 @@ class ChangeFeed:
         before: tuple[int, bytes] | None = None
         while low < high:
             middle = (low + high) // 2
-            found = self._engine.first(journal.row_key(middle), journal.row_key(high))
-            if found is None or ROW_HEAD.unpack_from(found[1])[column] > bound:
+            row = self._engine.first(journal.row_key(middle), journal.row_key(high))
+            if row is None or ROW_HEAD.unpack_from(row[1])[column] > bound:
                 high = middle
             else:
-                before = (journal.row_offset(found[0]), found[1])
-                low = before[0] + len(found[1])
+                before = (journal.row_offset(row[0]), row[1])
+                low = before[0] + len(row[1])
         if before is None:  # it is trimmed, or the history began later
             raise errors.ChangesDropped
         if ROW_HEAD.unpack_from(before[1])[0] > revision:

@@ -244,10 +244,10 @@ class ClientSessions:
     # Both kinds take from the user who has the most, and free a fixed share at once, because they visit every session.
 
     def _by_owner(self) -> dict[str, list[ClientSession]]:
-        found: dict[str, list[ClientSession]] = {}
+        by_owner: dict[str, list[ClientSession]] = {}
         for session in self.by_name.values():
-            found.setdefault(session.owner, []).append(session)
-        return found
+            by_owner.setdefault(session.owner, []).append(session)
+        return by_owner
 
     def _evict_sessions(self) -> None:
         """Close a sixteenth of SESSIONS_MAX sessions: the least recently used ones of the users who have the most. A
@@ -257,7 +257,10 @@ class ClientSessions:
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
             sessions.sort(key=attrgetter("used_index", "name"), reverse=True)
-            queues[owner] = [one for one in sessions if not one.highest], [one for one in sessions if one.highest]
+            queues[owner] = (
+                [session for session in sessions if not session.highest],
+                [session for session in sessions if session.highest],
+            )
             heapq.heappush(owners, (-len(sessions), owner))
         for _ in range(max(SESSIONS_MAX // 16, 1)):
             count, owner = owners[0]
@@ -271,8 +274,8 @@ class ClientSessions:
         queues: dict[str, list[tuple[int, int, bytes]]] = {}
         owners: list[tuple[int, str]] = []
         for owner, sessions in self._by_owner().items():
-            queues[owner] = sorted([(-one.size, one.used_index, one.name) for one in sessions])
-            heapq.heappush(owners, (-sum([one.size for one in sessions]), owner))
+            queues[owner] = sorted([(-owned.size, owned.used_index, owned.name) for owned in sessions])
+            heapq.heappush(owners, (-sum([owned.size for owned in sessions]), owner))
         while self.size > TOTAL_BYTES_MAX * 7 // 8:
             size, owner = owners[0]
             session = self.by_name[queues[owner][0][2]]

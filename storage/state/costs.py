@@ -186,8 +186,8 @@ def returns_first_keys(request: Get) -> bool:
 
 def newest_size(engine: Engine, key: bytes) -> int:
     """The size of the key's newest change, without reading its value."""
-    found = engine.first(row_keys.history_start(key), row_keys.history_end(key))
-    return 0 if found is None else row_keys.size_in_history(found[1])
+    newest = engine.first(row_keys.history_start(key), row_keys.history_end(key))
+    return 0 if newest is None else row_keys.size_in_history(newest[1])
 
 
 def _is_before(key: bytes, end: bytes | None) -> bool:

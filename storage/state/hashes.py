@@ -114,8 +114,8 @@ def hash_kv(
 
 def hash_all(engine: Engine, meter: Meter) -> Steps[bytes]:
     """Compute the CRC of all the engine's replicated rows in slices, and return the HashResponse without its header."""
-    found = yield from _of_pairs(engine.scan(b"", _END), 0, meter)
-    return pb.HashResponse(hash=found).SerializeToString()
+    crc = yield from _of_pairs(engine.scan(b"", _END), 0, meter)
+    return pb.HashResponse(hash=crc).SerializeToString()
 
 
 class StateHashes(NamedTuple):
@@ -182,23 +182,23 @@ def _of_newest(newest: Entries, totals: list[tuple[bytes | None, int]], meter: M
     rows = 0
     names = 0
     count = 0
-    found: list[int] = []  # the numbers of keys below the bounds of `totals`
+    counts: list[int] = []  # the numbers of keys below the bounds of `totals`
     for entry in newest:
         if entry is not None:
             key = entry[0][1:]
             kv = entry[1]
-            while len(found) < len(totals):
-                bound = totals[len(found)][0]
+            while len(counts) < len(totals):
+                bound = totals[len(counts)][0]
                 if bound is None or key < bound:
                     break
-                found.append(count)
+                counts.append(count)
             count += 1
             rows = crc32(protobuf.field(_VALUE_MARK, kv), crc32(protobuf.field(_KEY_MARK, key), rows))
             names = _hash_key_revision(key, _mod_revision(kv), names)
         if meter.charge(KEY_COST if entry is None else KEY_COST + len(entry[1])):
             yield
-    found += [count] * (len(totals) - len(found))
-    return rows, names, found == [total for _, total in totals]
+    counts += [count] * (len(totals) - len(counts))
+    return rows, names, counts == [total for _, total in totals]
 
 
 def _mod_revision(kv: bytes) -> int:

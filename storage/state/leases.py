@@ -298,9 +298,9 @@ class Changes:
     def last_key(self, id: int) -> bytes:
         """The greatest key attached to a lease, which must have at least one."""
         changed = self.keys_of.get(id, {})
-        found = [key for key, on in changed.items() if on]
+        candidates = [key for key, on in changed.items() if on]
         for key in self._leases.backwards(id):
             if changed.get(key, True):
-                found.append(key)
+                candidates.append(key)
                 break
-        return max(found)
+        return max(candidates)

@@ -35,7 +35,7 @@ class Ranges:
     def __init__(self, ranges: Iterable[Range]) -> None:
         self._starts: list[bytes] = []
         self._ends: list[bytes | None] = []
-        for start, end in sorted(ranges, key=lambda one: one[0]):
+        for start, end in sorted(ranges, key=lambda pair: pair[0]):
             if end is not None and end <= start:
                 continue
             last = self._ends[-1] if self._ends else b""
@@ -100,9 +100,9 @@ class Permissions:
 
 def _rights(auth: Auth, name: str) -> Rights:
     user = auth.users.get(name) or pb.User()
-    granted = [each for role in user.roles if role in auth.roles for each in auth.roles[role].keyPermission]
-    read = [each for each in granted if each.permType in (pb.Permission.READ, pb.Permission.READWRITE)]
-    write = [each for each in granted if each.permType in (pb.Permission.WRITE, pb.Permission.READWRITE)]
+    granted = [perm for role in user.roles if role in auth.roles for perm in auth.roles[role].keyPermission]
+    read = [perm for perm in granted if perm.permType in (pb.Permission.READ, pb.Permission.READWRITE)]
+    write = [perm for perm in granted if perm.permType in (pb.Permission.WRITE, pb.Permission.READWRITE)]
     return Rights(name, list(user.roles), ROOT in user.roles, *(Ranges(map(_range, some)) for some in (read, write)))
 
 
@@ -146,7 +146,7 @@ def _allowed(rights: Rights, request: object, attached: Attached) -> bool:
         return rights.write.cover(start, end) and (not request.prev_kv or rights.read.cover(start, end))
     if isinstance(request, Txn):
         return all(
-            rights.read.cover(one.key, exclusive_end(one.key, one.range_end)) for one in request.compare
+            rights.read.cover(compare.key, exclusive_end(compare.key, compare.range_end)) for compare in request.compare
         ) and all(_allowed(rights, op, attached) for op in (*request.success, *request.failure))
     if isinstance(request, pb.LeaseRevokeRequest | pb.LeaseKeepAliveRequest):
         return all(map(rights.write.has, attached(request.ID)))

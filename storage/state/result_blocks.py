@@ -89,7 +89,9 @@ class Block:
 
     def without_data(self) -> Block:
         """A copy of the block with NOT_KEPT in place of every response that has a body. Errors remain."""
-        results = [Result(NOT_KEPT, each.revision, b"") if _has_data(each) else each for each in self._results()]
+        results = [
+            Result(NOT_KEPT, result.revision, b"") if _has_data(result) else result for result in self._results()
+        ]
         return _encode(self.ids(), results)
 
 
