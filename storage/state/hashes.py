@@ -1,11 +1,11 @@
 """Two checksums of a store, which show whether members hold the same data (etcd's Maintenance.HashKV and Hash).
 
     HashKV at revision R   covers   the keys as of the compaction revision C, and every change from C + 1 to R
-    Hash                   crc of   everything in the engine as it is
+    Hash                   crc of   all rows in the engine as they are, except the local ones (FF)
 
 HashKV depends only on (C, R) and the log, not on how far a member has swept or on what it has applied after R. Members
 that report the same `compact_revision` and `hash_revision` must therefore report the same `hash`, or one of them is
-corrupt. HashKV reads the history, which determines the latest state. Hash reads every byte, including the applied
+corrupt. HashKV reads the history, which determines the latest state. Hash reads whole rows, including the applied
 index. It matches between members that have applied the same entries and swept equally far, unless they were migrated at
 different entries (storage/migrations/). Neither value equals etcd's for the same content.
 
