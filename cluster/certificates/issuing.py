@@ -21,9 +21,10 @@ CA_DAYS = 3650
 DAYS = 365
 DAYS_MAX = 36500
 BACKDATED_SECONDS = DAY
-"""Certificates are valid from this long ago, for machines whose clock is behind or in the wrong time zone."""
+"""How long before its issue a certificate becomes valid,
+for machines whose clock is behind or in the wrong time zone."""
 NAME_BYTES_MAX = 64
-"""The limit of a common name in RFC 5280."""
+"""The maximum length of a common name (RFC 5280)."""
 
 Key = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey | ed448.Ed448PrivateKey
 
@@ -37,7 +38,7 @@ class Pair:
 
 
 def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
-    """A self-signed CA. Raises CertificateError."""
+    """Make a self-signed CA with a new key. Raises CertificateError."""
     pem = _new_key()
     subject = _subject(name)
     key = _key(pem)
@@ -48,8 +49,8 @@ def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
 def issue(
     ca: Pair, name: str, hosts: Iterable[str] = (), *, now: float, days: int = DAYS, key: bytes | None = None
 ) -> Pair:
-    """A member's certificate, for server and client use, or without `hosts` a client's. It ends with its CA at the
-    latest. Without `key`, it gets a new one. Raises CertificateError."""
+    """Issue a member's certificate, for server and client use, or without `hosts` a client's. It expires with its CA at
+    the latest. Without `key`, it gets a new key. Raises CertificateError."""
     signer = signers(ca)[0]
     if _subject(name) == signer.parsed.subject:  # some programs would take it for self-signed
         raise CertificateError(f"a certificate needs another name than its CA, {signer.subject}")
@@ -61,15 +62,16 @@ def issue(
 
 
 def renew(ca: Pair, chain: bytes, *, now: float, days: int | None = None, key: bytes | None = None) -> Pair:
-    """Like `issue`, with the subject, the names and the usages of the first certificate of `chain`, whichever CA signed
-    that. Raises CertificateError."""
+    """Issue a certificate with the subject, the names and the usages of the first certificate of `chain`, whichever CA
+    signed that. Without `key`, it gets a new key. Raises CertificateError."""
     pem = key or _new_key()
     old = reading.certificates(chain)[0]
     return Pair(_again(ca, old, now, DAYS if days is None else days, _key(pem).public_key()), pem)
 
 
 def extend(ca: Pair, chain: bytes, *, now: float, days: int = DAYS) -> bytes:
-    """Like `renew`, for the same key, which need not be at hand. Returns the new chain. Raises CertificateError."""
+    """Renew the first certificate of `chain` for the same key, and return the new chain. This does not need the private
+    key. Raises CertificateError."""
     old = reading.certificates(chain)[0]
     return _again(ca, old, now, days, old.parsed.public_key())
 
@@ -97,7 +99,7 @@ def make_self_signed(hosts: Iterable[str], *, now: float, days: int) -> Pair:
 
 
 def extend_self_signed(pair: Pair, *, now: float, days: int) -> bytes:
-    """The same self-signed certificate with a new end. Its beginning does not move forward, so it is also valid if
+    """Sign a self-signed certificate again, with a new expiry. Its start does not move forward, so it is also valid if
     `now` is wrongly in the future. Raises CertificateError."""
     old = reading.certificates(pair.certificate)[0]
     key = _key(pair.key)

@@ -21,9 +21,9 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID, SignatureAlgorithmOID
 
 RENEWAL_SHARE = 1 / 3
-"""Renewal is due when less than this share of a certificate's lifetime is left."""
+"""The share of a certificate's lifetime that is left when its renewal becomes due."""
 PATHS_MAX = 100
-"""CAs that have signed each other form very many paths."""
+"""The most certification paths that `path` compares. CAs that have signed each other form very many."""
 
 BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----.*?-----END \1-----", re.DOTALL)
 _KEY = re.compile(rb"-----BEGIN ([A-Z0-9 ]*)PRIVATE KEY-----(.*?)-----END", re.DOTALL)
@@ -33,7 +33,7 @@ _ONLY_FOR_ROOTS = (
     SignatureAlgorithmOID.RSA_WITH_SHA1,
     SignatureAlgorithmOID.ECDSA_WITH_SHA1,
 )
-"""`cryptography` does not verify these signatures, and members accept them only in a trust anchor."""
+"""The weak signature algorithms, which members accept only in a trust anchor. `cryptography` does not verify them."""
 E = TypeVar("E", bound=x509.ExtensionType)
 
 
@@ -64,7 +64,7 @@ class Certificate:
         return True
 
     def is_self_signed(self) -> bool:
-        """A certificate may also just be named like its CA."""
+        """Whether its own key has signed it. Equal names do not prove that: a certificate may be named like its CA."""
         if self.parsed.signature_algorithm_oid in _ONLY_FOR_ROOTS:
             return self.subject == self.issuer
         return self.signed(self)
@@ -128,8 +128,8 @@ def key_matches(chain: bytes, key: bytes) -> bool:
 
 
 def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: float | None = None) -> list[Certificate]:
-    """The first certificate and its signers, up to a trusted one if there is any. Of several such paths, one that is
-    valid at `now` is preferred, and then the signer that lasts longer."""
+    """The first certificate of `chain` and its signers, up to a trusted one if there is any. Of several such paths, one
+    that is valid at `now` is preferred, and then the signer that lasts longer."""
 
     def extensions(found: list[Certificate]) -> Iterator[list[Certificate]]:
         candidates = () if found[-1] in trusted else dict.fromkeys((*trusted, *chain))

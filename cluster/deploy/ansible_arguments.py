@@ -29,7 +29,10 @@ _PATH_VARIABLE = re.compile(r"kvorum_(secrets|peer_key|server_key)|.*_file")
 
 
 def repeated(parsed: Mapping[str, Any]) -> Iterator[str]:
-    """`parsed` is Ansible's CLIARGS, in which the paths of its own options are absolute."""
+    """The arguments that a printed command repeats.
+
+    `parsed` is Ansible's CLIARGS, in which the paths of its own options are absolute.
+    """
     inventories = parsed.get("inventory") or []
     if isinstance(inventories, list):
         yield from (f"--inventory={_inventory(source)}" for source in inventories[1:])  # the first is INVENTORY
@@ -52,7 +55,7 @@ def _inventory(source: str) -> str:
 
 
 def _of_ssh(text: str) -> str:
-    """With absolute paths for a configuration file and a key."""
+    """The ssh arguments in `text`, with absolute paths for a configuration file (-F) and a key (-i)."""
     return re.sub(r"(?<!\S)(-[Fi] *)([\w.][^\s'\"]*)", lambda match: match[1] + _ssh_path(match[2]), text)
 
 
@@ -61,7 +64,7 @@ def _ssh_path(path: str) -> str:
 
 
 def _vault_id(text: str) -> str:
-    """Ansible ends the label at the first @."""
+    """The vault ID `[LABEL@]SOURCE`, with an absolute path as its source. Ansible ends the label at the first @."""
     label, at, source = text.partition("@") if "@" in text else ("", "", text)
     if source.startswith(("prompt", "~")):
         return text
@@ -69,8 +72,11 @@ def _vault_id(text: str) -> str:
 
 
 def _extra_variables(text: str) -> Iterator[str]:
-    """What may be a secret is not shown. A file that does not exist takes its place, so that Ansible refuses the
-    command until the operator has supplied it."""
+    """The values of --extra-vars that repeat `text`, without the variables that belong to this run alone.
+
+    A variable that may be a secret is not shown. The name of a file that does not exist takes its place, so that
+    Ansible refuses the command until the operator has supplied it.
+    """
     if text.startswith("@"):
         yield "@" + os.path.abspath(os.path.expanduser(text[1:]))
         return
@@ -91,7 +97,7 @@ def _extra_variables(text: str) -> Iterator[str]:
 
 
 def _variables_in(text: str) -> dict[str, Any]:
-    """Raises ValueError."""
+    """Parse a JSON object, or words of the form NAME=VALUE. Raises ValueError."""
     if text.startswith("{"):
         return dict(json.loads(text))
     return dict(word.split("=", 1) for word in shlex.split(text))

@@ -20,6 +20,7 @@ _ARCHIVE_ACCESS = f"/etc/systemd/system/{AGENT_UNIT}.d/deploy.conf"
 
 
 def backups(site: Site) -> Iterator[Step]:
+    """The steps that set up kvorumctl's defaults, the daily snapshots and the backup agent on each serving voter."""
     for machine in voters(site):
         if not machine.serves:
             continue
@@ -30,7 +31,7 @@ def backups(site: Site) -> Iterator[Step]:
             daily = connection if machine.host.daily_backups else None
             yield from _unit(machine, BACKUP_TIMER, DAILY, daily, "daily snapshots", _FIRST_SNAPSHOT)
         agent = machine.host.backup_agent
-        if agent is not None:  # it learns the other members from its own
+        if agent is not None:  # the agent learns of the other members from the local one
             agent = {"KVORUMCTL_ENDPOINTS": machine.endpoint, "BACKUP_METRICS": agent_metrics(machine)} | access | agent
             if machine.facts.unit(AGENT_UNIT).restarting:  # the checks at the end fail, with its log
                 site.note(f"the backup agent on {machine.alias} keeps exiting")
@@ -42,11 +43,13 @@ def has_daily_snapshots(machine: Machine) -> bool:
 
 
 def _is_ours(machine: Machine) -> bool:
+    """Whether the playbook manages the daily snapshots: their environment file is missing, or has its header."""
     return machine.facts.files.get(DAILY, settings.HEADER).startswith(settings.HEADER)
 
 
 def _defaults_of_kvorumctl(machine: Machine, values: Mapping[str, str]) -> Iterator[Step]:
-    """Root on a member gets the access that the backups have."""
+    """Write kvorumctl's environment file, so that root on a member has the same access as the backups. A file that the
+    operator has written stays as it is."""
     text = settings.HEADER + "".join(f"{name}={shlex.quote(value)}\n" for name, value in values.items())
     present = machine.facts.files.get(CTL, settings.HEADER)
     if present != text and present.startswith(settings.HEADER):
@@ -54,6 +57,7 @@ def _defaults_of_kvorumctl(machine: Machine, values: Mapping[str, str]) -> Itera
 
 
 def agent_metrics(machine: Machine) -> str:
+    """The HOST:PORT at which the machine's backup agent serves its metrics."""
     urls = settings.listed(machine.settings, "listen-peer-urls") or machine.peer_urls
     host = settings.host_of(urls[0])
     if settings.is_wildcard(host):
@@ -63,6 +67,7 @@ def agent_metrics(machine: Machine) -> str:
 
 
 def _access(site: Site, machine: Machine) -> dict[str, str]:
+    """The variables with which kvorumctl authenticates as root on this member."""
     if machine.path(curve_keys.SECRET_KEY):
         server_key = curve_keys.public_path(machine)
         return {"KVORUMCTL_CURVE_SERVER_KEY": server_key, "KVORUMCTL_CURVE_CLIENT_KEY": curve_keys.MEMBER_KEY}
@@ -72,6 +77,8 @@ def _access(site: Site, machine: Machine) -> dict[str, str]:
 def _unit(
     machine: Machine, name: str, path: str, values: Mapping[str, str] | None, what: str, check: tuple[str, ...]
 ) -> Iterator[Step]:
+    """The step, if one is needed, that runs the unit `name` with `values` in its environment file `path`. If `values`
+    is None, the step turns the unit off."""
     present = machine.facts.files.get(path, "")
     unit = machine.facts.unit(name)
     if values is None:
@@ -90,9 +97,10 @@ def _unit(
 
 
 def in_unit(path: str) -> str:
+    """Quote a path for a systemd unit file."""
     return '"' + re.sub(r'(["\\])', r"\\\1", path).replace("%", "%%") + '"'
 
 
 def _quoted(value: str) -> str:
-    """For an environment file of systemd."""
+    """Quote a value for an environment file of systemd."""
     return '"' + re.sub(r'(["\\$`])', r"\\\1", value) + '"'

@@ -18,18 +18,19 @@ GIB = 1 << 30
 FREE_BYTES_MIN = GIB
 FULL_BYTES = 64 << 20
 PROGRAM_BYTES = 600 << 20
-"""A release is unpacked, and then copied."""
+"""The free space in /opt that an installation needs. A release is unpacked, and then copied."""
 FSYNC_SECONDS_GOOD = 0.01
 FSYNC_SECONDS_MAX = 0.5
 CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
-"""The controller's clock dates the certificates."""
+"""How far a new host's clock may be from the controller's, which dates the certificates."""
 _PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
-"""The settings that mean the same on the controller. `kvorum node --check` checks the others on the host."""
+"""The kinds of value (metavars) that the controller can validate, because they do not depend on the host. `kvorum node
+--check` checks the other settings on the host."""
 _TLS_PORTS = {
     **dict.fromkeys(("listen-client-urls", "advertise-client-urls"), "listen-client-urls"),
     **dict.fromkeys(("listen-peer-urls", "initial-advertise-peer-urls"), "listen-peer-urls"),
 }
-"""The settings with URLs, each with the one that tells whether their port has TLS."""
+"""Maps each setting that has URLs to the setting that tells whether their port uses TLS."""
 
 
 def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
@@ -68,6 +69,7 @@ def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
 
 
 def _unsuitable(found: Facts, package: Package) -> str:
+    """Why the package cannot be installed on this host, or "" if it can."""
     system = found.system
     if system.lacks:
         return f"lacks {' and '.join(system.lacks)}"
@@ -125,7 +127,8 @@ def _setting_problems(machine: Machine) -> Iterator[str]:
 
 
 def _unencrypted(machine: Machine) -> Iterator[str]:
-    """The inventory must not turn TLS off: that would expose the data, and cut off the clients or the peers."""
+    """The problems with inventory settings that would turn TLS off. That would expose the data, and cut off the clients
+    or the peers."""
     own = settings.parse(machine.own_part)
     for name, port in _TLS_PORTS.items():
         urls = [url.lower() for url in settings.listed(machine.host.settings, name)]
@@ -137,6 +140,8 @@ def _unencrypted(machine: Machine) -> Iterator[str]:
 
 
 def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
+    """Why a host without data cannot become a member: its ports, free space, fsync time or clock.
+    Lesser findings become notes."""
     system = machine.facts.system
     alias = machine.alias
     urls = (

@@ -24,6 +24,7 @@ from cluster.deploy.trust import Domain, anchor, is_due, is_pair, joined, parsed
 
 
 def credentials(site: Site) -> Iterator[Keep]:
+    """The steps that bring each client's directory in the secrets directory up to date."""
     inventory = site.inventory
     keyring = site.keyring
     tls = Domain(site, CLIENTS_CA)
@@ -67,7 +68,7 @@ def _without_unchanged(keyring: Keyring, name: str, files: dict[str, str]) -> di
 
 
 def _needs_password(site: Site, name: str) -> bool:
-    """Only a user that the playbook is going to create gets one."""
+    """Whether a password must be generated for this user. Only a user that the playbook will create gets one."""
     is_managed = name in site.inventory.users or (name == "root" and not site.keyring.record.cluster)
     if not is_managed or site.keyring.password(name):
         return False
@@ -78,6 +79,7 @@ def _needs_password(site: Site, name: str) -> bool:
 
 
 def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
+    """The client's TLS files that must be written, as (file name, text): its CA bundle, its key and its certificate."""
     keyring = site.keyring
     supplied = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
     known = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
@@ -122,6 +124,7 @@ def endpoints(keyring: Keyring) -> list[str]:
 
 
 def _environment(site: Site, name: str) -> str:
+    """The text of the client's file `env`, which sets the variables of kvorumctl and etcdctl."""
     keyring = site.keyring
     members = voters(site)
     values = {"KVORUMCTL_ENDPOINTS": ",".join(one.endpoint for one in members)}

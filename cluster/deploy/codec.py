@@ -11,7 +11,8 @@ T = TypeVar("T")
 
 
 def decode(kind: type[T], value: object) -> T:
-    """Raises ValueError, with the path of the value that has the wrong type."""
+    """Convert a JSON value to the type `kind`.
+    Raises ValueError, with the path of the value that has the wrong type."""
     decoded: T = _decode(kind, value, kind.__name__)
     return decoded
 
@@ -39,7 +40,7 @@ def _decode(kind: Any, value: object, where: str) -> Any:
 
 
 def as_bytes(text: str) -> bytes:
-    """The content of a file. Facts and steps carry it as text, in which bytes that are not UTF-8 are escaped."""
+    """The bytes of a file that facts and steps carry as text. In that text, bytes that are not UTF-8 are escaped."""
     return text.encode(errors="surrogateescape")
 
 

@@ -15,7 +15,7 @@ from cluster.deploy.keyring import Keyring, Recovery, Source, options_of, reques
 
 
 def line(inventory: Inventory, request: str = "", **options: str) -> str:
-    """The indented command with the options of `request`, and then `options`. Empty ones are left out."""
+    """An indented `make deploy` command with the options of `request`, and then `options`. Empty ones are left out."""
     words = {"INVENTORY": inventory.path, **options_of(request), **options}
     words.setdefault("PACKAGE", package(inventory.package.path, inventory.package.checksum))
     words["ARGS"] = shlex.join(ansible_arguments.repeated(inventory.arguments))
@@ -24,18 +24,20 @@ def line(inventory: Inventory, request: str = "", **options: str) -> str:
 
 
 def package(path: str, checksum: str) -> str:
-    """The value of PACKAGE."""
+    """The value of the option PACKAGE that names this file and pins its checksum."""
     return f"{path}{PINNED}{checksum}"
 
 
 def moment(source: Source) -> str:
-    """The value of AT."""
+    """The value of the option AT that names exactly this backup: an archive's point, or a snapshot's checksum."""
     return f"point {source.point}" if source.point else f"sha256 {source.checksum}"
 
 
 def resume(inventory: Inventory, recovery: Recovery, *, again: bool = False, checksum: str = "") -> str:
-    """Carries out a recorded recovery, with the data that it has recorded. `checksum` is that of its package, if that
-    is known. The run that gets the command finds the file by it."""
+    """The command that carries out a recorded recovery, with the data that it has recorded.
+
+    `checksum` is that of the recovery's package, if it is known. The run of the command finds the file by it.
+    """
     request = recovery.request
     if recovery.backup and recovery.source:
         request = request_of({"RESTORE": recovery.backup, "AT": moment(recovery.source)})
@@ -46,7 +48,7 @@ def resume(inventory: Inventory, recovery: Recovery, *, again: bool = False, che
 
 
 def switch(inventory: Inventory, keyring: Keyring) -> str:
-    """Puts the prepared data in place."""
+    """The command that puts the prepared data in place."""
     prepared = keyring.prepared
     last = keyring.recovery
     is_repetition = bool(prepared.backup) and prepared.backup == last.backup and prepared.has_data_of(last)
@@ -54,7 +56,8 @@ def switch(inventory: Inventory, keyring: Keyring) -> str:
 
 
 def restore(inventory: Inventory, keyring: Keyring, backup: str, point: str = "") -> str:
-    """Restores this point of an archive. Without one, it prepares whatever the backup then has."""
+    """The command that restores this point of an archive. Without a point, the command only prepares whatever the
+    backup then has."""
     request = request_of({"RESTORE": backup, "AT": f"point {point}" if point else ""})
     again = "yes" if keyring.recovery.is_asked_for_by(request) else ""
     if point:

@@ -23,12 +23,13 @@ VERSIONS = "versions"
 
 
 def check(site: Site) -> None:
-    """Raises Refusal."""
+    """Raise Refusal if the secrets directory is not this cluster's, or is an outdated copy."""
     _check_identity(site)
     _check_age(site)
 
 
 def record(site: Site) -> Iterator[Keep]:
+    """The step that appends a line to the file `versions`, if the directory's fingerprint has changed."""
     lines = _lines(site.keyring)
     fingerprint = _fingerprint(site.keyring)
     if not lines or not lines[-1].endswith(fingerprint):
@@ -43,7 +44,10 @@ def marks(site: Site) -> tuple[File, File]:
 
 
 def _version_path(site: Site) -> str:
-    """Each directory has its own, so a takeover does not make an outdated copy of the first one usable again."""
+    """The path of the file in which a member keeps this secrets directory's version.
+
+    Each directory has its own file, so a takeover does not make an outdated copy of the first directory usable again.
+    """
     return f"{MARK}.{site.keyring.record.id[:8]}"
 
 
@@ -52,7 +56,10 @@ def _lines(keyring: Keyring) -> list[str]:
 
 
 def _fingerprint(keyring: Keyring) -> str:
-    """Renewed certificates do not count: their keys stay. Nor do the CAs' keys, which may be kept elsewhere."""
+    """A hash of the directory's CAs, CURVE keys, retired generations and last recovery.
+
+    Renewed certificates do not count, because their keys stay. Nor do the CAs' keys, which may be kept elsewhere.
+    """
     cas = [keyring.get(f"{stem(ca, n)}.pem").split() for ca in (PEER_CA, CLIENTS_CA) for n in keyring.generations(ca)]
     names = [f"{stem(CURVE, number)}.key_secret" for number in keyring.generations(CURVE)]
     names += [f"clients/{name}/client.key_secret" for name in sorted(keyring.clients)]
@@ -62,7 +69,7 @@ def _fingerprint(keyring: Keyring) -> str:
 
 
 def _check_identity(site: Site) -> None:
-    """The hosts have one cluster, and the secrets directory is that cluster's."""
+    """Raise Refusal unless the hosts have the data of one cluster, and the secrets directory is that cluster's."""
     own = site.keyring.record
     directory = site.keyring.directory
     usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
@@ -95,7 +102,7 @@ def _check_identity(site: Site) -> None:
 
 
 def _has_the_keys_in_use(site: Site) -> bool:
-    """Whether it can sign for the members, and no rotation has begun without it."""
+    """Whether the secrets directory can sign for the members, and no rotation has begun without it."""
     domains = [one for one in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if one.bundles and not one.supplied]
     keys = curve_keys.CurveKeys(site)
     on_members = {curve_keys.public_key(text) for one in keys.holders for text in curve_keys.held(one)}
@@ -107,6 +114,7 @@ def _has_the_keys_in_use(site: Site) -> bool:
 
 
 def _check_age(site: Site) -> None:
+    """Raise Refusal if the members know a version or a user that this copy of the secrets directory lacks."""
     keyring = site.keyring
     if not keyring.record.id:
         return

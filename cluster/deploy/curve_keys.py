@@ -30,25 +30,27 @@ def public_key(text: str) -> str:
 
 
 def public_file(secret: str) -> str:
-    """The public key file for a secret one."""
+    """The text of the public key file that belongs to the secret key file `secret`."""
     user = re.search(r"^\s*user\s*=.*\n", secret, re.MULTILINE)
     return f'metadata\n{user[0] if user else ""}curve\n    public-key = "{public_key(secret)}"\n'
 
 
 def public_path(machine: Machine) -> str:
-    """Where the cluster's public key is on a member: beside the secret one, unless that is another file's name."""
+    """The path of the cluster's public key on a member: beside the secret key, unless another file has that name."""
     beside = machine.path(SECRET_KEY).removesuffix("_secret")
     is_taken = beside in map(machine.path, (SECRET_KEY, "key-file", "peer-key-file"))
     return f"{ETC}/cluster.key" if is_taken else beside
 
 
 def held(machine: Machine) -> list[str]:
-    """Its secret key files: the present one, and the next if there is one."""
+    """The texts of the machine's secret key files: the present key, and the next one if it has one."""
     texts = (machine.facts.files.get(machine.path(SECRET_KEY) + suffix, "") for suffix in ("", NEXT))
     return [text for text in texts if public_key(text)]
 
 
 class CurveKeys:
+    """The state of the cluster's CURVE key in this round, in the secrets directory and on the members."""
+
     def __init__(self, site: Site) -> None:
         self.site = site
         keyring = site.keyring
@@ -77,6 +79,10 @@ class CurveKeys:
         return public_file(held(self.holders[0])[0])
 
     def _secret_keys(self, machine: Machine) -> tuple[str, str | None]:
+        """The secret key files that the machine should have: the present key, and the next one or None.
+
+        The newest key replaces the present one once that is retired, and all copies of the public key are the newest.
+        """
         newest = self.active[-1]
         present = next((held(one)[0] for one in (machine, *self.holders) if one in self.holders), self.active[0])
         copies = [*self._of_clients, *(one.facts.files.get(public_path(one), "") for one in self.holders)]
@@ -87,7 +93,7 @@ class CurveKeys:
         return present, None if public_key(present) == public_key(newest) else newest
 
     def files(self, machine: Machine) -> Iterator[File]:
-        """The files that it should have. Those that are missing here stay as they are."""
+        """The CURVE files that the machine should have. A file that is not listed stays as it is."""
         if machine not in self.machines:
             return
         site = self.site
@@ -118,13 +124,16 @@ class CurveKeys:
 
 
 def is_only_on_members(site: Site, user: str) -> bool:
-    """Whether they allow a key that this secrets directory has made for a user whom it no longer knows."""
+    """Whether the members allow a key that this secrets directory made for `user`, whom it no longer knows."""
     name = f"{_prefix_of_clients(site)}{user}.key"
     return user not in site.keyring.clients and any(name in _allowed(one) for one in site.holders)
 
 
 def _prefix_of_clients(site: Site) -> str:
-    """The keys of a lost secrets directory have another one, so they stay allowed."""
+    """The prefix of the names under which the members store this secrets directory's client keys.
+
+    The keys of a lost secrets directory have another prefix, so they stay allowed.
+    """
     return f"deploy-{site.keyring.record.id[:8]}-"
 
 
@@ -133,6 +142,7 @@ def _file_name(machine: Machine) -> str:
 
 
 def _allowed(machine: Machine) -> dict[str, str]:
+    """The files in the machine's directory of allowed keys, by name."""
     prefix = machine.path(ALLOWED_KEYS) + "/"
     files = machine.facts.files.items()
     return {

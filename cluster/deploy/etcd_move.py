@@ -23,7 +23,7 @@ from cluster.deploy.steps import Disable, Keep, Refusal, SetAside, StartEtcd, St
 
 
 def members(facts: Mapping[str, Facts]) -> dict[str, Etcd]:
-    """By the alias of their hosts."""
+    """The members of etcd, by the alias of their hosts."""
     return {alias: one.etcd for alias, one in sorted(facts.items()) if one.etcd}
 
 
@@ -33,7 +33,7 @@ def has_stopped(facts: Mapping[str, Facts]) -> bool:
 
 
 def check(site: Site) -> None:
-    """Every member of etcd must be one that the playbook can stop. Raises Refusal."""
+    """Raise Refusal unless the move can go ahead: it must found a cluster, and be able to stop every member of etcd."""
     inventory = site.inventory
     found = members(site.facts)
     if site.keyring.record.cluster or (site.holders and not site.keyring.has_unfinished_restore):
@@ -59,7 +59,7 @@ def check(site: Site) -> None:
 
 
 def stop(site: Site) -> list[Step]:
-    """No step is left once the source is the final state."""
+    """The steps that stop etcd's running members. None is left once the run's source is etcd's final state."""
     inventory = site.inventory
     run = site.run
     running = [alias for alias, etcd in members(site.facts).items() if etcd.running]
@@ -76,7 +76,7 @@ def with_final_state(site: Site, move: Recovery) -> Recovery:
 
 
 def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> None:
-    """Raises Refusal or Unconfirmed."""
+    """Raise Refusal if the move cannot be undone, and Unconfirmed if the operator must first agree to lose writes."""
     having = [host.alias for host in inventory.hosts if facts[host.alias].data]
     if not any(one.is_retired for one in members(facts).values()):
         raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
@@ -101,7 +101,8 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
 
 
 def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
-    """The inventory may have changed since the move."""
+    """Raise Refusal if a majority of kvorum's members is outside the inventory, and would keep serving beside etcd. The
+    inventory may have changed since the move."""
     listed = {member.id: member.name for one in facts.values() if one.view for member in one.view.members}
     reached = {one.data.member for one in facts.values() if one.data}
     others = sorted(name or id for id, name in listed.items() if id not in reached)
@@ -110,7 +111,7 @@ def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
 
 
 def way_back(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> list[Step]:
-    """The next steps towards etcd. It starts last, so the two never serve at the same time."""
+    """The next steps that undo the move. etcd starts last, so it never serves at the same time as kvorum."""
     steps: list[Step] = []
     for alias, one in facts.items():
         if one.data:

@@ -17,7 +17,10 @@ from kvorum.backup import snapshot_file
 
 
 def trial(endpoints: Sequence[str], path: str) -> Source:
-    """Save a snapshot as `path`. etcdctl knows every way to log in, from the operator's variables. Raises Refusal."""
+    """Save a snapshot of etcd as `path`, and describe it. Raises Refusal.
+
+    This runs etcdctl, which supports every way to log in, and takes the credentials from the operator's variables.
+    """
     if not shutil.which("etcdctl"):
         raise Refusal("a move from etcd needs etcdctl on this machine, and its ETCDCTL_ variables for etcd's root user")
     failures = []
@@ -34,7 +37,7 @@ def trial(endpoints: Sequence[str], path: str) -> Source:
 
 
 def _etcdctl(endpoint: str, *arguments: str) -> str:
-    """Returns its error, or ""."""
+    """Run etcdctl against one endpoint. Returns its error text, or "" if it succeeds."""
     environment = os.environ | {"ETCDCTL_API": "3", "ETCDCTL_ENDPOINTS": endpoint}
     command = ["etcdctl", *arguments]
     done = subprocess.run(command, env=environment, input="", capture_output=True, text=True, check=False)
@@ -44,7 +47,8 @@ def _etcdctl(endpoint: str, *arguments: str) -> str:
 
 
 def final(databases: Mapping[str, str]) -> Source:
-    """The most advanced of the stopped members' databases, whose paths are given by host. Raises Refusal."""
+    """Describe etcd's final state: the database with the highest applied index among those of the stopped members.
+    `databases` has their paths by host. Raises Refusal."""
     newest = max(sorted(databases), key=lambda alias: _applied_index(alias, databases[alias]))
     source = sources.of_snapshot(Backup("etcd's database", newest), databases[newest], counts_keys=False)
     return replace(source, is_final=True)

@@ -8,11 +8,11 @@ ETC = "/etc/kvorum"
 HOME = "/var/lib/kvorum"
 CONFIG = f"{ETC}/kvorum.toml"
 MARK = f"{ETC}/deployment"
-"""Holds the ID of the secrets directory that manages this host."""
+"""The file that holds the ID of the secrets directory that manages this host."""
 RECOVERED = f"{ETC}/recovery"
-"""Holds the ID of the recovery to whose cluster this host belongs (recovery.py)."""
+"""The file that holds the ID of the recovery whose cluster this host belongs to (recovery.py)."""
 PREPARED = f"{HOME}/.restore/prepared"
-"""Names the recovery and the backup whose data is ready beside this host's data directory."""
+"""The file that names the recovery and the backup whose data is ready beside this host's data directory."""
 BACKUPS = f"{HOME}/backups"
 MOUNTS = "/etc/systemd/system/kvorum.service.d/mounts.conf"
 MEMBER_UNIT = "kvorum.service"
@@ -22,11 +22,17 @@ AGENT_UNIT = "kvorum-continuous-backup.service"
 
 @dataclass(frozen=True)
 class System:
-    """`addresses` are the host's own, without loopback, and that of the default route first. `resolved` has the
-    addresses of the names that the inventory gives it. Its clock is between `clock[0]` and `clock[1]` seconds ahead of
-    the controller's. `fsync_seconds` is the 99th percentile, measured only before the installation. `program_bytes` are
-    free in /opt. `programs` has those that the host has, of the ones that the controller has asked for.
-    `reachable` has the addresses that accept a connection from it, of the ones that the controller has asked for."""
+    """A host's operating system, network and disks.
+
+    Attributes:
+      addresses: the host's own, without loopback. That of the default route is first.
+      resolved: the addresses of the names that the inventory gives the host.
+      clock: the host's clock is between `clock[0]` and `clock[1]` seconds ahead of the controller's.
+      fsync_seconds: the 99th percentile, measured only before the installation.
+      program_bytes: the free space in /opt.
+      programs: of the programs that the controller has asked about, those that the host has.
+      reachable: of the addresses that the controller has asked about, those that the host can connect to.
+    """
 
     lacks: tuple[str, ...] = ()
     architecture: str = ""
@@ -56,9 +62,14 @@ class Unit:
 
 @dataclass(frozen=True)
 class Data:
-    """A data directory that is not empty. Without IDs, it is not a member's. `refused`: by the other members.
-    `position` has the term and the index of the last log entry, if the member does not serve. `formats` is observed
-    only if the package may be too old for them. `lacks_wal`: its wal-dir is missing or empty."""
+    """A data directory that is not empty. If it has no IDs, it is not a member's.
+
+    Attributes:
+      refused: the other members have refused this member.
+      position: the term and the index of the last log entry, if the member does not serve.
+      formats: the versions of its stored formats, observed only if the package may be too old for them.
+      lacks_wal: its wal-dir is missing or empty.
+    """
 
     path: str
     cluster: str = ""
@@ -72,8 +83,11 @@ class Data:
 
 @dataclass(frozen=True)
 class Member:
-    """A member that has never started has no name. `listening` is only observed for a removal or a restore, or
-    without a leader."""
+    """An entry of the cluster's member list.
+
+    A member that has never started has no name.
+    `listening` is observed only for a removal or a restore, or without a leader.
+    """
 
     id: str
     name: str
@@ -102,7 +116,7 @@ class View:
 
 @dataclass(frozen=True)
 class Alone:
-    """What a member knows that runs, but has had no leader for some seconds."""
+    """The report of a member that runs, but has had no leader for some seconds."""
 
     members: tuple[Member, ...]
     revision: int = 0
@@ -128,12 +142,19 @@ class Etcd:
 
 @dataclass(frozen=True)
 class Facts:
-    """`package` is the checksum of the installed package, if the playbook has installed it completely. `files` has
-    those of /etc/kvorum, those that the settings name, and those of the monitoring. `denied`: the member serves, but
-    refuses the playbook's credentials. `foreign_start`: how the unit's settings bypass the configuration file.
-    `formats` are the newest that the installed release reads. `snapshots` has the age in seconds of those that were
-    taken before an upgrade. `set_aside` is the data that the recorded recovery has replaced. `idle_etcd_units` would
-    start etcd at the next boot. `stray_wal` is a wal-dir that has a log, although the host has no `data`."""
+    """All that is observed on one host.
+
+    Attributes:
+      package: the checksum of the installed package, if the playbook has installed it completely.
+      files: by path, the files of /etc/kvorum, those that the settings name, and those of the monitoring.
+      denied: the member serves, but refuses the playbook's credentials.
+      foreign_start: how the unit's settings bypass the configuration file.
+      formats: the newest stored formats that the installed release reads.
+      snapshots: by path, the age in seconds of the snapshots that were taken before an upgrade.
+      set_aside: the data that the recorded recovery has replaced.
+      idle_etcd_units: the units that would start etcd at the next boot.
+      stray_wal: a wal-dir that has a log, although the host has no `data`.
+    """
 
     unreachable: str = ""
     system: System = System()

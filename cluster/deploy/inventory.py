@@ -22,11 +22,11 @@ from kvorum.backup.store import is_bucket
 from storage.log.configuration import MEMBERS_MAX
 
 MEMBERS, MONITORING, ETCD = "kvorum", "kvorum_monitoring", "kvorum_etcd"
-"""The groups."""
+"""The names of the inventory's groups."""
 PREVIOUS = "previous"
 """The value of PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
-"""In the value of PACKAGE, it stands between a file and the checksum that the package must have."""
+"""The separator between a file and the checksum that the package must have, in the value of PACKAGE."""
 PEER_CA = "peer-ca"
 CLIENTS_CA = "clients-ca"
 PROMETHEUS = "prometheus"
@@ -59,8 +59,8 @@ _TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no"
 
 @dataclass(frozen=True)
 class Package:
-    """An archive or a Debian package. A host needs at least this `glibc`, and the `programs`. `formats` are the
-    newest that it reads."""
+    """A release to install: an archive or a Debian package. A host needs at least this `glibc`, and the `programs`.
+    `formats` are the newest stored formats that the release reads."""
 
     path: str
     checksum: str
@@ -102,8 +102,15 @@ class Supplied:
 
 @dataclass(frozen=True)
 class Host:
-    """`alias` is its name in the inventory, and `target` what ssh connects to. `name` and `address` are "" unless the
-    inventory sets them. `supplied` is by CA. `backup_agent` has the variables of that unit."""
+    """A member's host, as the inventory describes it.
+
+    Attributes:
+      alias: its name in the inventory.
+      target: what ssh connects to.
+      name, address: "" unless the inventory sets them.
+      supplied: the operator's own certificates, by CA.
+      backup_agent: the variables of the backup agent's unit, or None if the host has no agent.
+    """
 
     alias: str
     target: str = ""
@@ -124,7 +131,7 @@ class Host:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """What may lead to its address, best first."""
+        """The host names and addresses from which its address may be resolved, best first."""
         return (self.address,) if self.address else tuple(dict.fromkeys(filter(None, (self.target, self.alias))))
 
 
@@ -199,8 +206,11 @@ class Given:
 
 
 def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
-    """`read` returns the text of a file, and `inspect` describes a package. Without kvorum_secrets, the result has no
-    `secrets`. Raises Refusal."""
+    """Check the groups and variables, and build the Inventory. Raises Refusal.
+
+    `read` returns the text of a file, and `inspect` describes a package.
+    Without kvorum_secrets, the result has no `secrets`.
+    """
     members, monitoring = _roles(given)
     variables = {alias: _Variables(alias, given.variables[alias], given.source) for alias in (*members, *monitoring)}
     cluster = _Variables("the inventory", _common(variables.values()), given.source)
@@ -244,7 +254,7 @@ def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], 
 
 
 def _check_recovery(cluster: _Variables) -> None:
-    """An option that would be ignored is a mistake."""
+    """Raise Refusal if the recovery options conflict, or if one of them would be ignored."""
     ways = [name for name in ("RESTORE", "SURVIVOR", "FROM_ETCD") if cluster.words(f"kvorum_{name.lower()}")]
     unit = cluster.text("kvorum_from_unit")
     undo = cluster.truth("kvorum_undo", False)
@@ -284,13 +294,14 @@ def _place_of_backup(text: str, cluster: _Variables, hosts: Iterable[Host]) -> B
 
 
 def bucket(location: str, hosts: Iterable[Host]) -> Backup:
-    """With the settings of the backup agent that writes to it, if there is one."""
+    """The Backup for a bucket, with the AWS settings of the backup agent that writes to it, if there is one."""
     location = location.rstrip("/")
     agent = next((host.backup_agent for host in hosts if host.archive == location), None) or {}
     return Backup(location, environment={key: agent[key] for key in agent if key.startswith("AWS_")})
 
 
 def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """The aliases of the members and of the monitoring hosts. Raises Refusal."""
     groups = {name: hosts for name, hosts in given.groups.items() if name not in ("all", "ungrouped")}
     for name in groups.keys() - {MEMBERS, MONITORING}:
         if name == "monitoring" and MONITORING not in groups and groups.keys() <= {MEMBERS, name}:
@@ -312,6 +323,7 @@ def _roles(given: Given) -> tuple[tuple[str, ...], tuple[str, ...]]:
 
 
 def _common(hosts: Iterable[_Variables]) -> dict[str, Any]:
+    """The variables that apply to the whole cluster. Raises Refusal if two hosts have different values."""
     found: dict[str, Any] = {}
     for host in hosts:
         for name in host.values.keys() & OF_CLUSTER:
@@ -413,7 +425,8 @@ def _permissions(user: str, given: object) -> tuple[str, ...]:
 
 
 def _prefix(user: str, given: object) -> str:
-    """What looks like a list or a pattern would grant nothing that the operator means."""
+    """Validate a key prefix of kvorum_users. One that looks like a list or a pattern is refused, because it would not
+    grant what the operator means."""
     if isinstance(given, dict) and given.keys() == {"literal"} and isinstance(given["literal"], str):
         return given["literal"]
     if not isinstance(given, str):
@@ -428,7 +441,10 @@ def _prefix(user: str, given: object) -> str:
 
 
 class _Variables:
-    """In an INI file and on the command line every value may be a string."""
+    """Typed access to the inventory variables of a host. An unknown name or a wrong type raises Refusal.
+
+    Any value may be given as a string, as it is in an INI file and on the command line.
+    """
 
     def __init__(self, alias: str, values: Mapping[str, Any], source: str) -> None:
         self.alias = alias

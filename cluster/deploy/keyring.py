@@ -35,7 +35,7 @@ CURVE = "cluster"
 
 @dataclass(frozen=True)
 class Record:
-    """`retired` has the highest generation of each secret that is no longer wanted."""
+    """The content of cluster.json. `retired` has, for each secret, the highest generation that is no longer wanted."""
 
     id: str = ""
     cluster: str = ""
@@ -44,7 +44,7 @@ class Record:
 
 @dataclass(frozen=True)
 class Footprint:
-    """The most that a backup's copies and its restored store take on a host, with and without compression."""
+    """The most disk space that a backup's copies and its restored store take on a host, compressed or not."""
 
     compressed_bytes: int
     uncompressed_bytes: int
@@ -69,7 +69,8 @@ class Source:
     etcd_members: dict[str, str] = field(default_factory=dict)
     is_final: bool = False
     footprint: Footprint | None = field(default=None, compare=False)
-    """Known only to the run that has read the backup. It is not recorded: release 0.6.0 refuses unknown fields."""
+    """The disk space that a restore needs. Only the run that has read the backup knows it: it is not recorded, because
+    release 0.6.0 refuses unknown fields."""
 
     @property
     def identity(self) -> str:
@@ -86,17 +87,25 @@ def options_of(request: str) -> dict[str, str]:
 
 
 def _state_at(point: str) -> list[str]:
-    """A point's last part is the archive's highest revision, which rises while the state stays the same."""
+    """The parts of an archive's point that identify the state. The last part is left out: it is the archive's highest
+    revision, which rises while the state stays the same."""
     return point.strip().split(":")[:3]
 
 
 @dataclass(frozen=True)
 class Recovery:
-    """`request` has the options as the operator gives them. `previous` is the ID of the recovery before it. `revision`
-    is the highest that is known to be used, after a restore its first one. Only a restore has a `source`, and the
-    `founders`, `token` and `cluster` ID of the new cluster. `time` is when it was asked for, and then when it began to
-    switch; `stamp` is the latter as part of a file name. Release 0.4.0 recorded neither. No backup agent may write to
-    the `guarded_archives`, because the data is another cluster's."""
+    """The record of a RESTORE, SURVIVOR or FROM_ETCD, as kept in recovery.json or prepared.json.
+
+    Attributes:
+      request: the options, as the operator gives them.
+      previous: the ID of the recovery before this one.
+      source: the backup. Only a restore has one.
+      founders, token, cluster: the new cluster's initial members, token and ID. Only a restore has them.
+      revision: the highest that is known to be used; after a restore, the new cluster's first one.
+      time: when the recovery was asked for, and later when it began to switch. Release 0.4.0 did not record it.
+      stamp: the time of the switch, as part of a file name. Release 0.4.0 did not record it.
+      guarded_archives: the archives to which no backup agent may write, because the data is another cluster's.
+    """
 
     id: str = ""
     request: str = ""
@@ -117,7 +126,7 @@ class Recovery:
         return options_of(self.request).get("RESTORE", "")
 
     def is_asked_for_by(self, request: str) -> bool:
-        """Whether these are its own options, or name the point that those have led to."""
+        """Whether `request` has this recovery's own options, or names the archive's point that they have led to."""
         if request == self.request:
             return True
         options = options_of(request)
@@ -127,7 +136,7 @@ class Recovery:
         return _state_at(point) == _state_at(self.source.point)
 
     def has_data_of(self, other: Recovery) -> bool:
-        """A point means something only within one archive."""
+        """Whether both recoveries restore the same state. Points are comparable only within one archive."""
         ours = self.source
         theirs = other.source
         if ours is None or theirs is None:
@@ -140,7 +149,7 @@ class Recovery:
 
 class Keyring:
     def __init__(self, directory: str, files: Mapping[str, str]) -> None:
-        """Raises Refusal."""
+        """Decode the directory's records. Raises Refusal if one is damaged."""
         self.directory = directory
         self.files = files
         self.record, self.recovery = self._decoded(Record, RECORD), self._decoded(Recovery, RECOVERY)
@@ -167,9 +176,11 @@ class Keyring:
         return self.files.get(name, "")
 
     def recorded(self, record: Record) -> dict[str, str]:
+        """The file that stores `record`, as {name: text}."""
         return {RECORD: json.dumps(dataclasses.asdict(record), indent=2) + "\n"}
 
     def with_recovery(self, recovery: Recovery, name: str = RECOVERY) -> dict[str, str]:
+        """The file that stores `recovery`, as {name: text}."""
         recorded = dataclasses.asdict(recovery)
         if recovery.source:
             del recorded["source"]["footprint"]
@@ -181,7 +192,7 @@ class Keyring:
         return self.recovery.source is not None and not self.recovery.done
 
     def generations(self, secret: str) -> list[int]:
-        """In ascending order."""
+        """The numbers of the secret's generations, in ascending order."""
         form = re.compile(rf"{secret}(?:\.([0-9]+))?\.{'key_secret' if secret == CURVE else 'pem'}")
         return sorted(int(found[1] or 1) for found in map(form.fullmatch, self.files) if found)
 
@@ -197,5 +208,5 @@ class Keyring:
 
 
 def stem(secret: str, generation: int) -> str:
-    """The name of its files, without the extension."""
+    """The name of the files of a secret's generation, without the extension."""
     return secret if generation == 1 else f"{secret}.{generation}"

@@ -35,7 +35,8 @@ from cluster.deploy.trust import Domain
 
 
 def check(site: Site) -> None:
-    """Raises Refusal if the inventory asks for something that needs the operator's word, or is unsafe."""
+    """Raise Refusal if the inventory asks for something that is unsafe,
+    or that the operator must request explicitly."""
     record = site.keyring.record
     remove = site.inventory.remove
     _note_ignored_backup(site)
@@ -84,7 +85,8 @@ def check(site: Site) -> None:
 
 
 def _note_ignored_backup(site: Site) -> None:
-    """A member that has data ignores these settings. Those that it has already are left over from its first start."""
+    """Tell the operator if the inventory gives initial-backup settings to a member that has data, and so ignores them.
+    Settings that the member has already are left over from its first start, and get no note."""
     for machine in site.holders:
         for name in ("initial-backup", "initial-backup-point"):
             wanted = machine.host.settings.get(name)
@@ -100,7 +102,7 @@ def _is_recovering(site: Site) -> bool:
 
 
 def _may_recover(machine: Machine) -> bool:
-    """Its own data is there, so whatever made it exit may have been corrected."""
+    """Whether a lost member is worth another start: its own data is there, and what made it exit may be corrected."""
     data = machine.facts.data
     if data is None or machine.member is None:
         return False
@@ -116,13 +118,14 @@ def _is_named(member: Member, words: Iterable[str]) -> bool:
 
 
 def _is_replaced(site: Site, machine: Machine) -> bool:
+    """Whether the machine's member is lost, and REMOVE names it."""
     remove = site.inventory.remove
     is_named = {machine.alias, machine.name} & set(remove) or (machine.member and _is_named(machine.member, remove))
     return machine.is_lost and bool(is_named)
 
 
 def install(site: Site) -> Iterator[Step]:
-    """Members that have data get the package when they restart."""
+    """The steps that install the package on hosts that are not members yet. Members get it when they restart."""
     for one in site.machines:
         is_member = one in site.holders and one.facts.data and one.facts.version
         if not is_member and not site.is_current(one):
@@ -134,6 +137,7 @@ def founders(site: Site) -> str:
 
 
 def found(site: Site) -> Iterator[Step]:
+    """The steps that found a new cluster: configure all founders, and in the next round start them."""
     if site.keyring.record.cluster or site.view or site.is_cluster_replaced:
         return
     members = founders(site)
@@ -158,6 +162,7 @@ def _configure(machine: Machine, text: str) -> Step:
 
 
 def complete_founding(site: Site) -> Iterator[Step]:
+    """The steps that enable authentication in a new or restored cluster, and in the next round record its ID."""
     keyring = site.keyring
     caller = site.caller
     if not site.view or not caller or not caller.facts.data:
@@ -172,16 +177,22 @@ def complete_founding(site: Site) -> Iterator[Step]:
 
 
 def _needs_auth(site: Site) -> bool:
-    """A backup without authentication, as from etcd, must not open a secure cluster to all its users. But the holders
-    of the operator's own certificates may have no users."""
+    """Whether the playbook should enable authentication: in a new cluster, and usually after a restore.
+
+    A backup without authentication, as from etcd, must not open a secure cluster to all its users. The exception is a
+    cluster with the operator's own CA for clients, whose certificate holders may have no users.
+    """
     if not site.keyring.has_unfinished_restore:
         return not site.keyring.record.cluster
     return bool(site.keyring.password("root")) and not Domain(site, CLIENTS_CA).supplied
 
 
 def revive(site: Site) -> Iterator[Step]:
-    """Members that do not serve come before every other restart. The stopped ones start together, because none may
-    become ready without the others. Those that run may only seem not to serve, so they go one at a time."""
+    """The steps that bring back the members that do not serve. They come before every other restart.
+
+    Stopped members start together, because none may become ready without the others. Running members may only seem not
+    to serve, so they go one at a time.
+    """
     down = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.serves]
     down += [one for one in site.machines if one.is_lost and _may_recover(one) and not _is_replaced(site, one)]
     stopped = [one for one in down if not one.facts.unit().running]
@@ -192,7 +203,10 @@ def revive(site: Site) -> Iterator[Step]:
 
 
 def _revive(site: Site, machine: Machine) -> Step:
-    """Without a quorum, the members must first respond: they know whether one can return."""
+    """The step that starts, restarts or waits for one member.
+
+    Without a quorum, the step waits only until the member responds: the members know whether a quorum can return.
+    """
     is_running = machine.facts.unit().running
     quorum = bool(site.view or machine.facts.alone or not site.keyring.record.cluster)
     remedy = upgrades.way_back(site) if site.view or site.keyring.has_unfinished_restore else situations.way_back(site)
@@ -203,7 +217,7 @@ def _revive(site: Site, machine: Machine) -> Step:
 
 
 def _reasons(site: Site, machine: Machine) -> list[str]:
-    """Why it needs a restart."""
+    """The reasons why the member needs a restart, as phrases for the operator. Empty if it needs none."""
     old, new = settings.effective(machine.installed), settings.effective(machine.settings)
     changed = sorted(name for name in {*old, *new} if old.get(name) != new.get(name))
     reasons = [f"a change of {', '.join(changed)}"] if changed else []
@@ -213,7 +227,11 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
 
 
 def _restart(site: Site, machine: Machine) -> Restart:
-    """Waiting for `can-stop` would not help one or two voters, nor a cluster that has no quorum."""
+    """The step that restarts a member with its new settings and package.
+
+    It waits for `can-stop` only with three or more voters:
+    that would not help one or two, nor a cluster without a quorum.
+    """
     who = f"{machine.name}, the leader," if site.leads(machine) else machine.name
     says = f"restart {who} for {' and '.join(_reasons(site, machine))}"
     settled = config_of(site, machine), machine.directories, machine.revocation_lists
@@ -224,7 +242,11 @@ def _restart(site: Site, machine: Machine) -> Restart:
 
 
 def config_of(site: Site, machine: Machine) -> str:
-    """Of a member that has data. A founder that later loses its disk must not found the cluster again."""
+    """The text of the configuration file for a member that has data.
+
+    Once the cluster is recorded, the playbook's own file has initial-cluster-state = "existing": a founder that later
+    loses its disk must not found the cluster again.
+    """
     is_ours = machine.own_part.startswith(settings.HEADER) and bool(site.keyring.record.cluster)
     return machine.config(initial_cluster_state="existing") if is_ours else machine.config()
 
@@ -239,8 +261,11 @@ def _has_quorum(site: Site, voters: list[Member], without: Member | None = None)
 
 
 def change_membership(site: Site) -> Iterator[Step]:
-    """One change at a time. A dead member goes first, since it counts toward the quorum and adds nothing to it. One
-    that works goes last, when its replacement votes."""
+    """The steps of the next membership change. There is one change at a time.
+
+    A dead member is removed first, since it raises the size of the quorum and does not vote. A working member is
+    removed last, when its replacement votes.
+    """
     if not site.view or not site.caller:
         return
     if former := [one for one in site.machines if one.is_former]:  # they may serve the old data
@@ -276,6 +301,7 @@ def set_aside(machine: Machine) -> Step:
 
 
 def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
+    """The next step by which a host joins: set old data aside, configure, add a learner, start, or promote."""
     member = machine.member
     data = machine.facts.data
     if member and data:
@@ -317,7 +343,7 @@ def roll(site: Site) -> Iterator[Step]:
 
 
 def settle(site: Site) -> Iterator[Step]:
-    """What needs no restart."""
+    """The steps that need no restart: update the configuration file, and enable the member at boot."""
     for one in (one for one in site.holders if one.serves and not one.is_changed):
         text = config_of(site, one)
         if settings.parse(text) != one.installed or settings.own_part(text) != settings.own_part(

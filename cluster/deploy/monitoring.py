@@ -19,7 +19,7 @@ PACKAGES = ("prometheus",)
 READS = "/etc/prometheus/prometheus.yml"
 CHECK = ("promtool", "check", "config", READS)
 PROMETHEUS, GRAFANA = "prometheus", "grafana-server"
-"""The services."""
+"""The names of the systemd services."""
 DIRECTORY = "/etc/prometheus/kvorum"
 DASHBOARDS = "/var/lib/grafana/dashboards/kvorum"
 
@@ -32,8 +32,8 @@ class MonitoringError(ValueError):
 
 @dataclass(frozen=True)
 class Monitored:
-    """A cluster. `members` and `backup_agents` map names to the HOST:PORT of their metrics. Without `ca`, the members
-    are scraped without TLS. `certificate` must name no hosts."""
+    """The cluster to monitor. `members` and `backup_agents` map names to the HOST:PORT of their metrics. Without `ca`,
+    the members are scraped without TLS. `certificate` must name no hosts."""
 
     name: str
     members: Mapping[str, str]
@@ -47,7 +47,8 @@ class Monitored:
 
 @dataclass(frozen=True)
 class MonitoringHost:
-    """The text of READS, or None if it is missing, and whether the service GRAFANA is installed."""
+    """What a monitoring host has:
+    the text of prometheus.yml, or None if that is missing, and whether Grafana's service is installed."""
 
     prometheus_yml: str | None
     grafana: bool
@@ -55,7 +56,8 @@ class MonitoringHost:
 
 @dataclass(frozen=True)
 class File:
-    """Its directories need mode 0755. `service` must be reloaded or restarted if it changes; "" for none."""
+    """A file for the monitoring host. Its directories need mode 0755. `service` must be reloaded or restarted if the
+    file changes; "" for none."""
 
     path: str
     content: bytes = field(repr=False)
@@ -74,7 +76,7 @@ class Setup:
 
 
 def files(cluster: Monitored, host: MonitoringHost) -> Setup:
-    """Raises MonitoringError."""
+    """The files that Prometheus and Grafana need in order to monitor `cluster`. Raises MonitoringError."""
     if not _NAME.fullmatch(cluster.name):
         raise MonitoringError(f"the cluster's name {cluster.name!r} may have only letters, digits, '.', '_' and '-'")
     grafana_service = GRAFANA if host.grafana else ""
@@ -82,6 +84,8 @@ def files(cluster: Monitored, host: MonitoringHost) -> Setup:
 
 
 def _prometheus(cluster: Monitored, settings: str) -> list[File]:
+    """Prometheus's files. The last one is prometheus.yml:
+    the present text `settings`, with the rules and jobs added."""
     # The rules and dashboards take every job with "kvorum" in its name for members, and etcd's every one with "etcd".
     job = f"kvorum-etcd-{cluster.name}"
     backup_job = "continuous-backup-" + cluster.name.replace("kvorum", "Kvorum").replace("etcd", "Etcd")
@@ -115,12 +119,13 @@ def _prometheus(cluster: Monitored, settings: str) -> list[File]:
 
 
 def _job(name: str, targets: str) -> dict[str, object]:
-    """The rules need several samples in two minutes, whatever the global interval is."""
+    """A scrape job that reads its targets from a file. It has its own interval, because the rules need several samples
+    in two minutes, whatever the global interval is."""
     return {"job_name": name, "scrape_interval": "15s", "file_sd_configs": [{"files": [targets]}]}
 
 
 def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
-    """The YAML `text` with `item` first in the list `key`, unless that has it, or a job of its name."""
+    """The YAML `text` with `item` inserted first in the list `key`, unless the list has it, or a job of its name."""
     before = _parsed(text)
     items = before.get(key) or []
     if not isinstance(items, list):
@@ -139,6 +144,7 @@ def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
 
 
 def _inserted(text: str, key: str, item: str) -> str:
+    """The YAML `text` with the JSON `item` at the start of the list `key`. Comments and layout stay as they are."""
     root = yaml.compose(text, yaml.SafeLoader)
     newline = "\r\n" if "\r\n" in text else "\n"
     entries = root.value if isinstance(root, yaml.MappingNode) else []
@@ -176,8 +182,10 @@ def _parsed(text: str) -> dict[str, Any]:
 
 
 def _grafana(cluster: Monitored, service: str) -> list[File]:
-    """They are also written for a Grafana that is installed later. The data source is not the default, because Grafana
-    refuses to start with two."""
+    """Grafana's dashboards and provisioning files. They are written even if Grafana is not installed yet.
+
+    The data source is not marked as the default, because Grafana refuses to start with two defaults.
+    """
     source = {"name": "kvorum", "uid": "kvorum", "type": "prometheus", "access": "proxy"}
     prometheus = {"url": "http://127.0.0.1:9090", "jsonData": {"timeInterval": "15s"}}
     sources = {"apiVersion": 1, "datasources": [source | prometheus]}

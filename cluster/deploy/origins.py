@@ -58,6 +58,7 @@ def establish(site: Site) -> Iterator[Keep]:
 
 
 def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
+    """Raise Refusal if a CA or a CURVE key in the secrets directory is damaged, or is not the members'."""
     keyring = site.keyring
     advice = "It belongs to another cluster, or is an outdated copy: restore the right one"
     for domain in (one for one in domains if not one.supplied):
@@ -79,7 +80,7 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
 
 
 def requested(site: Site) -> Iterator[Keep]:
-    """Record the rotations that the operator asks for. One that is under way is not begun again. Raises Refusal."""
+    """Record the rotations that the operator asks for. A rotation in progress is not begun again. Raises Refusal."""
     if site.run.is_granted:
         return
     inventory = site.inventory
@@ -117,11 +118,13 @@ def requested(site: Site) -> Iterator[Keep]:
 
 
 def _following(site: Site, secret: str) -> int:
+    """The number of the secret's next generation."""
     return max((*site.keyring.generations(secret), site.keyring.record.retired.get(secret, 0))) + 1
 
 
 def _new_ca(site: Site, ca: str) -> Keep:
-    """The key is written first: a generation exists once its certificate does."""
+    """The step that makes a CA's next generation.
+    It writes the key first: a generation exists once its certificate does."""
     name = stem(ca, _following(site, ca))
     made = issuing.make_ca(f"kvorum {name} {site.keyring.record.id[:8]}", site.now)
     return Keep("", f"make the CA {name}", {f"{name}.key": as_text(made.key), f"{name}.pem": as_text(made.certificate)})

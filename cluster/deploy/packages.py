@@ -20,7 +20,7 @@ _DEBIAN_MAGIC = b"!<arch>\n"
 
 
 def inspect(path: str) -> Package:
-    """Raises Refusal and OSError."""
+    """Describe the archive or Debian package at `path`. Raises Refusal and OSError."""
     path = os.path.expanduser(path)
     with open(path, "rb") as file:
         is_debian = file.read(len(_DEBIAN_MAGIC)) == _DEBIAN_MAGIC

@@ -19,7 +19,7 @@ class Phase(Enum):
     PREPARING = auto()
     """The run asks for a recovery that has not begun to switch. The present cluster still counts."""
     SWITCHING = auto()
-    """recovery.json records it, but a host has yet to swap its data, or the survivor to continue alone."""
+    """The recovery is in recovery.json, but a host has yet to swap its data, or the survivor to continue alone."""
     LEAVING_ETCD = auto()
     """Every host has etcd's final state, and no member has started. Until one has, etcd must stay stopped."""
     NONE = auto()
@@ -32,7 +32,7 @@ class Phase(Enum):
 
 
 def of(site: Site) -> Phase:
-    """A new request comes first: it supersedes a recorded recovery, however far that has come."""
+    """The phase of this round. A new request supersedes a recorded recovery, however far that has come."""
     if _asks_for_new_recovery(site):
         return Phase.PREPARING
     recorded = site.keyring.recovery
@@ -51,7 +51,7 @@ def of(site: Site) -> Phase:
 
 
 def _asks_for_new_recovery(site: Site) -> bool:
-    """Otherwise the run asks for none, or means the one in recovery.json."""
+    """Whether the run asks for a recovery other than the one in recovery.json."""
     request = site.inventory.recovery
     recorded = site.keyring.recovery
     if not request:
@@ -79,7 +79,7 @@ def _begins_again(site: Site) -> bool:
 
 
 def _may_have_served(site: Site) -> bool:
-    """Of the restored cluster. From then on, its members must not be restored one by one."""
+    """Whether the restored cluster may have served. From then on, its members must not be restored one by one."""
     if site.keyring.recovery.done:
         return True
     return any(holder.facts.unit().enabled and holder.facts.data for holder in site.holders)

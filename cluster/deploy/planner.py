@@ -35,13 +35,17 @@ from cluster.deploy.steps import File, Keep, Refusal, Step, Write, private
 from cluster.deploy.trust import Domain
 
 ROUNDS_MAX = 1000
-"""Of a prediction. Replacing the most members that a cluster can have takes about 300."""
+"""The limit on rounds, beyond which a plan counts as endless.
+Replacing the most members that a cluster can have takes about 300."""
 
 
 @dataclass(frozen=True)
 class Plan:
-    """The steps are all `Keep`, or all on hosts. Without steps the run is over, and `problems` says what it has not
-    achieved; without problems, `checks` test the result. `following` is for the next round."""
+    """The result of planning one round.
+
+    The steps are all `Keep`, or all on hosts. Without steps the run is over, and `problems` says what it has not
+    achieved; without problems, `checks` test the result. `following` is the Run to pass to the next round.
+    """
 
     steps: tuple[Step, ...]
     following: Run
@@ -58,7 +62,7 @@ def plan(
     now: float,
     shipped: watching.Shipped,
 ) -> Plan:
-    """Raises Refusal."""
+    """Check the hosts and the request, and choose the steps of the next round. Raises Refusal."""
     keyring = Keyring(inventory.secrets, secrets)
     if inventory.undo or run.falls_back:
         if not run.is_checked:
@@ -159,21 +163,22 @@ def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Ship
 
 
 def granted(run: Run) -> Run:
-    """The run once it has come to its stages."""
+    """The run, marked as past its initial checks and its one chance to begin ROTATE and RETIRE."""
     return replace(run, is_checked=True, is_granted=True)
 
 
 def is_local(steps: Iterable[Step]) -> bool:
+    """Whether the steps write to the secrets directory, and so do not run on hosts."""
     return any(isinstance(step, Keep) for step in steps)
 
 
 def _install(site: Site, phase: Phase) -> Iterable[Step]:
-    """A survivor serves before any other host is installed."""
+    """The steps that install the package. With SURVIVOR there are none until the survivor serves."""
     return () if site.inventory.survivor and phase.awaits_data else members.install(site)
 
 
 def _files(site: Site) -> Iterator[Step]:
-    """Keys and certificates. Members read them again while they run."""
+    """The steps that write each host's keys, certificates and marks. Members reload them while they run."""
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
     for one in (one for one in site.machines if one.facts.version):
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(one))}
@@ -192,13 +197,13 @@ def _file_label(file: File) -> str:
 
 
 def _mounts(machine: Machine) -> File:
-    """Otherwise a member could start before its disks are mounted."""
+    """The systemd drop-in file that keeps a member from starting before its disks are mounted."""
     paths = filter(None, (settings.data_dir(machine.settings), machine.path("wal-dir")))
     return File(MOUNTS, "[Unit]\n" + "".join(f"RequiresMountsFor={backups.in_unit(path)}\n" for path in paths))
 
 
 def _copies(site: Site, machine: Machine) -> Iterator[File]:
-    """A new member gets the revocation lists and token keys that its settings name from an existing one."""
+    """The revocation lists and token keys that a new member's settings name, copied from an existing member."""
     if machine in site.holders or not site.model:
         return
     paths = list(machine.revocation_lists)
@@ -208,6 +213,7 @@ def _copies(site: Site, machine: Machine) -> Iterator[File]:
 
 
 def _conclude(site: Site) -> None:
+    """Add the closing notes when no stage has steps left. Raises Lost if no member serves."""
     if site.view is None:
         raise situations.Lost("no member serves.", site)
     keyring = site.keyring

@@ -14,7 +14,7 @@ _RUNNING = Unit(running=True, enabled=True)
 
 
 class Prediction:
-    """The hosts and the secrets directory, if every step succeeds."""
+    """The predicted state of the hosts and of the secrets directory, assuming that every step succeeds."""
 
     def __init__(self, facts: dict[str, Facts], secrets: dict[str, str], package: Package) -> None:
         self.facts = dict(facts)
@@ -75,6 +75,7 @@ class Prediction:
         self.publish()
 
     def _called(self, view: View, step: Step) -> View:
+        """The cluster after a step that calls its API."""
         match step:
             case steps.AddLearner():
                 return replace(view, members=(*view.members, Member(self._new_id(), "", step.peer_urls, True)))
@@ -92,7 +93,7 @@ class Prediction:
         return view
 
     def publish(self) -> None:
-        """Every running member reports the cluster."""
+        """Copy the predicted view of the cluster into the facts of every running member."""
         ids = {member.id for member in self.view.members} if self.view else set()
         for alias, facts in self.facts.items():
             serves = facts.data is not None and facts.data.member in ids and facts.unit().running
@@ -138,7 +139,7 @@ class Prediction:
         self.facts[alias] = replace(self.facts[alias], etcd=etcd)
 
     def _switch(self, step: steps.Switch) -> None:
-        """The first one replaces the cluster."""
+        """Predict a host's switch to the restored data. The first host's switch replaces the cluster's member list."""
         config = settings.parse(step.config)
         recovery = self.facts[step.host].files[PREPARED][:6]
         name = settings.text_of(config["name"])
@@ -164,13 +165,13 @@ class Prediction:
         self._set_unit(step.host, MEMBER_UNIT, _RUNNING)
 
     def _with(self, members: tuple[Member, ...]) -> View:
-        """The cluster with other members. If it does not serve, its users are not known."""
+        """A view of the cluster with other members. If the cluster does not serve, its users are not known."""
         known = self.view or View("", auth="clients/root/password" in self.secrets)
         return replace(known, leader=members[0].id, members=members)
 
     def _stopped_cluster(self) -> list[Member]:
-        """The members of a cluster that does not serve are not known, so the hosts with data stand in for them. In an
-        unfinished founding, so do the hosts that are configured for it."""
+        """The presumed members of a cluster that does not serve, and so cannot list them: the hosts with data, and in
+        an unfinished founding also the hosts that are configured for it."""
         members = []
         for facts in self.facts.values():
             config = settings.parse(facts.files.get(CONFIG, ""))

@@ -25,14 +25,18 @@ PATHS_MAX = 10
 
 @dataclass(frozen=True)
 class History:
-    """`previous` was replaced by the package `wanted`. `paths` has the newest first."""
+    """The content of packages.json.
+
+    `previous` is the checksum of the package that was replaced by the package `wanted`. `paths` has the places of the
+    packages of recent runs, newest first.
+    """
 
     previous: str = ""
     wanted: str = ""
     paths: tuple[str, ...] = ()
 
     def after(self, package: Package, facts: Mapping[str, Facts]) -> History:
-        """With a run that installs `package`. A second attempt at a failed upgrade keeps the way back."""
+        """The history after a run that installs `package`. A second attempt at a failed upgrade keeps `previous`."""
         others = [one.package for one in facts.values() if one.data and one.package not in ("", package.checksum)]
         is_settled = bool(self.previous) and package.checksum == self.wanted  # by an earlier round
         previous = self.previous
@@ -66,7 +70,7 @@ class History:
 
 
 def load(secrets: Mapping[str, str]) -> History:
-    """Raises Refusal."""
+    """The History in the secrets directory. Raises Refusal if its file is damaged."""
     try:
         return codec.decode(History, json.loads(secrets.get(FILE, "{}")))
     except ValueError as error:

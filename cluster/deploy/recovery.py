@@ -65,7 +65,7 @@ def steps(site: Site, phase: Phase) -> Iterator[Step]:
 
 
 def _prepare(site: Site) -> Iterator[Step]:
-    """Each round takes the first branch that has work. A survivor needs only the last one.
+    """The steps of the preparation. Each round takes the first branch that has work; a survivor needs only the last.
 
     A move restores twice: it prepares the trial, stops etcd, takes the final state, and prepares that.
     """
@@ -84,7 +84,7 @@ def _prepare(site: Site) -> Iterator[Step]:
 
 
 def _begin_switch(site: Site, wanted: Recovery) -> Keep:
-    """Writes recovery.json, which ends Phase.PREPARING."""
+    """The step that writes recovery.json, which ends Phase.PREPARING."""
     stamp = datetime.fromtimestamp(site.now, UTC).strftime("%Y%m%dT%H%M%SZ")
     begun = replace(wanted, time=site.now, stamp=stamp, guarded_archives=_archives_to_guard(site))
     return Keep("", f"switch to {wanted.request}", site.keyring.with_recovery(begun))
@@ -117,7 +117,10 @@ def is_foreign(site: Site) -> bool:
 
 
 def _archives_to_guard(site: Site) -> tuple[str, ...]:
-    """The cluster keeps its ID, so its backup agents would store foreign data as its newest state."""
+    """The archives to which no backup agent may write after the switch.
+
+    The cluster keeps its ID, so its agents would store another cluster's data as its newest state.
+    """
     inventory = site.inventory
     guarded = site.keyring.recovery.guarded_archives
     if inventory.survivor:  # its data stays what it was
@@ -131,7 +134,8 @@ def _archives_to_guard(site: Site) -> tuple[str, ...]:
 
 
 def without_guarded_agents(inventory: Inventory, keyring: Keyring) -> Inventory:
-    """What the stages work towards: the request, but with no backup agent that would write to a guarded archive."""
+    """The inventory without the backup agents that would write to a guarded archive.
+    The stages work towards this one."""
     guarded = keyring.recovery.guarded_archives
     hosts = [replace(host, backup_agent=None) if host.archive in guarded else host for host in inventory.hosts]
     return replace(inventory, hosts=tuple(hosts))

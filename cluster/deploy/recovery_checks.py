@@ -14,11 +14,12 @@ from cluster.deploy.steps import Refusal, Unconfirmed
 from storage.sizes.disk import REWRITE_BYTES_MAX
 
 ROOM = 3
-"""While it runs, a restore needs this multiple of the backup's size, unless its footprint shows that less will do."""
+"""The free space that a running restore needs, as a multiple of the backup's size.
+Its footprint may show that less will do."""
 
 
 def check_round(site: Site, phase: Phase) -> None:
-    """What must hold in every round of any run. Raises Refusal."""
+    """Check what must hold about recoveries in every round of any run. Raises Refusal."""
     inventory = site.inventory
     if phase is Phase.NONE:
         _check_leftovers(site)
@@ -55,6 +56,7 @@ def _is_displaced(site: Site, phase: Phase) -> bool:
 
 
 def _check_leftovers(site: Site) -> None:
+    """Refuse or note what an earlier recovery has left: an unfinished survivor, a preparation, or idle etcd units."""
     keyring = site.keyring
     if keyring.recovery.id and not site.is_cluster_replaced and len(site.members) == 1:
         # A survivor serves alone, but lacks its mark. If others joined it now, the recovery could never be completed.
@@ -76,7 +78,7 @@ def _check_leftovers(site: Site) -> None:
 
 
 def check_request(site: Site, buckets: list[str]) -> None:
-    """What is checked once, before a new recovery changes anything. Raises Refusal.
+    """Make the one-time checks before a new recovery changes anything. Raises Refusal.
 
     `buckets` are those of the inventory, including the guarded ones, which `site` does not show.
     """
@@ -123,7 +125,7 @@ def _majority_elsewhere(site: Site) -> list[str]:
 
 
 def _is_drill(site: Site, buckets: list[str]) -> bool:
-    """A copy on other hosts that writes to no shared archive."""
+    """Whether the restore is a drill: a copy of the cluster on other hosts, which writes to no shared archive."""
     shares_a_host = any(one.endpoint in clients.endpoints(site.keyring) for one in site.machines)
     return not (site.view or shares_a_host or buckets)
 
@@ -155,6 +157,7 @@ def confirm_resumption(site: Site) -> None:
 
 
 def _description(site: Site) -> Iterator[str]:
+    """The lines that tell the operator what the recovery replaces, and with what."""
     inventory = site.inventory
     source = site.run.source
     if inventory.from_etcd:

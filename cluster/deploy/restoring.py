@@ -15,11 +15,11 @@ from cluster.deploy.site import Machine, Site
 from cluster.deploy.steps import Disable, Discard, File, Prepare, Step, Switch
 
 BUMP = 10**9
-"""After a loss of writes, the cluster continues this far above every revision that is known to have been used."""
+"""How far the revision jumps after a loss of writes, above every revision that is known to have been used."""
 
 
 def planned(site: Site, wanted: Recovery) -> Recovery:
-    """Complete a new recovery, or continue the one that is prepared if that has the same result."""
+    """Fill in the new recovery `wanted`, or return the prepared recovery if that has the same result."""
     source = site.run.source
     record = site.keyring.record
     prepared = site.keyring.prepared
@@ -44,7 +44,10 @@ def planned(site: Site, wanted: Recovery) -> Recovery:
 
 
 def _request(wanted: Recovery, prepared: Recovery) -> str:
-    """The command that a preparation prints adds AT. Repeating the one without AT must not restore a second time."""
+    """The options to record for the recovery. Those of the preparation are kept if they had no AT.
+
+    The command that a preparation prints adds AT, and repeating the one without AT must not restore a second time.
+    """
     if prepared.is_asked_for_by(wanted.request) and "AT" not in options_of(prepared.request):
         return prepared.request
     return wanted.request
@@ -55,7 +58,7 @@ def _cluster_of(recovery: Recovery) -> tuple[str, ...]:
 
 
 def suffix(recovery: Recovery) -> str:
-    """Of the directories that it sets aside."""
+    """The suffix for the names of the directories that the recovery sets aside."""
     return f"removed-{recovery.stamp or 'undated'}-{recovery.id[:4]}"
 
 
@@ -63,7 +66,7 @@ def suffix(recovery: Recovery) -> str:
 
 
 def _marker(site: Site, recovery: Recovery, machine: Machine) -> str:
-    """All that the prepared data depends on."""
+    """The content of the file PREPARED: one line for each thing that the prepared data depends on."""
     assert recovery.source
     places = settings.data_dir(machine.settings), machine.path("wal-dir")
     return "\n".join((recovery.id, recovery.source.identity, site.inventory.package.checksum, *places))
@@ -74,13 +77,14 @@ def _prepared_id(machine: Machine) -> str:
 
 
 def _has_data_of(machine: Machine, recovery: Recovery) -> bool:
-    """Whichever package has prepared it: a switch that has begun on a host cannot be prepared again."""
+    """Whether the machine has the recovery's data prepared. The package that prepared it does not matter, because a
+    switch that has begun on a host cannot be prepared again."""
     assert recovery.source
     return machine.facts.files.get(PREPARED, "").split("\n")[:2] == [recovery.id, recovery.source.identity]
 
 
 def package_of(site: Site, recovery: Recovery) -> str:
-    """The checksum of the package that has prepared its data, or "" if no host has that data beside its own."""
+    """The checksum of the package that prepared the recovery's data, or "" if no host has that data prepared."""
     for machine in site.machines:
         if recovery.source and _has_data_of(machine, recovery):
             return machine.facts.files[PREPARED].split("\n")[2]

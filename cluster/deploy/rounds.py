@@ -47,19 +47,19 @@ from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Findings, Run
 from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
 MOMENT_SECONDS = 12 * 3600
-"""For so long, a repeated command with a relative AT continues the preparation that its first attempt began."""
+"""How long a repeated command with a relative AT continues the preparation that its first attempt began."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Progress(Findings):
-    """What the rounds of one run pass on. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
+    """The state that each round passes to the next. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
 
     Attributes:
       granted: the run is checked, and no ROTATE or RETIRE is waiting for its turn.
       is_unattended: there was no terminal for the question.
       answer: what the operator has typed at the question, or None.
       may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
-      failure: why the run is on that way back.
+      failure: the error because of which the run is starting etcd again.
     """
 
     granted: bool = False
@@ -71,13 +71,13 @@ class Progress(Findings):
 
 @dataclass(frozen=True)
 class Request:
-    """The first request of a run has no facts.
+    """What the playbook passes to a round. The first request of a run has no facts.
 
     Attributes:
       package, progress: those of the last response.
       fetched: by host, the controller's copy of a backup or of etcd's database.
       scratch: a path for a file that lasts as long as the run.
-      failure: of a step of the last round, while the run may fall back.
+      failure: the error of a step of the last round, while the run may fall back to etcd.
       verified: the checks of the result have passed.
     """
 
@@ -94,9 +94,15 @@ class Request:
 
 @dataclass
 class Response:
-    """`hosts` has the context of each host's observations and steps. `done` describes what the round has changed on
-    the controller, or with --check the whole plan. The run has failed if there are `problems`. With `verifying`,
-    the steps only check the result. After a `question`, the request is repeated with the answer."""
+    """What a round returns to the playbook.
+
+    Attributes:
+      hosts: the context of each host's observations and steps.
+      verifying: the steps only check the result.
+      question: a question for the operator. The playbook repeats the request with the answer.
+      done: what the round has changed on the controller, or with --check the whole plan.
+      problems: why the run has failed, if it has.
+    """
 
     progress: Progress
     hosts: dict[str, dict[str, Any]] = field(default_factory=dict)
@@ -180,7 +186,7 @@ def _package(named: str, history: previous_package.History) -> Package:
 
 
 def _with_access(backup: Backup) -> Backup:
-    """A bucket for which the inventory has no settings is read with the controller's."""
+    """The backup with the controller's AWS settings, if it is a bucket for which the inventory has none."""
     if backup.is_bucket and not backup.environment:
         return replace(backup, environment=sources.own_settings())
     return backup
@@ -195,14 +201,14 @@ def _run(inventory: Inventory, progress: Progress) -> Run:
 
 
 def _consent(inventory: Inventory, progress: Progress) -> str:
-    """`_inventory` has refused any name but the cluster's."""
+    """The value of `Run.consent`. Any given name counts, because `_inventory` has refused all but the cluster's."""
     if inventory.confirm or progress.answer is not None:
         return CONFIRMED
     return UNATTENDED if progress.is_unattended else ""
 
 
 def _source(request: Request, inventory: Inventory, response: Response) -> Source | None:
-    """A backup is read once in a run."""
+    """Describe the backup that this run's recovery uses, if there is one. A backup is read only once in a run."""
     known = request.progress.source
     if inventory.from_etcd:
         return _source_of_etcd(request, inventory)
@@ -228,7 +234,8 @@ def _newest_in_buckets(inventory: Inventory, response: Response) -> Source | Non
 
 
 def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) -> Source | None:
-    """What an earlier run of the same command has found, if this run must mean the same point of the archive."""
+    """The backup that an earlier run of the same command has read, if this run must restore the same point
+    of the archive."""
     recorded = keyring.recovery
     prepared = keyring.prepared
     has_moment = inventory.restore is not None and bool(inventory.restore.moment)
@@ -246,7 +253,7 @@ def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) ->
 
 
 def _source_of_etcd(request: Request, inventory: Inventory) -> Source | None:
-    """A trial snapshot while etcd runs, and its final state once all of it has stopped."""
+    """The data of a move: a trial snapshot while etcd runs, and its final state once all its members have stopped."""
     known = request.progress.source
     if not _takes_from_etcd(inventory) or (known and known.is_final):
         return known
@@ -282,7 +289,8 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
 
 
 def _go_on(request: Request, inventory: Inventory, response: Response) -> None:
-    """Plan towards the inventory. Raises Unconfirmed, Refusal and OSError."""
+    """Read the recovery's source, if any, and plan the steps towards the inventory.
+    Raises Unconfirmed, Refusal and OSError."""
     if request.failure:
         raise Refusal(request.failure)
     source = _source(request, inventory, response)
@@ -306,7 +314,8 @@ def _unreachable(request: Request, inventory: Inventory) -> list[str]:
 
 
 def _may_fall_back(request: Request, inventory: Inventory) -> bool:
-    """Only while kvorum is not known to have served, because etcd would lack its writes."""
+    """Whether a failure of the move may start etcd again. That is so only while kvorum is not known to have served,
+    because etcd would lack its writes."""
     facts = request.facts.values()
     if request.check or not _takes_from_etcd(inventory) or any(one.view for one in facts):
         return False
@@ -360,7 +369,8 @@ def _plan_for_hosts(
 
 
 def _hand_over(request: Request, inventory: Inventory, plan: planner.Plan, response: Response) -> None:
-    """The playbook gets the plan's steps. When there are none, it gets the checks once, and then the summary."""
+    """Put the plan's steps into the response.
+    When there are none, the playbook gets the checks once, and then the summary."""
     steps = plan.steps
     if not steps and not request.verified:
         steps = plan.checks
@@ -396,7 +406,8 @@ def _described(step: Step) -> str:
 
 
 def _contexts(inventory: Inventory, progress: Progress) -> dict[str, dict[str, Any]]:
-    """By alias, what a host needs for its observations and steps. One that only runs etcd has a part only in a move."""
+    """By alias, what each host needs for its observations and steps.
+    A host that only runs etcd takes part only in a move."""
     keyring = _keyring(inventory)
     common: dict[str, Any] = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
     common["programs"] = [*inventory.package.programs, monitoring.INSTALLER]

@@ -7,9 +7,9 @@ from dataclasses import dataclass
 from cluster.deploy.keyring import Source
 
 CONFIRMED, UNATTENDED = "confirmed", "unattended"
-"""The operator has given the cluster's name; or the run has no terminal at which to ask for it."""
+"""The values of `Run.consent`: the operator has typed the cluster's name, or there is no terminal to ask for it."""
 SKIPPED = "skipped"
-"""In place of a recovery's ID: the one that the run asks for was complete before."""
+"""The value of `Run.chosen` if the recovery that the run asks for was complete before the run."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -30,7 +30,7 @@ class Findings:
 
 @dataclass(frozen=True, kw_only=True)
 class Run(Findings):
-    """Each plan gets one, and returns the one for the next plan. It ends with the run.
+    """The state of one run of the playbook. Each plan gets a Run, and returns the one for the next plan.
 
     Attributes:
       consent: CONFIRMED, UNATTENDED, or "" before the question.

@@ -17,7 +17,7 @@ FILE_BYTES_MAX = 1 << 20
 
 
 def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
-    """The directory for an inventory. Raises Refusal.
+    """The path of an inventory's secrets directory. Raises Refusal.
 
     Ansible reads every file below an inventory's directory as a list of hosts, except hidden ones. So the default is
     hidden. Release 0.3.0 made a visible one.
@@ -45,7 +45,7 @@ def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
 
 
 def read(path: str) -> str:
-    """Any small file on the controller. Raises Refusal and OSError."""
+    """The text of a small file on the controller. Raises Refusal if it exceeds FILE_BYTES_MAX, and OSError."""
     with open(os.path.expanduser(path), "rb") as file:
         content = file.read(FILE_BYTES_MAX + 1)
     if len(content) > FILE_BYTES_MAX:

@@ -22,16 +22,16 @@ Value = str | int | bool | list[str]
 Settings = Mapping[str, Value]
 
 HEADER = "# Written by kvorum's playbook (docs/deploy.md).\n"
-"""The playbook recognizes its files on the hosts by this line, so it must not change."""
+"""The first line of the playbook's files on the hosts. The playbook recognizes them by it, so it must not change."""
 _INVENTORY = "# From the inventory. The playbook rewrites everything below this line.\n"
 _OVERRIDDEN = "#overridden: "
 _HOST_OF_URL = re.compile(r"(?<=://)(\[[^\]]*\]|[^:/,]+)(?=:\d)")
 FIRST_START = ("initial-cluster", "initial-cluster-state", "initial-cluster-token", "discovery-srv")
-"""A member that has data ignores these."""
+"""The settings that matter only at a member's first start. A member that has data ignores them."""
 
 
 def parse(text: str) -> dict[str, Value]:
-    """Raises ValueError."""
+    """The settings in the text of a configuration file. Raises ValueError."""
     return dict(_parsed(text))
 
 
@@ -41,7 +41,7 @@ def _parsed(text: str) -> Settings:
 
 
 def text_of(value: Value | None) -> str:
-    """A value as on the command line."""
+    """A setting's value as text, in the form that the command line takes."""
     if isinstance(value, list):
         return ",".join(map(str, value))
     if isinstance(value, bool):
@@ -50,13 +50,14 @@ def text_of(value: Value | None) -> str:
 
 
 def listed(settings: Settings, *names: str) -> tuple[str, ...]:
-    """The items of the first of these settings that is set."""
+    """The comma-separated items of the first setting among `names` that is set."""
     text = next((text_of(settings[name]) for name in names if settings.get(name)), "")
     return tuple(item.strip().rstrip("/") for item in text.split(",") if item.strip())
 
 
 def path(settings: Settings, name: str) -> str:
-    """An absolute path, or "" if the setting is not set. The unit runs in HOME."""
+    """The absolute path that a setting names, or "" if it is not set.
+    A relative one starts at HOME, where the unit runs."""
     text = text_of(settings.get(name))
     return (text if text.startswith("/") or not text else f"{HOME}/{text}").rstrip("/")
 
@@ -66,7 +67,7 @@ def data_dir(settings: Settings) -> str:
 
 
 def effective(settings: Settings) -> dict[str, str]:
-    """What matters to a member that has data."""
+    """The settings that matter to a member that has data, with their values as text."""
     return {name: text_of(value) for name, value in settings.items() if name not in FIRST_START}
 
 
@@ -100,12 +101,13 @@ def is_loopback(host: str) -> bool:
 
 
 def own_part(text: str) -> str:
-    """The file without the settings of the inventory."""
+    """The member's own part of a configuration file: its text without the settings that come from the inventory."""
     own = text.replace("\r\n", "\n").partition(_INVENTORY)[0]
     return "".join(line.removeprefix(_OVERRIDDEN) for line in own.splitlines(keepends=True))
 
 
 def render(own: str, inventory: Settings) -> str:
+    """The text of a configuration file: the own part with overridden settings commented out, then the inventory's."""
     if not inventory:
         return own
     kept = (
@@ -116,7 +118,7 @@ def render(own: str, inventory: Settings) -> str:
 
 
 def assign(own: str, values: Mapping[str, Value | None]) -> str:
-    """Set these settings, or with None remove them."""
+    """The text `own` with these settings set. A value of None removes the setting."""
     present = {name: value for name, value in values.items() if value is not None}
     edited = []
     for name, text in _statements(own):
@@ -128,7 +130,7 @@ def assign(own: str, values: Mapping[str, Value | None]) -> str:
 
 
 def secured(name: str, address: str, advertised: str) -> str:
-    """The own part of a member of a new cluster."""
+    """The own part of the configuration file for a member of a new cluster, with TLS and CURVE."""
     values: dict[str, Value] = {"name": name, "data-dir": f"{HOME}/data", "auto-reclaim": True}
     at = in_url(address)
     values |= {
@@ -152,7 +154,8 @@ def secured(name: str, address: str, advertised: str) -> str:
 
 
 def like(other: Settings, name: str, address: str, advertised: str) -> str:
-    """The own part of a new member that listens at `address`, and is otherwise like another member."""
+    """The own part of the configuration file for a new member that listens at `address`, and otherwise has the settings
+    of the member `other`."""
     forcing = ("force-new-cluster", "force-new-cluster-bump-revision")
     personal = (*FIRST_START, *forcing, "name", "leader-priority", "distributed-tracing-instance-id")
     values: dict[str, Value] = {"name": name} | {key: value for key, value in other.items() if key not in personal}
@@ -178,12 +181,12 @@ def _moved(url: str, host: str) -> str:
 
 
 def _lines(values: Settings) -> str:
-    """JSON's strings, integers, booleans and lists are TOML's too."""
+    """The settings as lines of TOML. JSON's strings, integers, booleans and lists are valid TOML too."""
     return "".join(f"{name} = {json.dumps(value, ensure_ascii=False)}\n" for name, value in values.items())
 
 
 def _statements(text: str) -> Iterator[tuple[str, str]]:
-    """The settings of a valid file, each with its lines. A comment has no name."""
+    """Split a valid file into (name of a setting, its lines). The name is "" for a comment or a blank line."""
     pending = ""
     for line in text.removeprefix("\ufeff").removesuffix("\n").split("\n"):
         pending += line + "\n"

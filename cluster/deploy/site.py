@@ -31,7 +31,7 @@ class Machine:
     `is_former`: its data is that of a cluster which a recovery has replaced."""
 
     def __init__(self, host: Host, facts: Facts, model: Settings | None, is_former: bool) -> None:
-        """`model` has the settings of an existing member, if there is one. Raises Refusal."""
+        """Work out the host's settings. `model` has those of an existing member, if there is one. Raises Refusal."""
         self.host = host
         self.alias = host.alias
         self.is_former = is_former
@@ -57,7 +57,7 @@ class Machine:
         self.name = settings.text_of(self.settings.get("name", "default"))
 
     def _keeps(self, own: Settings, model: Settings | None) -> bool:
-        """Whether its file describes the member that it is, or the one that it will be."""
+        """Whether the host's configuration file can stay: it describes the member that the host is, or will be."""
         if self.facts.data:
             return settings.data_dir(self.installed) == self.facts.data.path
         if model is None or "name" not in own or self.host.name not in ("", own["name"]):
@@ -67,8 +67,11 @@ class Machine:
         return bool(urls and others) and is_here and urls[0].partition(":")[0] == others[0].partition(":")[0]
 
     def _addresses(self) -> tuple[str, str]:
-        """The address to listen on, and the host for URLs. That is the address too, so that members do not depend on
-        DNS, unless the inventory or the operator's certificates ask for a name."""
+        """The address to listen on, and the host to advertise in URLs.
+
+        The latter is the address too, so that members do not depend on DNS, unless the inventory or the operator's
+        certificates ask for a name.
+        """
         host = self.host
         system = self.facts.system
         found = [one for name in host.names for one in system.resolved.get(name, ()) if one in system.addresses]
@@ -88,13 +91,15 @@ class Machine:
         )
 
     def config(self, **first_start: str | None) -> str:
-        """The text of its configuration file, with these changes to the settings of the first start."""
+        """The text of the host's configuration file, with these changes to the settings in FIRST_START."""
         changes = {name.replace("_", "-"): value for name, value in first_start.items()}
         return settings.render(
             settings.assign(self.own_part, changes) if changes else self.own_part, self.host.settings
         )
 
     def urls(self, advertise: str, listen: str, default: str) -> tuple[str, ...]:
+        """The URLs of the setting `advertise`, else of `listen`, else `default`.
+        A wildcard becomes the host's address."""
         found = listed(self.settings, advertise, listen) or (default,)
         return tuple(
             settings.with_host(url, self.facts.system.addresses[0]) if settings.is_wildcard(host_of(url)) else url
@@ -112,7 +117,7 @@ class Machine:
 
     @cached_property
     def endpoint(self) -> str:
-        """For kvorumctl."""
+        """The HOST:PORT of the native API, for kvorumctl."""
         return self.urls("advertise-native-url", "listen-native-url", "tcp://127.0.0.1:2381")[0].removeprefix("tcp://")
 
     def path(self, setting: str) -> str:
@@ -124,19 +129,19 @@ class Machine:
 
     @property
     def directories(self) -> tuple[str, ...]:
-        """Those that the member writes to, and that its unit does not provide."""
+        """The directories that the member writes to, and that its unit does not provide."""
         logs = [self.path("audit-log"), *(one for one in listed(self.settings, "log-outputs") if one.startswith("/"))]
         found = {settings.data_dir(self.settings), self.path("wal-dir"), *(log.rpartition("/")[0] for log in logs)}
         return tuple(sorted(one for one in found if one and not f"{one}/".startswith(f"{HOME}/")))
 
     @property
     def data_directories(self) -> tuple[str, str]:
-        """The data directory and the WAL directory that it uses now; "" if it has none, or no separate one."""
+        """The data directory and the WAL directory that the member uses now; "" if it has none, or no separate one."""
         return (self.facts.data.path if self.facts.data else ""), settings.path(self.installed, "wal-dir")
 
     @property
     def revocation_lists(self) -> tuple[str, ...]:
-        """A member starts without them, but then refuses every certificate."""
+        """The paths of its CRL files. A member starts without them, but then refuses every certificate."""
         return tuple(filter(None, map(self.path, ("client-crl-file", "peer-crl-file"))))
 
     @property
@@ -153,7 +158,7 @@ class Machine:
 
     @property
     def is_lost(self) -> bool:
-        """Whether it is a member that cannot return, because its data is gone or unusable."""
+        """Whether the host's member cannot return, because its data is gone or unusable."""
         data = self.facts.data
         unit = self.facts.unit()
         if self.member is None or self.serves:
@@ -171,7 +176,7 @@ class Site:
     def __init__(
         self, inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring, now: float
     ) -> None:
-        """Raises Refusal."""
+        """Match the hosts with the members. Raises Refusal."""
         self.inventory = inventory
         self.run = run
         self.facts = facts
@@ -189,14 +194,15 @@ class Site:
         self.is_cluster_replaced = _is_cluster_replaced(keyring.recovery, seen)
         """Whether the recorded recovery has replaced the cluster, or is doing so. It stays true afterwards."""
         self.mark = keyring.recovery.id if self.is_cluster_replaced else keyring.recovery.previous
-        """That of the hosts of the present cluster, or "" if it has never been recovered."""
+        """The recovery ID that the present cluster's hosts have in the file RECOVERED,
+        or "" if it was never recovered."""
 
         self.model = _model([(host, facts[host.alias]) for host in reachable], self.expects_restored_data)
         model = self._model_settings()
         former = _with_former_data(seen, self.mark)
         self.machines = [Machine(host, facts[host.alias], model, facts[host.alias] in former) for host in reachable]
         self.revision = _highest_revision(seen)
-        """The highest that a running member reports."""
+        """The highest revision that a running member reports."""
         self._check_distinct()
 
         self.caller = self._choose_caller()
@@ -221,7 +227,7 @@ class Site:
         return settings.parse(settings.own_part(text))
 
     def _choose_caller(self) -> Machine | None:
-        """Raises Refusal if leaders disagree about the members."""
+        """The leader, or else any serving voter, or None. Raises Refusal if leaders disagree about the members."""
         voters = [machine for machine in self.machines if machine.facts.view and machine.facts.view.members]
         leaders = [voter for voter in voters if self.leads(voter)]
         member_lists = {leader.facts.view.members for leader in leaders if leader.facts.view}
@@ -245,6 +251,7 @@ class Site:
                 raise Refusal(f"{' and '.join(aliases)} have the same {what}, {value}: each member needs its own")
 
     def _match(self) -> list[Member]:
+        """Assign the members to the machines and to the unreachable hosts. Returns the members that match no host."""
         left = list(self.members)
 
         def take(matching: list[Member]) -> Member | None:
@@ -285,11 +292,12 @@ class Site:
         return not self.absent and not self.strangers
 
     def is_current(self, machine: Machine) -> bool:
-        """Whether it has the inventory's package."""
+        """Whether the machine has the inventory's package."""
         return machine.facts.package == self.inventory.package.checksum
 
     def urls_of_others(self, machine: Machine) -> tuple[str, ...]:
-        """What it must reach: the peer ports, and the native ports, which `can-stop` and the backup agent use."""
+        """The URLs that the machine must reach on the other members: their peer ports, and their native ports, which
+        `can-stop` and the backup agent use."""
         others = [one for one in self.machines if one is not machine]
         urls = [url for one in others for url in (*one.peer_urls, f"tcp://{one.endpoint}")]
         return tuple(url for url in urls if url.count("://") == 1 and not settings.is_loopback(host_of(url)))
@@ -304,7 +312,10 @@ def _mark_of(facts: Facts) -> str:
 
 
 def _is_cluster_replaced(recovery: Recovery, seen: list[Facts]) -> bool:
-    """A restore counts as soon as it is recorded. A survivor must first continue alone, which marks its host."""
+    """Whether the recorded recovery has replaced the cluster, or is doing so.
+
+    A restore counts as soon as it is recorded. A survivor must first continue alone, which marks its host.
+    """
     if not recovery.id:
         return False
     if recovery.done or recovery.source:
@@ -329,7 +340,7 @@ def _highest_revision(seen: list[Facts]) -> int:
 
 
 def _model(hosts: list[tuple[Host, Facts]], expects_restored_data: bool) -> str:
-    """The alias of the member that new ones copy their settings from, or "". In a restore, it needs no data."""
+    """The alias of the member that new members copy their settings from, or "". In a restore, it need not have data."""
     for host, facts in sorted(hosts, key=lambda each: each[1].view is None):
         with contextlib.suppress(ValueError):  # Machine reports it
             text = facts.files.get(CONFIG, "")

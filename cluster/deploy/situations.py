@@ -13,7 +13,7 @@ _FAILED = (65, 69, 74)
 
 
 class Lost(Refusal):
-    """The cluster cannot return by itself. Whoever may read its buckets can make the remedy exact, with `text`."""
+    """The cluster cannot return by itself. A caller that can read its buckets gets an exact remedy from `text`."""
 
     def __init__(self, cause: str, site: Site) -> None:
         self.cause = cause
@@ -25,7 +25,7 @@ class Lost(Refusal):
 
 
 def check(site: Site) -> None:
-    """Raises Refusal."""
+    """Raise Lost if the recorded cluster does not serve, and cannot return by itself."""
     record = site.keyring.record
     directory = site.keyring.directory
     if site.view or not record.cluster:
@@ -53,7 +53,7 @@ def check(site: Site) -> None:
 
 
 def way_back(site: Site, archived: Source | None = None) -> str:
-    """What to run if the cluster cannot return. `archived` is how far its buckets reach."""
+    """The advice on what to run if the cluster cannot return. `archived` is the newest state in its buckets."""
     best = newest(site)
     restore = _restore(site, archived)
     advice = "Add CHECK=yes to see what would be lost (docs/repair/recovery.md)"
@@ -98,7 +98,7 @@ def _has_failed(machine: Machine) -> bool:
 
 
 def _voters(site: Site) -> list[Member]:
-    """As the most advanced of the running members knows them."""
+    """The cluster's voters, as known to the running member that has the newest log."""
     knowing = max((one for one in site.holders if one.facts.alone), key=lambda one: one.position, default=None)
     if knowing is None or knowing.facts.alone is None:
         return []
@@ -106,8 +106,11 @@ def _voters(site: Site) -> list[Member]:
 
 
 def _is_available(site: Site, member: Member) -> bool:
-    """A founder without a name has yet to start. A member that has failed gets another try, unless SURVIVOR is
-    given."""
+    """Whether a voter counts towards a quorum that can return.
+
+    A founder without a name counts, because it has yet to start. A member that has failed gets another try, unless
+    SURVIVOR is given.
+    """
     hosts = [one for one in site.holders if one.facts.data and one.facts.data.member == member.id]
     if hosts:
         return not (site.inventory.survivor and _has_failed(hosts[0]))

@@ -28,17 +28,17 @@ from kvorum.backup.store import open_store
 
 Note = Callable[[str], None]
 _FLAGS = {"--history ": "HISTORY=", "--age-identity FILE": "the file {key}"}
-"""The options of the playbook for the flags that an archive's errors name."""
+"""Maps the command-line flags that an archive's errors name to the playbook's equivalents."""
 
 
 def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Note, now: float | None = None) -> Source:
-    """Raises Refusal and OSError.
+    """Verify and describe the snapshot or archive that RESTORE names. Raises Refusal and OSError.
 
     Args:
       path: where the backup is for this machine: `backup.location`, or the copy that was fetched from `backup.host`.
       key: the file that may have the private key of an encrypted archive.
-      known: what an unfinished restore has found. It stands for an archive, in which a moment may mean another point
-        by now.
+      known: what an unfinished restore has found. For an archive it is used again, because the same moment may mean
+        another point by now.
       now: the time from which a relative moment is counted.
     """
     if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
@@ -81,7 +81,7 @@ def _unpacked(path: str) -> str:
 
 
 def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Source:
-    """Raises Refusal and OSError."""
+    """Verify and describe the snapshot file at `path`. Raises Refusal and OSError."""
     with open(path, "rb") as file:
         if backup.moment or backup.history:
             raise Refusal(f"{backup.location} is a snapshot, which has one moment: AT and HISTORY are for archives")
@@ -114,7 +114,7 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
 
 
 class _Meter:
-    """Adds up a Footprint."""
+    """Adds up the disk space that the pieces of a backup need on a host, as a Footprint."""
 
     def __init__(self, copied_bytes: int = 0) -> None:
         self._compressed = copied_bytes
@@ -135,14 +135,17 @@ class _Meter:
 
 
 def _etcd_members(database: Database) -> dict[str, str]:
-    """Only etcd fills the bucket `cluster`."""
+    """The names of etcd's members by ID, or {} for a snapshot of kvorum. Only etcd fills the bucket `cluster`."""
     if not dict(database.entries(b"cluster")):
         return {}
     return {id.decode(): json.loads(member).get("name") or id.decode() for id, member in database.entries(b"members")}
 
 
 def newest_in(bucket: Backup, note: Note) -> Source | None:
-    """How far an archive reaches. It takes no key, and a survivor must be able to continue without it."""
+    """The newest state of the archive in a bucket, or None if it cannot be read.
+
+    This needs no decryption key, and a failure is only noted: a survivor must be able to continue without the archive.
+    """
     try:
         with _settings_of_bucket(bucket), open_store(bucket.location, wait=False) as store:
             archive = Archive(store, [])
@@ -168,7 +171,7 @@ def _last_point(archive: Archive, catalogue: Catalogue, note: Note) -> str:
 
 
 def _target(backup: Backup, now: float | None) -> Target:
-    """Raises ValueError."""
+    """The point of the archive that AT and HISTORY ask for. Raises ValueError."""
     if found := re.fullmatch(r"(?:revision +)?([0-9]{1,19})", backup.moment):
         target = Target(int(found[1]))
     elif backup.moment.startswith("point "):
@@ -179,7 +182,7 @@ def _target(backup: Backup, now: float | None) -> Target:
 
 
 def _of_point(reading: Reading, path: str) -> Source:
-    """Reads every piece, which checks it."""
+    """Describe the chosen point of an archive. This reads every piece, and so verifies it."""
     meter = _Meter(2 * _directory_bytes(path))  # on a host, packed and unpacked
     keys = past.keys_at(reading, meter.add)
     size = reading.chain.snapshot.size + reading.chain.change_bytes
@@ -193,7 +196,7 @@ def _of_point(reading: Reading, path: str) -> Source:
 
 
 def _directory_bytes(path: str) -> int:
-    """0 for a bucket."""
+    """The total size of the files below `path`, or 0 for a bucket."""
     total = 0
     for directory, _, names in os.walk(path, followlinks=True):
         for name in names:
@@ -203,14 +206,18 @@ def _directory_bytes(path: str) -> int:
 
 
 def own_settings() -> dict[str, str]:
-    """This machine's settings for a bucket. Its profiles and files would mean nothing on a host."""
+    """The controller's AWS variables that a host can use for a bucket. Profiles and files are left out, because they
+    would mean nothing there."""
     names = ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN", "REGION", "DEFAULT_REGION", "ENDPOINT_URL")
     return {f"AWS_{name}": os.environ[f"AWS_{name}"] for name in names if f"AWS_{name}" in os.environ}
 
 
 @contextlib.contextmanager
 def _settings_of_bucket(backup: Backup) -> Iterator[None]:
-    """Those of the inventory replace this machine's. A file that they name may exist only on the hosts."""
+    """Put the backup's AWS settings into the environment for a while, in place of this machine's.
+
+    A setting that names a missing file is left out, because that file may exist only on the hosts.
+    """
     before = dict(os.environ)
     if "AWS_ACCESS_KEY_ID" in backup.environment:
         for name in [name for name in before if name.startswith("AWS_") and name != "AWS_CA_BUNDLE"]:

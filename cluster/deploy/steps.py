@@ -14,12 +14,13 @@ class Refusal(Exception):
 
 
 class Unconfirmed(Refusal):
-    """The run goes on if the operator agrees to the text, or if there is no terminal at which to ask."""
+    """The run needs the operator's consent to the text.
+    It goes on without that if there is no terminal at which to ask."""
 
 
 @dataclass(frozen=True)
 class File:
-    """Without `content`, the file is removed. An existing file keeps its owner and mode."""
+    """A file to write on a host. Without `content`, it is removed. An existing file keeps its owner and mode."""
 
     path: str
     content: str | None = field(repr=False)
@@ -35,7 +36,7 @@ def private(path: str, content: str | None) -> File:
 
 @dataclass(frozen=True)
 class Step:
-    """`remedy` is shown if it fails."""
+    """An action on `host`. `says` describes it to the operator, and `remedy` is shown if it fails."""
 
     host: str
     says: str
@@ -106,7 +107,7 @@ class SetAside(Step):
 
 @dataclass(frozen=True)
 class Snapshot(Step):
-    """Save one of about `size` bytes, unless the member needs that space."""
+    """Save a snapshot of about `size` bytes as `path`, unless the member needs that space."""
 
     path: str
     size: int
@@ -120,7 +121,7 @@ class Prepare(Step):
     Attributes:
       urls: as for `Install`.
       unpack: the host has another package, so the inventory's is used without installing it.
-      flags: of `kvorum snapshot restore`.
+      flags: the flags for `kvorum snapshot restore`.
       location: a bucket, or "" for the backup that the controller sends.
       key: decrypts an archive.
     """
@@ -141,7 +142,7 @@ class Prepare(Step):
 
 @dataclass(frozen=True)
 class Discard(Step):
-    """Remove what `Prepare` has made. It has never served."""
+    """Remove the data that `Prepare` has restored. That data has never served."""
 
 
 @dataclass(frozen=True)
@@ -151,7 +152,7 @@ class Switch(Step):
 
     Attributes:
       former: the data directory and the WAL directory that the host uses now. Either can be "".
-      suffix: of their new names.
+      suffix: what is appended to their names.
       can_undo: that data is of the cluster that this recovery replaces, so it is reported as `set_aside`.
       marker: what PREPARED must still have. Otherwise the step fails, and changes nothing.
     """
@@ -202,7 +203,7 @@ class AddLearner(Step):
 
 @dataclass(frozen=True)
 class Promote(Step):
-    """Waits until the learner has caught up."""
+    """Promote a learner to a voter, after waiting until it has caught up."""
 
     member: str
 
@@ -228,7 +229,7 @@ class EnableAuth(Step):
 
 @dataclass(frozen=True)
 class Greet(Step):
-    """Show a put and a get."""
+    """Run a put and a get on the new cluster, and show them to the operator."""
 
 
 @dataclass(frozen=True)
@@ -253,14 +254,14 @@ class Disable(Step):
 
 @dataclass(frozen=True)
 class CheckPorts(Step):
-    """Connect to each of these from the host."""
+    """Check that the host can connect to each of `urls`."""
 
     urls: tuple[str, ...]
 
 
 @dataclass(frozen=True)
 class CheckWrite(Step):
-    """Write, read and delete a key of its own through this member."""
+    """Write, read and delete a test key through this member."""
 
 
 @dataclass(frozen=True)

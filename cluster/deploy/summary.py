@@ -75,7 +75,10 @@ def of_recovery(inventory: Inventory, run: Run, facts: Mapping[str, Facts]) -> I
 
 
 def _undo(inventory: Inventory, facts: Mapping[str, Facts]) -> str:
-    """The member with the newest log has every write that the former cluster had acknowledged."""
+    """The options that undo the recovery, or "" if it has replaced no data.
+
+    They restore the newest log that was set aside, which has every write that the former cluster had acknowledged.
+    """
     if inventory.from_etcd:
         return f"{inventory.recovery} UNDO=yes"
     kept = [(one.set_aside.position, f"{alias}:{one.set_aside.path}") for alias, one in facts.items() if one.set_aside]

@@ -12,7 +12,7 @@ from cluster.deploy.steps import Disable, File, Force, Refusal, Step
 
 
 def named(site: Site) -> Machine:
-    """Raises Refusal."""
+    """The machine that SURVIVOR names. Raises Refusal if it is not reachable, or has no usable data."""
     name = site.inventory.survivor
     found = next((one for one in site.machines if name in (one.alias, one.name)), None)
     if found is None:
@@ -26,7 +26,7 @@ def named(site: Site) -> Machine:
 
 
 def check(site: Site, phase: Phase) -> None:
-    """What must hold until it continues alone. Raises Refusal."""
+    """Check what must hold until the survivor continues alone: no quorum, and no newer data. Raises Refusal."""
     survivor = named(site)
     if phase is not Phase.PREPARING and site.members == (survivor.member,):
         return  # an interrupted run has made it the only member
@@ -44,7 +44,7 @@ def check(site: Site, phase: Phase) -> None:
 
 
 def check_request(site: Site) -> None:
-    """What only the running members can tell, before the run stops them. Raises Refusal."""
+    """Make the checks that need the running members, before the run stops them. Raises Refusal."""
     running = [one.facts.alone for one in site.holders if one.facts.alone]
     if situations.can_return(site):
         raise Refusal("SURVIVOR is refused, because a majority still has its data or runs: run without it")
@@ -84,7 +84,8 @@ def _logged(machine: Machine) -> str:
 
 
 def steps(site: Site) -> Iterator[Step]:
-    """The others stop first, because a node refuses to continue alone while another member runs."""
+    """The steps that make the survivor the only member. The other members stop first, because a node refuses to
+    continue alone while another member runs."""
     survivor = named(site)
     recovery = site.keyring.recovery
     others = [one for one in site.holders if one is not survivor]

@@ -29,7 +29,7 @@ from cluster.deploy.steps import File, Refusal, private
 
 _BUNDLES = {PEER_CA: "peer-trusted-ca-file", CLIENTS_CA: "trusted-ca-file"}
 _PREFIXES = {PEER_CA: ("peer-", "peer-client-"), CLIENTS_CA: ("",)}
-"""Of the settings cert-file and key-file."""
+"""For each CA, the prefixes of the settings cert-file and key-file that name its certificates."""
 
 
 @lru_cache(maxsize=1024)
@@ -85,7 +85,8 @@ class Authority:
         return anchor(chain, self.anchors) is not None
 
     def issue(self, site: Site, name: str, hosts: Iterable[str], old: str, key: str) -> tuple[str, str]:
-        """A certificate and its key. Without a `name` it is like `old`. `key` is kept if it belongs to `old`."""
+        """Issue a certificate, and return it with its key. Without a `name`, it has the subject and the names of `old`.
+        `key` is kept if it belongs to `old`."""
         ca = issuing.Pair(as_bytes(self.pem), as_bytes(self.key))
         days = site.inventory.certificate_days
         kept = as_bytes(key) if is_pair(old, key) else None
@@ -99,6 +100,7 @@ class Authority:
         return as_text(made.certificate), as_text(made.key)
 
     def can_extend(self, chain: str) -> bool:
+        """Whether the CA outlasts the certificate, so that a renewal would end later."""
         return min(one.ends for one in parsed(self.chain)) > parsed(chain)[0].ends
 
 
@@ -120,6 +122,7 @@ _renewal_due = lru_cache(maxsize=1024)(reading.renewal_due)
 
 
 def is_due(site: Site, chain: str) -> bool:
+    """Whether the first certificate of `chain` is due for renewal."""
     first = parsed(chain)[0]
     # A certificate is backdated, which must not make a new one of a few days due.
     is_old = site.now - first.starts > issuing.BACKDATED_SECONDS * 1.5 or first.ends - site.now < issuing.DAY / 2
@@ -164,13 +167,19 @@ class Domain:
 
     @cached_property
     def _sees_all(self) -> bool:
-        """After the peers' certificates have expired no member list can be had, so the inventory stands in for it."""
+        """Whether the files of all members are known.
+
+        Once the members' certificates have expired, no member list is available, so the inventory stands in for it.
+        """
         site = self.site
         has_expired = any(one.ends < site.now for chain in self.served for one in parsed(chain)[:1])
         return site.is_complete or (site.view is None and not site.unreachable and has_expired)
 
     def is_accepted(self, chain: str) -> bool:
-        """Rule 2. A member that is not seen trusts the CAs of the certificates in use, and the only one there is."""
+        """Whether all members trust `chain` (rule 2 above).
+
+        A member that is not seen is assumed to trust the CAs of the certificates in use, and a CA that is the only one.
+        """
         anchors = [anchor(chain, bundle) for bundle in self.bundles]
         if not all(anchors):
             return False
@@ -188,7 +197,7 @@ class Domain:
         return self.supplied or "".join(one.anchors for one in self.active)
 
     def files(self, machine: Machine) -> Iterator[File]:
-        """The files that it should have. Those that are missing here stay as they are."""
+        """The TLS files that the machine should have. A file that is not listed stays as it is."""
         if machine not in self.machines:
             return
         if path := machine.path(self.setting):
@@ -206,7 +215,7 @@ class Domain:
                     yield from (private(key, pair[1]), File(chain, pair[0]))
 
     def _bundle(self, current: str) -> str:
-        """Rules 1 and 3."""
+        """The bundle `current` with every wanted CA added, and without retired CAs that are unused (rules 1 and 3)."""
         wanted = parsed(self.wanted)
         old = parsed(current if self.supplied else "".join(one.pem for one in self.retired))
         needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
@@ -322,12 +331,14 @@ class Domain:
         )
 
     def _common_name(self, machine: Machine) -> str:
-        """With client-cert-auth it would be a user, so it is not just the member's name."""
+        """The common name for a member's certificate. It is not just the member's name, because with client-cert-auth
+        it would be a user's name."""
         allowed = settings.listed(machine.settings, "peer-cert-allowed-cn") if self.ca == PEER_CA else ()
         return allowed[0] if allowed else f"member {machine.name}"[: issuing.NAME_BYTES_MAX]
 
     def _hosts(self, machine: Machine, advertised: str) -> list[str]:
-        """Peers check the address that a connection comes from, which can be any of the host's."""
+        """The names and addresses for a member's certificate. They include all of the host's addresses, because peers
+        check the address that a connection comes from."""
         host = machine.host
         addresses = machine.facts.system.addresses
         names = []

@@ -21,28 +21,28 @@ def numbers(version: str) -> list[int]:
 
 
 def newest_formats(version: str, declared: Formats) -> Formats:
-    """Those that a release reads and writes. Releases up to 0.3.0 declare none."""
+    """The newest stored formats that a release reads and writes. Releases up to 0.3.0 declare none."""
     return declared or {"directory": 1, "wal": 2, "store": 5 if numbers(version) < [0, 3] else 6}
 
 
 def restores_the_id(package: Package) -> bool:
-    """Whether it has `kvorum snapshot restore --cluster-id`."""
+    """Whether the package has `kvorum snapshot restore --cluster-id`."""
     return bool(package.formats)
 
 
 def restores_compressed(package: Package, compatible_with: object) -> bool:
-    """Whether its restore compresses large values, with that value of the setting."""
+    """Whether the package's restore compresses large values, given the value of the setting compatible-with."""
     is_held_back = bool(compatible_with) and numbers(str(compatible_with)) < [0, 6]
     return numbers(package.version) >= [0, 7] and not is_held_back
 
 
 def fences_holders(package: Package) -> bool:
-    """Whether it can give leases new IDs, and raise the revision of a survivor."""
+    """Whether the package can give leases new IDs, and raise the revision of a survivor."""
     return numbers(package.version) >= [0, 5]
 
 
 def check(site: Site) -> None:
-    """Raises Refusal if the package cannot read a member's data, or if the operator has not chosen it."""
+    """Raise Refusal if the package cannot read a member's data, or if the operator has not chosen it."""
     _check_outdated_command(site)
     package = site.inventory.package
     readable = newest_formats(package.version, package.formats)
@@ -57,7 +57,7 @@ def check(site: Site) -> None:
 
 
 def _check_outdated_command(site: Site) -> None:
-    """A printed command names the package of its time. Run after an upgrade, it must not take the members back."""
+    """Raise Refusal if a command that was printed before an upgrade would now take the members back to its package."""
     inventory = site.inventory
     only_confirms = bool(inventory.confirm) and not inventory.recovery
     if not inventory.is_pinned or not (site.run.chosen == SKIPPED or only_confirms):
@@ -70,8 +70,10 @@ def _check_outdated_command(site: Site) -> None:
 
 
 def _formats(site: Site, machine: Machine) -> Formats:
-    """Where its release does not tell, the newest that the data can have. The store's format rises on all members
-    together, once each of them reads the new one."""
+    """The stored formats of the member's data. If its release does not report them, the newest that they can be.
+
+    The store's format rises on all members together, once each of them reads the new one.
+    """
     facts = machine.facts
     if facts.data and facts.data.formats:
         return facts.data.formats
@@ -86,7 +88,8 @@ def _last_snapshot(site: Site) -> str:
 
 
 def snapshot(site: Site) -> Iterator[Step]:
-    """Before the first member gets the package. A run that was interrupted within the last hour has one already."""
+    """The step that saves a snapshot before the first member gets a new package. One from an interrupted run is reused
+    for an hour."""
     members = [one for one in site.holders if one.facts.data]
     if not site.view or any(map(site.is_current, members)):
         return
@@ -98,7 +101,8 @@ def snapshot(site: Site) -> Iterator[Step]:
 
 
 def way_back(site: Site) -> str:
-    """What to run if a member does not start with the inventory's package. "" if no member has another one."""
+    """The advice on how to go back if a member does not start with the inventory's package. It is "" if no member has
+    another package, and there is no snapshot from before an upgrade."""
     others = [one.facts for one in site.holders if one.facts.version and not site.is_current(one)]
     if not others and not any(one.facts.snapshots for one in site.machines):
         return ""

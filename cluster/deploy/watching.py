@@ -12,7 +12,7 @@ from cluster.deploy.site import Site
 from cluster.deploy.steps import File, InstallFromDebian, Refusal, Serve, Step, Write
 
 Shipped = tuple[str, dict[str, str]]
-"""The alerts, and the dashboards by file name."""
+"""The monitoring files that come with kvorum: the text of the alert rules, and the dashboards by file name."""
 
 PROMETHEUS_UNIT = f"{monitoring.PROMETHEUS}.service"
 GRAFANA_UNIT = f"{monitoring.GRAFANA}.service"
@@ -23,7 +23,10 @@ READS = (
 
 
 def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
-    """The targets stay as they are while a member is not seen: its alerts must not end because it is down."""
+    """The steps that set up the monitoring hosts.
+
+    There are none while a member is not seen: it must stay a target, so that its alerts do not end because it is down.
+    """
     if not site.view or not site.is_complete:
         return
     for alias in site.inventory.monitoring:
