@@ -36,7 +36,7 @@ from kvorum.backup.targets import Target
 
 READ_AHEAD_SEGMENTS = 8
 ATTEMPTS = 3
-"""How often a reader begins, if retention removes what it is reading."""
+"""How many attempts a reader makes, if retention removes what it is reading."""
 
 
 class _Missing(DamagedPiece):
@@ -45,19 +45,22 @@ class _Missing(DamagedPiece):
 
 
 class Catalogue(NamedTuple):
+    """The result of listing an archive: its chains, and the damage and conflicts that were found."""
+
     chains: list[Chain]
-    """Oldest first."""
+    """The chains, oldest first."""
     damage: list[DamagedPiece]
-    """What a listing shows. An altered snapshot file or segment is found only when it is read."""
+    """The damage that a listing shows. An altered snapshot file or segment is found only when it is read."""
     generation: int
-    """The newest one that has had a snapshot. If the last chain's is lower, those snapshots are lost."""
+    """The newest generation that has had a snapshot. If the last chain's is lower, those snapshots are lost."""
     histories: list[History]
-    """Those with a snapshot or a head, usable or not. Oldest first."""
+    """The histories that have a snapshot or a head, usable or not. Oldest first."""
     conflicts: list[Conflict]
     reach: Mapping[History, int]
-    """The highest revision that any object of a history shows, also beyond damage."""
+    """For each history, the highest revision that any of its objects shows, also beyond damage."""
     is_excerpt: bool = False
-    """Whether it lacks chains, or the later parts of some, and the damage there."""
+    """Whether the listing was partial (excerpt.py):
+    it lacks chains, or the later parts of some, and the damage there."""
 
     @property
     def highest_revision(self) -> int:
@@ -74,6 +77,7 @@ class _Linked(NamedTuple):
     reach: dict[History, int]
 
     def reaches(self, segment: Segment) -> None:
+        """Extend the `reach` of the segment's history to the segment's end."""
         end = segment.end.position
         self.reach[segment.history] = max(self.reach.get(segment.history, 0), end.revision + bool(end.sub_revision))
 
@@ -91,7 +95,7 @@ def _parsed(
 
 
 class Archive:
-    """Every method can raise StoreError, and those that decrypt raise WrongIdentity.
+    """Reads the archive in a store. Every method can raise StoreError, and those that decrypt raise WrongIdentity.
 
     Raises:
       ArchiveError: the archive has a newer format.
@@ -102,7 +106,8 @@ class Archive:
         self.location = store.location
         self._identities = list(identities)
         self.encrypted: bool | None = None
-        """What archive.json says. None if it is missing or damaged, which does not prevent a restore."""
+        """Whether the archive is encrypted, according to archive.json. None if that file is missing or damaged, which
+        does not prevent a restore."""
         self._marker_damage: list[DamagedPiece] = []
         self._superseded: dict[StoredObject, Snapshot] = {}
         """The manifests of the last index, except for the newest of each history."""
@@ -114,8 +119,11 @@ class Archive:
     # ---- listing
 
     def index(self, *, reread: bool = True) -> Index:
-        """Without `reread`, a manifest that the last call has read is trusted while its size and time are the same,
-        unless it was the newest of its history."""
+        """List and read the archive's heads and manifests.
+
+        Without `reread`, a manifest that the last call has read is trusted while its size and time are the same, unless
+        it was the newest of its history.
+        """
         known = {} if reread else self._superseded
         damage: list[DamagedPiece] = []
         times: dict[str, float] = {}
@@ -165,7 +173,7 @@ class Archive:
         return Index(complete, heads, damage, generation, times, reach)
 
     def _newest_heads(self) -> dict[History, deque[StoredObject]]:
-        """The last two names of each history, which include its plain head and its last dated one."""
+        """The last two head objects of each history, by name. They include its plain head and its last dated one."""
         found: dict[History, deque[StoredObject]] = {}
         for stored in self.store.list(layout.HEADS):
             if history := layout.parse_head_name(stored.name):
@@ -207,6 +215,7 @@ class Archive:
         return Catalogue(chains, damage, index.generation, sorted(index.reach), found, linked.reach, is_excerpt)
 
     def _link_all(self, index: Index, target: Target | None) -> _Linked:
+        """Link the chains that `target` needs, or all chains, and find the highest revision of every history."""
         linked = _Linked([], [], dict(index.reach))
         listed = set()
         for history, group in groupby(index.snapshots, lambda snapshot: snapshot.history):
@@ -254,9 +263,8 @@ class Archive:
             linked.chains.append(chain._replace(listing=listing) if keep else chain)
             if chain.last and not (limit and is_cut and chain.end.position > limit):
                 linked.ends.append(chain.last)
-        if (
-            limit is None and not linked.chains[-1].last
-        ):  # an earlier chain can end at the snapshot, and be stored later
+        # An earlier chain can end at the snapshot, and be stored later.
+        if limit is None and not linked.chains[-1].last:
             linked.ends.extend(each for each, _ in _parsed(listing[:1]) if each.end.position == start)
 
     def link(self, snapshot: Snapshot, head: Head | None) -> Chain:
@@ -274,7 +282,8 @@ class Archive:
         return self.store.list(prefix, after=f"{prefix}{start}")
 
     def candidates(self, chain: Chain) -> Iterator[tuple[Segment, DamagedPiece | None]]:
-        """Like listed(), from the chain's snapshot on."""
+        """The segments that may belong to the chain: those that end at or after its snapshot, each with the damage that
+        its size shows."""
         history = chain.snapshot.history
         start = chain.snapshot.point.position
         if chain.listing is None:
@@ -304,7 +313,7 @@ class Archive:
     # ---- snapshots
 
     def check_snapshot(self, snapshot: Snapshot) -> None:
-        """Read the file without decrypting it. Raises DamagedPiece."""
+        """Verify the size and the checksum of a snapshot file, without decrypting it. Raises DamagedPiece."""
         for _ in self._checked(snapshot, None):
             pass
 
@@ -377,6 +386,7 @@ class Archive:
             raise chain.broken
 
     def _downloads(self, chain: Chain) -> Generator[tuple[Segment, Future[SegmentBody]], None, None]:
+        """Yield each candidate segment of the chain with its download. Up to READ_AHEAD_SEGMENTS run in advance."""
         start = chain.snapshot.point.position
         ahead: deque[tuple[Segment, Future[SegmentBody]]] = deque()
         pool = ThreadPoolExecutor(READ_AHEAD_SEGMENTS)

@@ -23,7 +23,7 @@ from kvorum.backup.layout import DamagedPiece, Head, Point, Position, Segment, S
 from kvorum.backup.objects import StoredObject
 
 HEAD_LAG_SECONDS = 90.0
-"""A head can be this much older than the end of its chain. A still earlier time shows that a clock was set back."""
+"""How much older than the end of its chain a head can be. A still earlier time shows that a clock was set back."""
 
 
 class Chain(NamedTuple):
@@ -32,12 +32,13 @@ class Chain(NamedTuple):
     snapshot: Snapshot
     end: Point
     broken: DamagedPiece | None
-    """Why the chain ends early. None also where the cluster had dropped the changes that would follow."""
+    """The damage that ends the chain early, or None.
+    It is also None if the cluster had dropped the following changes."""
     segments: int
     change_bytes: int
     last: Segment | None
     listing: Sequence[StoredObject] | None = None
-    """The objects from which it was linked, if they were kept. Otherwise reading the chain lists them again."""
+    """The objects from which the chain was linked, if they were kept. Otherwise reading the chain lists them again."""
 
     @property
     def generation(self) -> int:
@@ -60,7 +61,8 @@ class Linker:
         return segment.after <= self.end.position < segment.end.position
 
     def offer(self, segment: Segment, damage: DamagedPiece | None = None) -> bool:
-        """Returns whether the segment extends the chain. With `damage`, it exists but cannot be used."""
+        """Extend the chain by the segment if it fits, and return whether it did. With `damage`, the segment exists but
+        cannot be used."""
         if segment.end.position <= self.end.position:
             return False
         if self.needs(segment) and damage is None:
@@ -81,7 +83,11 @@ class Linker:
         return False
 
     def finish(self, head: Head | None, *, newest: bool) -> Chain:
-        """`head` must have been read before the segments were listed. `newest`: the history has no later snapshot."""
+        """Return the chain, after using `head` to advance its end time or to detect missing segments.
+
+        `head` must have been read before the segments were listed.
+        `newest` means that the history has no later snapshot.
+        """
         end = self.end
         broken = self._obstacle
         if head is not None and head.after <= end.position <= head.end.position:
@@ -105,7 +111,8 @@ class Linker:
 
 
 def between(changes: Iterable[pb.Change], start: Position, after: Position, last_revision: int) -> Iterator[pb.Change]:
-    """Of `changes`, which begin at `start`, those that come after `after`, without events beyond `last_revision`."""
+    """Yield the part of `changes` that comes after the position `after`, without events beyond `last_revision`.
+    `changes` begin at the position `start`."""
     revision = start.revision + 1
     count = start.sub_revision
     for change in changes:

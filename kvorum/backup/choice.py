@@ -24,18 +24,21 @@ from kvorum.backup.targets import Ambiguous, Broken, ExactPoint, Outside, Target
 LISTED_MAX = 10
 _ID_DIGITS_MIN = 8
 _INSTEAD = "Give a revision instead of the time."
-"""It names no flag, because restore, undo and diff have different ones."""
+"""The advice for an uncertain time. It names no flag, because restore, undo and diff have different ones."""
 
 
 class Choice(NamedTuple):
     history: History
     target: Target
-    """With the place of its time."""
+    """The target. If it is a time, the revision and the log index of that time are filled in."""
 
 
 def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[[str], None]) -> Choice:
-    """Raises Outside, Broken, and the errors of the archive's store and of decryption. For an excerpt it also raises
-    Undecided, and only a result is final."""
+    """Choose the history that `target` means, and resolve a time to a revision.
+
+    Raises Outside, Broken, and the errors of the archive's store and of decryption. If the catalogue is an excerpt, it
+    also raises Undecided, and only a result is final: the whole catalogue may still have the target.
+    """
     allowed = [history for history in catalogue.histories if target.allows(history)]
     live = None
     if target.live and target.generation is None:
@@ -72,7 +75,7 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
 
 
 def rivals(catalogue: Catalogue, history: History) -> list[History]:
-    """The history, and all that conflicts connect with it. Oldest first."""
+    """The history itself, and all histories that conflict with it directly or indirectly. Oldest first."""
     found = {each for each in catalogue.histories if each.generation == history.generation}
     while more := {each for conflict in catalogue.conflicts if found & set(conflict) for each in conflict} - found:
         found |= more
@@ -85,6 +88,7 @@ def _is_lost(catalogue: Catalogue, history: History) -> bool:
 
 
 def _may_have(catalogue: Catalogue, history: History, revision: int) -> bool:
+    """Whether the history has this revision, or would have it without its damage."""
     if revision > catalogue.reach[history]:
         return False
     earlier = [chain for chain in catalogue.chains_of(history) if chain.snapshot.point.revision <= revision]
@@ -98,7 +102,7 @@ def _may_have(catalogue: Catalogue, history: History, revision: int) -> bool:
 def _locate(
     archive: Archive, catalogue: Catalogue, history: History, moment: float
 ) -> timeline.Found | DamagedPiece | None:
-    """The place of a time, or the damage that hides it."""
+    """The place of a time in this history, the damage that hides it, or None if the history does not have that time."""
     try:
         found = timeline.locate(archive, catalogue.chains_of(history), moment)
     except DamagedPiece as damage:
@@ -124,6 +128,7 @@ def _placed(
     found: timeline.Found | DamagedPiece,
     warn: Callable[[str], None],
 ) -> Target:
+    """The target with the revision and log index at which its time was `found`. Raises Broken or Uncertain."""
     assert target.time is not None
     if isinstance(found, DamagedPiece):
         raise broken(catalogue, target, [str(found)], found.last_good and (history, found.last_good))
@@ -149,7 +154,8 @@ def _placed(
 
 
 def id_prefix(catalogue: Catalogue, history: History) -> str:
-    """What tells a history from the others of its generation. Two agents that begin at once can choose the same one."""
+    """The leading digits of the history's ID that tell it from others of its generation, or "" if there are no others.
+    Two agents that begin at once can choose the same generation."""
     own = f"{history.id:032x}"
     twins = [each for each in catalogue.histories if each.generation == history.generation and each != history]
     shared = [(128 - (history.id ^ twin.id).bit_length()) // 4 for twin in twins]
@@ -157,7 +163,7 @@ def id_prefix(catalogue: Catalogue, history: History) -> str:
 
 
 def name(catalogue: Catalogue, history: History) -> str:
-    """The value for --history."""
+    """The history's name, as the flag --history takes it."""
     return history_text(history.generation, id_prefix(catalogue, history))
 
 
@@ -221,7 +227,7 @@ def broken(
 
 
 def ranges(catalogue: Catalogue) -> str:
-    """A line for each range of points, oldest first."""
+    """A text with a line for each range of restorable points, oldest first."""
     text = ""
     for history in catalogue.histories:
         spans: list[tuple[Point, Point]] = []

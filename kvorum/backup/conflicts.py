@@ -22,18 +22,19 @@ from kvorum.backup.layout import History, Index, Segment
 
 STORAGE_RESOLUTION_SECONDS = 1.0
 AGREEMENT_SECONDS = 30.0
-"""An object that was stored within this time of the moment that it describes has its original time of storage."""
+"""How far the storage's clock and a cluster's may differ and still agree. An object that was stored within this time of
+the moment that it describes is taken to have its original time of storage."""
 
 
 class Conflict(NamedTuple):
-    """`older` went on after `newer` had begun."""
+    """Two histories that were written side by side: `older` went on after `newer` had begun."""
 
     older: History
     newer: History
 
 
 class _Sign(NamedTuple):
-    """A sign of a cluster's life, with its time by the cluster's clock and by the storage's."""
+    """Evidence that a cluster was running, with its time by the cluster's clock and by the storage's."""
 
     time: float
     stored: float | None
@@ -51,8 +52,10 @@ class _Sign(NamedTuple):
 
 
 def find(index: Index, ends: Iterable[Segment] = ()) -> list[Conflict]:
-    """The conflicts, oldest first. With `ends`, the last segments of chains, also those that only segments show,
-    because a head is missing or could not be replaced."""
+    """The conflicts between the archive's histories, oldest first.
+
+    `ends` are the last segments of chains. They reveal a conflict even if a head is missing or could not be replaced.
+    """
     first: dict[History, _Sign] = {}
     last: dict[History, list[_Sign]] = {}
     for snapshot in index.snapshots:

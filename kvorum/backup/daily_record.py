@@ -22,7 +22,7 @@ class Record(NamedTuple):
 
 
 def write(directory: Path, *, succeeded: bool) -> None:
-    """Raises OSError."""
+    """Record the outcome of a daily snapshot. Raises OSError."""
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     (directory / ("succeeded" if succeeded else "failed")).touch()
     if succeeded:
@@ -30,7 +30,7 @@ def write(directory: Path, *, succeeded: bool) -> None:
 
 
 def read(directory: Path) -> Record:
-    """Raises OSError."""
+    """Read the recorded outcome of the daily snapshots. Raises OSError."""
     try:
         succeeded_at = (directory / "succeeded").stat().st_mtime
     except FileNotFoundError:

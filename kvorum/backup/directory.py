@@ -35,20 +35,24 @@ from kvorum.backup.streams import as_chunks, chunks_of
 
 PARTIAL_PREFIX = ".partial-"
 PARTIAL_IDLE_SECONDS = 60
-"""A partial file is kept for this long after its last write, even without a lock: a writer locks it after creating it,
+"""How long a partial file is kept after its last write, even without a lock: a writer locks it only after creating it,
 and locks may not reach other hosts."""
 BATCH_NAMES = 1 << 15
-"""A folder has no order, so a listing reads all its names. It keeps only the first, and reads them again if the caller
-wants more, each time for four times as many."""
+"""How many names a listing keeps from its first pass over a folder.
+
+A folder has no order, so each pass reads all its names.
+If the caller wants more, the next pass keeps four times as many.
+"""
 
 _TRANSIENT = {errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EMFILE, errno.ENFILE}
 _UNSUPPORTED = {errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS, errno.ENOLCK, errno.EINVAL}
-"""How file systems say that they have no hard links, locks, or fsync for directories."""
+"""The error numbers with which file systems report that they lack hard links, locks, or fsync for directories."""
 _PUBLISH_ATTEMPTS = 5
 
 
 class DirectoryStore(Store):
-    """`admit` is called with a number of bytes before they are written, and refuses them by raising OSError."""
+    """A Store in a directory. `admit` is called with a number of bytes before they are written,
+    and refuses them by raising OSError."""
 
     def __init__(self, location: str, *, create: bool = False, admit: Callable[[int], None] | None = None) -> None:
         self.location = location
@@ -143,7 +147,7 @@ class DirectoryStore(Store):
         return removed
 
     def close(self) -> None:
-        """A directory holds nothing open."""
+        """Do nothing, because this store holds nothing open."""
 
     def _publish(self, partial: str, name: str, replace: bool) -> bool:
         """Give the partial file its name. False if the name is taken."""
@@ -169,7 +173,11 @@ class DirectoryStore(Store):
         return True
 
     def _walk(self, folder: str, prefix: str, after: str) -> Iterator[StoredObject]:
-        """`folder` is empty or ends with a slash. So do the sort keys of folders, which gives the order of names."""
+        """Yield the objects below `folder` whose names start with `prefix` and follow `after`, ordered by name.
+
+        `folder` is empty or ends with a slash.
+        The sort keys of folders end with one too, which gives the order of names.
+        """
         start = after.removeprefix(folder).partition("/")[0] if after.startswith(folder) else ""
         for entry in self._entries(folder, start):
             name = folder + entry
@@ -187,7 +195,8 @@ class DirectoryStore(Store):
         return StoredObject(name, status.st_size, status.st_mtime)
 
     def _entries(self, folder: str, start: str) -> Iterator[str]:
-        """The sort keys of a folder's entries from `start` on, in order."""
+        """The sort keys of a folder's entries from `start` on, in order.
+        A key is the name, with a slash for a folder."""
         count = BATCH_NAMES
         while True:
             try:
@@ -202,7 +211,7 @@ class DirectoryStore(Store):
             count = 4 * count
 
     def _check_root(self) -> None:
-        """A missing root, such as that of an unmounted disk, must not pass for an empty archive."""
+        """Raise StoreError if the root is missing, as on an unmounted disk. That must not pass for an empty archive."""
         if not is_dir(self._root):
             problem = "is not a directory" if exists(self._root) else "does not exist"
             raise StoreError(f"the archive {self.location} {problem}")
@@ -220,7 +229,7 @@ class DirectoryStore(Store):
 
 
 def _first_entries(folder: Path, start: str, count: int) -> list[str]:
-    """The first `count` sort keys from `start` on. Most entries of a large folder cost only a comparison."""
+    """The folder's first `count` sort keys from `start` on. Most entries of a large folder cost only a comparison."""
     found: list[str] = []
     end = chr(sys.maxunicode)
     lowest = re.split(r"[^0-9A-Za-z]", start)[0]  # the key "a/" follows "a.b", although the name "a" does not

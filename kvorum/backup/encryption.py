@@ -217,7 +217,7 @@ class _Pipe:
         return len(data)
 
     def flush(self) -> None:
-        """The output is passed on at the next read, or at the end."""
+        """Do nothing. The output is passed on at the next read, or at the end."""
 
     def _work(self, function: Callable[[_Pipe], object]) -> None:
         try:

@@ -27,8 +27,10 @@ class Undecided(Unavailable):
 
 
 def runs(snapshots: Sequence[Snapshot], stored: Mapping[str, float], target: Target) -> list[range]:
-    """Ranges of indexes into the snapshots of one history, oldest first. Each is listed from its first snapshot to the
-    one after its last. `stored` is that of the Index."""
+    """The ranges of snapshots whose segments must be listed, as indexes into one history's `snapshots`, oldest first.
+
+    Each range is listed from its first snapshot to the one after its last. `stored` is `Index.stored`.
+    """
     count = len(snapshots)
     wanted = range(0)
     if target.allows(snapshots[0].history):

@@ -1,5 +1,4 @@
-"""The names and encodings of an archive's objects. docs/internals/formats.md describes the same for readers of other
-programs.
+"""The names and encodings of an archive's objects. docs/internals/formats.md describes them for other programs.
 
     archive.json                                      the format's version, and whether the archive is encrypted
     snapshots/HISTORY-START-RANDOM.db[.age]           a snapshot file
@@ -72,7 +71,8 @@ class Position(NamedTuple):
     revision: int
     sub_revision: int = 0
     entry: int = 0
-    """The changes other than events that follow `revision` are before this place if their log entry is at most this."""
+    """A Raft log index. Of the changes other than events that follow `revision`, those up
+    to this index are before this place."""
 
     @classmethod
     def of(cls, position: pb.ChangePosition) -> Position:
@@ -108,7 +108,7 @@ class Snapshot(NamedTuple):
     witness: bytes
     """A serialized ChangePosition at or after `point`. A cluster that refuses it may lack the snapshot's changes."""
     recipients: str
-    """A fingerprint of the public keys, or empty."""
+    """A fingerprint of the public keys to which the file is encrypted, or empty."""
 
     @property
     def encrypted(self) -> bool:
@@ -120,17 +120,17 @@ class Snapshot(NamedTuple):
 
 
 class Segment(NamedTuple):
-    """What a segment's name says: it has all changes between `after` and `end`."""
+    """A segment of changes, as its name describes it. It has all changes between `after` and `end`."""
 
     name: str
     history: History
     after: Position
     end: Point
     first: bool
-    """The writer began here without the earlier changes, so a gap before this segment is not damage."""
+    """Whether the writer began here without the earlier changes, so that a gap before this segment is not damage."""
     size: int
     stored: float | None = None
-    """When it was written, by the storage's clock."""
+    """When the segment was written, by the storage's clock."""
 
 
 class SegmentBody(NamedTuple):
@@ -142,7 +142,8 @@ class SegmentBody(NamedTuple):
 
 
 class Head(NamedTuple):
-    """The segments up to `after` were stored, and nothing changed between there and `end`."""
+    """A record of how far a history reaches:
+    the segments up to `after` were stored, and nothing changed between there and `end`."""
 
     after: Position
     end: Point
@@ -155,14 +156,14 @@ class RecordedHash(NamedTuple):
 
 
 class Index(NamedTuple):
-    """The archive without its segments."""
+    """The snapshots and heads of an archive. Its segments are not listed."""
 
     snapshots: list[Snapshot]
-    """Oldest first. Their files exist and have the right size."""
+    """The snapshots whose files exist and have the right size, oldest first."""
     heads: dict[History, Head]
     damage: list[DamagedPiece]
     generation: int
-    """The newest one that has had a snapshot, or 0."""
+    """The newest generation that has had a snapshot, or 0."""
     stored: Mapping[str, float] = MappingProxyType({})
     """When each manifest and head was written, by the storage's clock. A dated head is under head_name()."""
     reach: Mapping[History, int] = MappingProxyType({})
@@ -170,7 +171,8 @@ class Index(NamedTuple):
 
 
 def restored_id(history: History, snapshot_id: int) -> int:
-    """Mark the snapshot ID of a cluster that is restored from `history`, so that it may continue the archive."""
+    """The snapshot ID for a cluster that is restored from `history`. Its upper 32 bits are the first 32 of the
+    history's ID, which allows that cluster to continue the archive."""
     return history.id >> 96 << 32 | snapshot_id & 0xFFFFFFFF
 
 
@@ -197,7 +199,8 @@ def decode_marker(data: bytes) -> bool:
 
 
 def snapshot_name(history: History, start: Position, random: int, encrypted: bool) -> str:
-    """`start` is at or before the snapshot's position, which is not known until the file has been written."""
+    """The object name for a snapshot file. `start` is at or before the snapshot's position, which is not known until
+    the file has been written."""
     return f"{SNAPSHOTS}{history}-{start}-{random:016x}.db{'.age' if encrypted else ''}"
 
 
@@ -249,7 +252,7 @@ def segments_prefix(history: History) -> str:
 
 
 def encode_segment(history: History, after: Position, end: Point, first: bool, body: SegmentBody) -> tuple[str, bytes]:
-    """The name and the content. Equal names have equal content, so two writers cannot conflict."""
+    """The object name and the content of a segment. Equal names have equal content, so two writers cannot conflict."""
     data = json.dumps({"encrypted": body.encrypted, "resume": body.resume.hex()}).encode() + b"\n" + body.payload
     kind = "first" if first else "next"
     stem = f"{segments_prefix(history)}{end.position}-{after}-{_ms(end.time)}-{kind}-{len(data)}"
@@ -292,7 +295,8 @@ def encode_head(history: History, head: Head) -> bytes:
 
 
 def encode_dated_head(history: History, head: Head) -> tuple[str, bytes]:
-    """A head under a new name, for a store that refuses to replace objects. Later heads have greater names."""
+    """The name and the content of a head that is stored as a new object, for a store that refuses to replace objects.
+    Later heads have greater names."""
     name = f"{HEADS}{history}-{head.end.position}-{_ms(head.end.time):015d}.json"
     return name, _seal_head(name, head)
 
@@ -315,7 +319,7 @@ def encode_hash(history: History, recorded: RecordedHash) -> tuple[str, bytes]:
 
 
 def parse_hash_name(name: str) -> tuple[History, int] | None:
-    """The history and the revision."""
+    """The history and the revision in the name of a recorded hash. None for any other name."""
     found = _HASH.fullmatch(name)
     return (_history(found), int(found[3])) if found else None
 
@@ -338,6 +342,7 @@ def wrong_size(name: str, size: int, expected: int) -> DamagedPiece:
 
 
 def _seal(name: str, fields: dict[str, Any]) -> bytes:
+    """Encode `fields` as JSON, with a checksum that also covers the object's name."""
     return json.dumps(fields | {"checksum": _checksum(name, _canonical(fields))}).encode() + b"\n"
 
 

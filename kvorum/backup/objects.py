@@ -42,11 +42,12 @@ class StoredObject(NamedTuple):
     name: str
     size: int
     modified: float
-    """Unix time, by the store's clock."""
+    """When the object was written, in Unix seconds by the store's clock."""
 
 
 class Store(ABC):
-    """Named, immutable objects. Every method raises StoreError, and ValueError for a name that is_name() rejects."""
+    """A store of named, immutable objects.
+    Every method raises StoreError, and ValueError for a name that is_name() rejects."""
 
     location: str
 
@@ -80,7 +81,8 @@ class Store(ABC):
                 yield f"{parent}{folder}/"
 
     def confirms(self, objects: Iterable[StoredObject]) -> bool:
-        """Whether these objects are unchanged. False also if a listing is the cheaper way to find out."""
+        """Whether these objects are known to be unchanged.
+        A store in which a new listing is cheaper always returns False."""
         return False
 
     def _first(self, prefix: str, after: str) -> str | None:

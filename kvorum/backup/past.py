@@ -25,7 +25,7 @@ Progress = Callable[[float, float], None]
 
 _REVISION = struct.Struct(">QcQ")
 _RANGE_TOMBSTONE = b"\x08\x02"
-"""The beginning of an event that deletes a range, or a lease's keys in a range (Change.events in etcd.proto)."""
+"""The first bytes of an event that deletes a range, or a lease's keys in a range (Change.events in etcd.proto)."""
 _PAGE_KEYS = 1000
 _PAGE_BYTES = 1 << 20
 _logger = logging.getLogger("kvorum")
@@ -203,7 +203,7 @@ def from_archive(
 
 
 def keys_in(snapshot: Database) -> int:
-    """The number of keys at its newest revision. Raises Damaged and OSError."""
+    """The number of keys at the snapshot's newest revision. Raises Damaged and OSError."""
     with _empty(b"", None, has_values=False) as state:
         state._load(snapshot, None, _ignore)
         return state.count

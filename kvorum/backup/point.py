@@ -42,7 +42,7 @@ Warn = Callable[[str], None]
 
 
 class BadSnapshot(Exception):
-    """A chain's snapshot is damaged, but an older chain may do."""
+    """A chain's snapshot is damaged. An older chain may still lead to the target."""
 
 
 class _LateSnapshot(Exception):
@@ -74,7 +74,7 @@ class Reading:
         self._revision = chain.snapshot.point.revision
         self._index = 0
         self.time = chain.snapshot.point.time
-        """When the last change that was read was made, or the snapshot if there is none."""
+        """The time of the last change that was read, or of the snapshot if none was."""
 
     @property
     def catalogue(self) -> Catalogue:
@@ -100,7 +100,7 @@ class Reading:
     def snapshot(
         self, directory: Path | None = None, bar: Bar = nullcontext, *, compresses: bool = False
     ) -> Iterator[SnapshotCopy]:
-        """The chain's snapshot, in files without a name in `directory`, so that not even a crash leaves it behind.
+        """Download the chain's snapshot into unnamed files in `directory`, so that not even a crash leaves it behind.
         `bar` shows the progress of the download. `compresses` saves disk space, and takes longer."""
         with closing(Blocks(directory, self.chain.snapshot.size, compresses=compresses)) as blocks:
             try:
@@ -156,12 +156,15 @@ class Reading:
 
     @property
     def _given_index(self) -> int | None:
-        """The log index, if the user has named it."""
+        """The target's log index if the user has named it, and None if it was derived from a time."""
         return self._target.log_index if self._target.time is None else None
 
     def _check_index(self, marked: int, rest: Iterator[pb.Change]) -> None:
-        """Refuse a log index that belongs to a later revision. `marked` is the entry that made the next revision, or 0
-        if it has no time mark. The next change other than events then gives a bound."""
+        """Raise Outside if the log index that the user has named belongs to a later revision.
+
+        `marked` is the entry that made the next revision, or 0 if that has no time mark. Then the next change other
+        than events gives a bound.
+        """
         given = self._given_index
         if given is None or given <= self._index:
             return
@@ -267,6 +270,8 @@ def _read(archive: Archive, catalogue: Catalogue, target: Target, consume: Calla
 
 
 def _covers(chain: Chain, target: Target, chains: list[Chain]) -> bool:
+    """Whether the chain reaches the target. For the newest state, it must be unbroken and end no earlier than the
+    newest chain, `chains[0]`."""
     if target.revision is None:
         return chain.broken is None and chain.end.position >= chains[0].end.position
     return chain.end.revision >= target.revision

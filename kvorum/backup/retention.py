@@ -34,15 +34,16 @@ from kvorum.backup.objects import Store, StoredObject, StoreError, StoreUnavaila
 from kvorum.backup.writer import DATED_HEAD_SECONDS, HEAD_SECONDS, Writer
 
 UPLOAD_SECONDS = 3600.0
-"""A snapshot file without a manifest stays for this long, because its writer may be about to add one."""
+"""How long a snapshot file without a manifest is kept, because its writer may be about to add one."""
 MISSED_HEADS = 3
-"""However short the period is, a history has not ended before it has missed this many heads."""
+"""How many heads a history must have missed before it counts as ended, however short the retention period is."""
 REFUSALS_MAX = 100
-"""After this many refusals in a row, the remaining objects of a kind are left to the next run."""
+"""The number of refused deletions in a row after which the remaining objects of a kind are left to the next run."""
 
 
 class SteadyClock:
-    """The machine's time, but at most twice as fast as the monotonic clock: a jump ahead counts only if it lasts."""
+    """A wall clock that advances at most twice as fast as the monotonic clock,
+    so a jump ahead counts only if it lasts."""
 
     def __init__(self, wall: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._wall = wall
@@ -67,13 +68,14 @@ class Stamp(NamedTuple):
 
 class Plan(NamedTuple):
     bases: list[Snapshot]
-    """The candidates, oldest first."""
+    """The snapshots that are old enough to be the base (see the module's docstring), oldest first."""
     ended: set[History]
     """The other histories that were not written during the period."""
 
 
 def last_writes(archive: Archive, index: Index, heads: list[StoredObject], own: History) -> dict[History, Stamp]:
-    """The newest object of each history. The segments of other histories count too, because a head can be lost."""
+    """When each history was last written.
+    The segments of other histories than `own` count too, because a head can be lost."""
     signs = [(each.history, Stamp(index.stored[each.manifest], each.point.time)) for each in index.snapshots]
     for stored in heads:
         if (history := layout.parse_head_name(stored.name)) is not None:
@@ -89,7 +91,10 @@ def last_writes(archive: Archive, index: Index, heads: list[StoredObject], own: 
 def plan(
     index: Index, last: dict[History, Stamp], dated: set[History], own: History, seconds: float, now: float
 ) -> Plan:
-    """`last` is from last_writes(), and `dated` has the histories with dated heads."""
+    """Find the snapshots of `own` that are older than `seconds`, and the other histories that have ended.
+
+    `last` is from last_writes(), and `dated` has the histories with dated heads.
+    """
     stamps = {each: Stamp(index.stored[each.manifest], each.point.time) for each in index.snapshots}
     if own not in last:
         return Plan([], set())
@@ -137,7 +142,7 @@ class _Remover:
         return True
 
     def remove_all(self, names: Iterable[str]) -> bool:
-        """Returns whether all are gone."""
+        """Delete the objects, and return whether all are gone. It gives up after REFUSALS_MAX refusals in a row."""
         refused = self.refused
         in_a_row = 0
         for name in names:
@@ -155,7 +160,8 @@ class _Remover:
 
 
 class Retention:
-    """With `adopt`, the histories of other clusters expire without exception."""
+    """Removes the objects that are not needed to restore a moment of the last `seconds`. With `adopt`, the histories of
+    other clusters expire without exception."""
 
     def __init__(self, archive: Archive, seconds: float, *, adopt: bool = False) -> None:
         self._archive = archive
@@ -165,7 +171,8 @@ class Retention:
         self._checked: tuple[object, Snapshot | None] = (None, None)
 
     def run(self, now: float, on_damage: Callable[[DamagedPiece], None], own: History | None = None) -> int:
-        """Returns the number of objects that were removed. `own` is the caller's history, by default the highest.
+        """Remove what has expired, and return the number of removed objects.
+        `own` is the caller's history, by default the highest.
 
         Raises StoreError, in the case of refusals only after removing what it can.
         """
@@ -210,7 +217,8 @@ class Retention:
     def _base(
         self, bases: list[Snapshot], ended: set[History], on_damage: Callable[[DamagedPiece], None]
     ) -> Snapshot | None:
-        """The newest intact candidate. It is read again whenever it justifies further removals."""
+        """The newest intact snapshot among `bases`, or None.
+        It is verified again whenever it justifies further removals."""
         if self._checked[0] != (bases[-1:], ended):
             base = None
             for snapshot in reversed(bases):
@@ -225,7 +233,7 @@ class Retention:
         return self._checked[1] if self._checked[1] in bases else None
 
     def _rivals(self, index: Index, last: dict[History, Stamp], own: History, others: set[History]) -> set[History]:
-        """Those of `others` that are earlier histories, and went on after `own` began.
+        """The histories among `others` that are earlier than `own`, but went on after it began. They must be kept.
 
         The store's clock decides. With an equal cluster ID the clusters' clocks must agree, because a second agent of
         the same members can store the end of the old history late.
@@ -255,6 +263,7 @@ class Retention:
         heads: list[StoredObject],
         remover: _Remover,
     ) -> None:
+        """Remove the objects of the base's history that precede it, and those of the `ended` histories."""
         own = base.history
         older = [each for each in index.snapshots[: index.snapshots.index(base)] if each.history == own]
         expired = older + [each for each in index.snapshots if each.history in ended]
@@ -305,8 +314,11 @@ class Retention:
     def _remove_segments(
         self, own: History, is_obsolete: Callable[[StoredObject, History, Position], bool], remover: _Remover
     ) -> None:
-        """Lists each history only up to the first segment that stays. The empty segments with which the runs of `own`
-        began stay too: they show when it began, and that its gaps are no damage."""
+        """Remove the obsolete segments. Each history is listed only up to the first segment that stays.
+
+        The empty segments with which the runs of `own` began stay too: they show when that history began, and that its
+        gaps are not damage.
+        """
 
         def obsolete(folder: str) -> Iterator[str]:
             for stored in self._store.list(folder):

@@ -42,14 +42,15 @@ PARTS_MAX = 10_000
 READ_BYTES = 256 << 10
 PAGE_OBJECTS = 1000
 UPLOAD_IDLE_SECONDS = 3600
-"""A multipart upload that has received no part for this long belongs to a dead writer."""
+"""How long a multipart upload may go without a new part before its writer counts as dead."""
 
 _LABEL = "kvorum-put"
 _LOCATION = re.compile(r"s3://([A-Za-z0-9][\w.-]{0,254})(?:/([^\x00-\x1f?]*))?", re.ASCII | re.IGNORECASE)
 
 
 def part_bytes(expected_bytes: int) -> int:
-    """The size of an object's parts. The object can be a quarter larger than expected, and at least 78 GiB."""
+    """The part size for a multipart upload.
+    It lets the object be a quarter larger than expected, or 78 GiB if that is more."""
     return max(PART_BYTES, -(-expected_bytes * 5 // (4 * PARTS_MAX)))
 
 
@@ -166,7 +167,8 @@ class S3Store(Store):
         return size
 
     def _upload(self, name: str, label: str, replace: bool, part: bytes, source: BinaryIO) -> int:
-        """Store `part` and the rest of `source`."""
+        """Store `part` and the rest of `source` as a multipart upload,
+        or if that is refused through a temporary file."""
         try:
             upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
         except Rejected as error:
@@ -262,7 +264,8 @@ class S3Store(Store):
     # ---- unfinished uploads
 
     def _uploads(self, prefix: str) -> Iterator[tuple[str, str, float | None]]:
-        """The name, ID and start time of each unfinished upload. A server that cannot list them has to expire them."""
+        """The name, ID and start time of each unfinished upload. There are none if the server cannot list them; it must
+        then expire them itself."""
         action = f"list the unfinished uploads of {self.location}"
         position: dict[str, Any] = {}
         while True:
@@ -300,7 +303,7 @@ class S3Store(Store):
 
 
 def _just_before(name: str) -> str:
-    """A start for a listing that includes all names after `name`. No object or folder has it as its name."""
+    """A StartAfter value for a listing that includes all names after `name`. No object or folder has it as its name."""
     if name.endswith("/"):
         return name
     return name[:-1] + chr(ord(name[-1]) - 1).replace("/", ".") + "~"

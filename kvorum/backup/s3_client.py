@@ -56,17 +56,18 @@ _CAUSES = {
 
 @dataclass(frozen=True)
 class Patience:
-    """With the defaults, a request to a hung server fails after 20 seconds."""
+    """The timeouts and retry limits of requests.
+    With the defaults, a request to a hung server fails after 20 seconds."""
 
     connect_seconds: float = 5
     silence_seconds: float = 10
     attempts: int = 6
     retry_seconds: float = 15
-    """No attempt after the second one starts later than this."""
+    """The time after a request's start beyond which no third or later attempt begins."""
     backoff_seconds: float = 0.1
     """The longest pause before the second attempt. It doubles with each attempt."""
     outage_seconds: float = 0
-    """Attempts go on for this long, whatever their number, once the endpoint is known to be a server."""
+    """How long attempts go on, whatever their number, once the endpoint is known to be a server."""
 
 
 class Rejected(StoreError):
@@ -127,7 +128,8 @@ class S3Client:
         return not self._closed.wait(pause * random.uniform(0.5, 1))
 
     def _attempt(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """After a large upload that has taken as long as a timeout, the next one gets longer timeouts."""
+        """Make one request. After a large upload
+        that has taken as long as a timeout, the next one gets longer timeouts."""
         from botocore import exceptions
 
         body = arguments.get("Body")
@@ -169,7 +171,7 @@ class S3Client:
         return session.client("s3", config=settings)
 
     def _load_settings(self) -> bool:
-        """Returns whether the credentials have changed."""
+        """Read the AWS settings, and create a new client if the credentials have changed. Returns whether they have."""
         boto3 = import_extra("boto3", "s3", "an archive in a bucket")
         from botocore import exceptions
 
@@ -234,14 +236,14 @@ class S3Client:
         return StoreUnavailable(f"{start}: {self._harmless(error) or type(error).__name__}")
 
     def close(self) -> None:
-        """Also ends the waits of other threads."""
+        """Close the connections, and end the waits of other threads."""
         self._closed.set()
         with self._lock:
             for client in self._clients.values():
                 client.close()
 
     def _harmless(self, text: object) -> str:
-        """One short line, without credentials or control characters."""
+        """The text as one short line, without credentials or control characters."""
         line = re.sub(r"[^\s/]*:[^\s/]*@", "", str(text))
         for secret in sorted(self._secrets, key=len, reverse=True):
             line = re.sub(rf"(?<![\w.]){re.escape(secret)}(?!\w)", "***", line)

@@ -33,7 +33,8 @@ class _Part:
 
 
 class Blocks:
-    """Is written once, and read after `finish`. The methods raise OSError."""
+    """The bytes of a snapshot in temporary files. They are written once, and read after `finish`.
+    The methods raise OSError."""
 
     def __init__(self, directory: Path | None, expected_bytes: int, *, compresses: bool) -> None:
         self._directory = directory
@@ -45,7 +46,7 @@ class Blocks:
         self._block = lru_cache(_CACHED_BLOCKS)(self._load)
         self.size = 0
         self.is_consuming = False
-        """What is read meanwhile will not be read again."""
+        """Whether the bytes that are read now will not be read again, so that their disk space can be freed."""
 
     def write(self, data: bytes, /) -> None:
         self._pending += data
@@ -57,7 +58,7 @@ class Blocks:
             self._store_block()
 
     def read(self, at: int, count: int) -> bytes:
-        """Fewer than `count` bytes only at the end. Raises Damaged for a part that was consumed."""
+        """Read `count` bytes at an offset, or fewer at the end. Raises Damaged for a part that was consumed."""
         end = min(at + count, self.size)
         pieces = []
         while at < end:
@@ -101,7 +102,8 @@ class Blocks:
 
 
 class Meter:
-    """Takes the place of compressed Blocks, and stores nothing. It calls `on_size` with the size of the full blocks."""
+    """Measures the size that compressed Blocks would have, and stores nothing. After each full block, it calls
+    `on_size` with the total so far."""
 
     def __init__(self, on_size: Callable[[int], None]) -> None:
         self._on_size = on_size
@@ -117,7 +119,7 @@ class Meter:
 
 
 class SnapshotCopy(Database):
-    """The database in finished blocks."""
+    """A bbolt database that is read from finished Blocks."""
 
     def __init__(self, blocks: Blocks) -> None:
         super().__init__(blocks.read, blocks.size)
@@ -125,7 +127,8 @@ class SnapshotCopy(Database):
         self._is_last_pass = False
 
     def begin_last_pass(self) -> None:
-        """The keys can be read once more, which frees their disk space. The other buckets stay readable."""
+        """Make the next pass over the keys the last one, which frees their disk space.
+        The other buckets stay readable."""
         self._is_last_pass = True
 
     def leaves(self, bucket: bytes) -> Iterator[list[Entry]]:

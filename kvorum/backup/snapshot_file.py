@@ -21,7 +21,8 @@ def database(file: int) -> Database:
 
 
 def verified(file: int) -> Database:
-    """Like database(), but also verifies the checksum at the end. A copy of etcd's database file has none."""
+    """The database in the file, after verifying the checksum at its end. A copy of etcd's database file has none.
+    Raises Damaged and OSError."""
     found = database(file)  # first, because it gives the better error for a file that is not a database
     expected = stored_checksum(file)
     if not expected and os.fstat(file).st_size % 512:
@@ -38,7 +39,7 @@ def stored_checksum(file: int) -> bytes:
 
 
 def sha256(file: int) -> bytes:
-    """The checksum of everything before the stored one."""
+    """The SHA-256 of the file, without the checksum that is stored at its end."""
     size = os.fstat(file).st_size - len(stored_checksum(file))
     checksum = hashlib.sha256()
     at = 0

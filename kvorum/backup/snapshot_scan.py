@@ -39,7 +39,7 @@ class SnapshotScan:
         del data[:at]
 
     def position(self) -> Position:
-        """Call it after the last chunk. Raises Damaged."""
+        """The snapshot's position. Call it after the last chunk. Raises Damaged."""
         if _INDEX not in self._meta:
             raise Damaged("the snapshot has no consistent_index")
         compacted = int.from_bytes(self._meta.get(_COMPACTED, b"")[:8], "big")

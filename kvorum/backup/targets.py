@@ -22,7 +22,7 @@ class Outside(Unavailable):
 
 
 class Ambiguous(Outside):
-    """Several histories can be meant."""
+    """The target can mean several histories."""
 
 
 class Uncertain(Outside):
@@ -39,8 +39,8 @@ class Broken(Unavailable):
 
 
 class ExactPoint(NamedTuple):
-    """In the history `generation`: all up to `revision`, and after it the changes of the log entries up to `log_index`.
-    None stands for all changes before the next revision."""
+    """A state of the history `generation`: all changes up to `revision`, and after it those of the log entries up to
+    `log_index`. A `log_index` of None stands for all changes before the next revision."""
 
     generation: int
     revision: int
@@ -52,7 +52,7 @@ class ExactPoint(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> ExactPoint:
-        """The inverse of str(). Raises ValueError."""
+        """Parse the text that str() produces. Raises ValueError."""
         found = re.fullmatch(f"{_HISTORY}{_NUMBER}(?:{_NUMBER}(?:{_NUMBER})?)?", text.strip().lower())
         if not found:
             raise ValueError(f"{text!r} is not a point: expected HISTORY:REVISION[:INDEX[:BASE]]")
@@ -67,8 +67,8 @@ class ExactPoint(NamedTuple):
 
 
 class Target(NamedTuple):
-    """What to read: a revision, a time in Unix seconds, an exact point, or by default the newest state. A time with a
-    revision is one whose place has been found."""
+    """What to read: a revision, a time in Unix seconds, an exact point, or by default the newest state. If it has both
+    a time and a revision, the revision is where that time was found."""
 
     revision: int | None = None
     time: float | None = None
@@ -109,7 +109,7 @@ class Target(NamedTuple):
 
 
 def request_digest(source: str, point: str) -> str:
-    """Identifies a request to restore `point` of `source`, without revealing either."""
+    """A hash that identifies a request to restore `point` of `source`, without revealing either."""
     return hashlib.sha256(f"{source}\n{point}".encode(errors="surrogateescape")).hexdigest()[:16]
 
 
@@ -118,5 +118,5 @@ def history_text(generation: int, id_prefix: str) -> str:
 
 
 def show_time(seconds: float) -> str:
-    """RFC 3339 in the local time zone, rounded down to milliseconds."""
+    """Format a Unix time as RFC 3339 in the local time zone, rounded down to milliseconds."""
     return datetime.fromtimestamp(seconds, UTC).astimezone().isoformat(timespec="milliseconds").replace("+00:00", "Z")

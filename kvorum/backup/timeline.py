@@ -25,14 +25,15 @@ from kvorum.backup.layout import Point, Segment
 
 
 class Place(NamedTuple):
-    """The state with the fields of an ExactPoint."""
+    """A state within one history. The fields mean the same as in ExactPoint."""
 
     revision: int
     log_index: int | None = None
 
 
 class Found(NamedTuple):
-    """The time is somewhere from `first` to `last`. None is a place before or after what the archive has."""
+    """The bounds between which a time lies, `first` and `last`.
+    None is a place before or after what the archive has."""
 
     first: Place | None
     last: Place | None
@@ -46,7 +47,7 @@ class Found(NamedTuple):
 
 
 class Beyond(NamedTuple):
-    """The time is after the end of `chain`, and before any later one."""
+    """The result for a time that is after the end of `chain`, and before any later chain."""
 
     chain: Chain
 
@@ -55,7 +56,8 @@ _BEFORE, _AFTER = Place(-1), Place(-2)
 
 
 def locate(archive: Archive, chains: list[Chain], time: float) -> Found | Beyond | None:
-    """`chains` are those of one history, oldest first. None if the time precedes them. Raises DamagedPiece."""
+    """Find a time in `chains`, which are those of one history, oldest first. Returns None if the time precedes them.
+    Raises DamagedPiece."""
     time_ms = math.floor(round(time * 1000, 3))
     result: Found | Beyond | None = None
     for chain in unbroken(chains):
@@ -80,12 +82,14 @@ def unbroken(chains: list[Chain]) -> list[Chain]:
 
 
 class _Range:
+    """Searches one unbroken chain for a time."""
+
     def __init__(self, archive: Archive, chain: Chain, time_ms: int) -> None:
         self._archive = archive
         self._chain = chain
         self._time_ms = time_ms
         self._unmarked: dict[Place, Place] = {}
-        """The beginning of each run of changes without marks, by its end."""
+        """Maps the end of each run of changes without time marks to its beginning."""
 
     def locate(self) -> Found | Beyond | None:
         cut = time_marks.cut(self._marks(), _AFTER, self._time_ms)
@@ -97,8 +101,11 @@ class _Range:
         return Found(None if first == _BEFORE else first, None if cut.last == _AFTER else cut.last, cut.overruled)
 
     def _marks(self) -> Iterator[tuple[Place, int]]:
-        """The snapshot's time is an upper bound, and the last mark before it a lower one. Changes made during the
-        upload have times in between, which are no step back."""
+        """Yield the chain's time marks as (place, milliseconds), beginning with one for its snapshot.
+
+        The snapshot's recorded time is an upper bound for that first mark, and the last mark before the snapshot a
+        lower one. Changes made during the upload have times in between, which must not count as a step back.
+        """
         snapshot = self._chain.snapshot
         later = self._later_marks()
         following = next(later)

@@ -18,7 +18,7 @@ from kvorum.backup.archive import Archive, Chain, DamagedPiece
 
 _REVISION = struct.Struct(">QcQ")
 _RANGE_TOMBSTONE = b"\x08\x02"
-"""See Change.events in etcd.proto."""
+"""The first bytes of an event that deletes a range, or a lease's keys in a range (Change.events in etcd.proto)."""
 
 
 class Versions:
@@ -40,7 +40,7 @@ class Versions:
             yield pb.Event.FromString(event), time
 
     def _read(self, archive: Archive, chain: Chain, last: int) -> None:
-        """Raises point.BadSnapshot and DamagedPiece."""
+        """Add the key's versions from one chain, up to revision `last`. Raises point.BadSnapshot and DamagedPiece."""
         with point.Reading(archive, chain, point.Target(), lambda damage: None).snapshot() as snapshot:
             oldest = self._load(snapshot)
         reached = chain.snapshot.point.revision
@@ -64,7 +64,7 @@ class Versions:
             self._cover(oldest, reached)
 
     def _load(self, snapshot: Database) -> int:
-        """Returns the snapshot's oldest revision."""
+        """Add the key's versions from a snapshot. Returns the snapshot's oldest revision."""
         self._lease = None
         for leaf in snapshot.leaves(b"key"):
             for position, encoded in leaf:
@@ -95,7 +95,10 @@ class Versions:
         )
 
     def _cover(self, first: int, last: int) -> None:
-        """Spans that only touch stay apart, because a compaction can remove a deletion at its own revision."""
+        """Add a range of revisions to `spans`, merged with those that it overlaps.
+
+        Ranges that only touch stay apart, because a compaction can remove a deletion at its own revision.
+        """
         while self.spans and first <= self.spans[-1][1]:
             earlier = self.spans.pop()
             first, last = min(first, earlier[0]), max(last, earlier[1])

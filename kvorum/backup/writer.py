@@ -21,7 +21,7 @@ SAMPLE_BYTES = 16 << 10
 HEAD_SECONDS = 5.0
 """The time between the heads of a history that is being written."""
 DATED_HEAD_SECONDS = 60.0
-"""The same where each head is a new object."""
+"""The time between heads in a store that refuses to replace objects, where each head is a new object."""
 
 
 class Upload(NamedTuple):
@@ -103,7 +103,8 @@ class Writer:
         self._put(*layout.encode_hash(history, recorded))
 
     def _put(self, name: str, data: bytes) -> None:
-        """A store that never replaces objects also refuses the repetition of a put that has succeeded."""
+        """Store an object. A refusal is ignored if the object is there with this content, because a store that never
+        replaces objects also refuses the repetition of a put that has succeeded."""
         try:
             self._store.put(name, data, replace=True)
         except StoreUnavailable:
@@ -116,8 +117,8 @@ class Writer:
 
 
 def gzipped(data: bytes) -> bytes:
-    """Stores `data` without compression if a sample shrinks by less than a quarter. Compressing random or encrypted
-    values would be most of the agent's work."""
+    """`data` in the gzip format, but uncompressed if a sample shrinks by less than a quarter. Compressing random or
+    encrypted values would be most of the agent's work."""
     sample = data[:SAMPLE_BYTES]
     packed = gzip.compress(sample, compresslevel=1, mtime=0)
     if len(sample) == len(data):

@@ -48,7 +48,7 @@ FLUSH_SECONDS = 2.0
 """How long changes are buffered. The rest of the promised 5 s is for an election and for the upload."""
 SEGMENT_BYTES = 4 << 20
 CHANGE_BYTES_MIN = 1 << 30
-"""Changes of less than this size never cause a snapshot, however small the last one was."""
+"""The least size of changes that causes a new snapshot, however small the last one was."""
 HASH_SECONDS = 3600.0
 HASH_SHARE = 0.005
 """The largest part of the time that a member spends on the periodic hashes."""
@@ -74,7 +74,7 @@ class Member(Protocol):
 
 
 class Source(Protocol):
-    """The cluster. Its methods, and a member's, raise KvorumError."""
+    """The cluster that is backed up. Its methods, and a member's, raise KvorumError."""
 
     def changes(self, position: pb.ChangePosition | None) -> pb.ChangesResponse: ...
 
@@ -82,13 +82,13 @@ class Source(Protocol):
         """Whether the history of the cluster, which is at `revision`, began without data."""
 
     def member(self) -> AbstractContextManager[Member]:
-        """A separate connection, for long calls in another thread."""
+        """Open a separate connection to one member, for long calls in another thread."""
 
 
 class Policy(NamedTuple):
     snapshot_seconds: float
     adopt: bool = False
-    """Continue the archive even if the cluster seems unrelated to it."""
+    """Whether to continue the archive even if the cluster seems unrelated to it."""
 
 
 class _Stored(NamedTuple):
@@ -98,13 +98,15 @@ class _Stored(NamedTuple):
 
 @dataclass
 class _Run:
+    """The state of one unbroken reading of the change feed."""
+
     history: History
     stored: _Stored
     """The end of the last stored segment."""
     fetched: pb.ChangePosition
     snapshot: Snapshot | None
     time: float = 0.0
-    """By the cluster's clock, nothing changed between `fetched` and this time."""
+    """The time, by the cluster's clock, up to which nothing changed after `fetched`."""
     now: float = 0.0
     """The cluster's time when the run was last up to date, or 0 if it has not been since its last snapshot."""
     change_bytes: int = 0
@@ -113,14 +115,15 @@ class _Run:
     snapshot_times: dict[str, float] = field(default_factory=dict)
     """The times of the history's snapshots, or of the ends of this run's uploads, by name. Any of them can be wrong."""
     snapshot_seen_at: float = 0.0
-    """When the last snapshot appeared."""
+    """When the run last took or noticed a new snapshot, by the monotonic clock."""
     chain: Chain | None = None
-    """The newest chain when it was last listed."""
+    """The history's newest chain, as of the last listing."""
     has_hole: bool = False
     buffer: bytearray = field(default_factory=bytearray)
     buffered_at: float = 0.0
     open_entry: tuple[int, int] | None = None
-    """The revision and the log entry of the last fetched change, if that entry may have more changes there."""
+    """The revision and log index of the last fetched change, if its log entry may have more changes to fetch. No
+    segment may end there."""
     head: Head | None = None
     head_due: float = 0.0
     hash_due: float = 0.0
@@ -128,7 +131,8 @@ class _Run:
 
 
 class Agent:
-    """follow() and flush() belong to one thread. Each other step can have its own.
+    """Backs up one cluster into one archive.
+    follow() and flush() belong to one thread; each other step can have its own.
 
     A step that raises KvorumError or StoreError can be repeated. ArchiveError is final. `clock` is monotonic.
     """
@@ -154,7 +158,7 @@ class Agent:
         self._dates_heads = False
         self._conflicts: list[int] = []
         self._lock = threading.Lock()
-        """For a run's facts about snapshots and holes, and for the metric that depends on them."""
+        """Guards a run's fields about snapshots and holes, and the metric that depends on them."""
         self.history: History | None = None
         """The history of the latest run."""
 
@@ -233,7 +237,8 @@ class Agent:
         self._reached(run, end)
 
     def _put_head(self, history: History, head: Head) -> float:
-        """Returns the time until the next one."""
+        """Store the head, as a dated one if the store refuses to replace it.
+        Returns the seconds until the next is due."""
         try:
             self._writer.head(history, head)
         except StoreUnavailable:
@@ -257,6 +262,7 @@ class Agent:
     # ---- the start of a run
 
     def _begin(self) -> _Run:
+        """Begin a run: continue the newest chain of the cluster's history, or else start at its current position."""
         index = self._archive.index()
         self._check_encryption(index)
         now = self._source.changes(None)
@@ -309,8 +315,8 @@ class Agent:
             history = History(max(history.generation, index.generation) + 1, id)
 
     def _has_diverged(self, history: History, chain: Chain | None) -> bool:
-        """Whether the cluster may lack something of this history. It can have the same ID nevertheless, after a return
-        to old copies of its data directories."""
+        """Whether the cluster may lack changes that this history has. That can happen although their IDs are equal,
+        after a return to old copies of the data directories."""
         positions = [pb.ChangePosition.FromString(chain.snapshot.witness)] if chain else []
         listed = self._archive.candidates(chain) if chain else self._archive.listed(history, Position(0))
         for segment, _ in deque(listed, maxlen=1):
@@ -322,6 +328,8 @@ class Agent:
         return not all(_is_own(self._source, position) for position in positions)
 
     def _check_related(self, index: Index, known: set[History], now: pb.ChangesResponse) -> None:
+        """Raise ArchiveError if the archive is another cluster's,
+        or if the cluster has lost its data and begun empty."""
         newest = index.snapshots[-1]
         cluster_id = now.header.cluster_id
         if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):
@@ -344,7 +352,8 @@ class Agent:
             raise self._wrong_encryption()
 
     def _mark(self) -> None:
-        """Of the agents that have found no marker, the first to write decides whether it is encrypted."""
+        """Write archive.json if it is missing.
+        Of several agents, the first to write decides whether the archive is encrypted."""
         try:
             if self._archive.encrypted is None:
                 self._put_marker()
@@ -446,7 +455,7 @@ class Agent:
     # ---- checks
 
     def check_archive(self) -> None:
-        """If that is due, look for conflicts and for lost pieces, and arrange their replacement."""
+        """Look for conflicts and lost pieces if a check is due, and arrange for lost pieces to be replaced."""
         run = self._run
         began = self._clock()
         if run is None or began < run.check_due:
@@ -492,7 +501,10 @@ class Agent:
         return index
 
     def _current_chain(self, run: _Run, snapshot: Snapshot, stored: Position) -> Chain:
-        """While nothing is written, a directory can confirm the last listing without reading all names."""
+        """The chain of `snapshot` as it is in the archive now.
+
+        While nothing is written, a directory can confirm the last listing without reading all names.
+        """
         chain = run.chain
         is_complete = chain is not None and chain.snapshot == snapshot and chain.end.position >= stored
         if is_complete and chain and chain.listing is not None and self._archive.store.confirms(chain.listing):
@@ -524,5 +536,6 @@ def _is_own(cluster: Source | Member, position: pb.ChangePosition) -> bool:
 
 
 def _entry_of(changes: bytes, number: int) -> tuple[int, int] | None:
+    """The revision and log index of one change in a serialized ChangeList, or None if that change has events."""
     change = pb.ChangeList.FromString(changes).changes[number]
     return None if change.events else (change.revision, change.index)

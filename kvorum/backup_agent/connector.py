@@ -20,13 +20,14 @@ DIAL_SECONDS = 1.0
 """How long the agent waits for a member that may hang before it tries the next, unless --dial-timeout is shorter."""
 CALL_SECONDS = 1.5
 SLOWNESS_MAX = 4
-"""The largest factor for both. It also bounds the time that a stop takes while the cluster is down."""
+"""The largest factor by which the dial and call timeouts grow. It also bounds the time that a stop takes while the
+cluster is down."""
 LOGIN_WAIT_SECONDS = 150.0
-"""Long enough for the client's login timeout to grow to its maximum."""
+"""How long a login is awaited. That is long enough for the client's login timeout to grow to its maximum."""
 
 
 class Connector:
-    """Any thread may use it.
+    """Opens connections, and adapts their timeouts. Any thread may use it.
 
     Args:
       open: takes endpoints and a dial timeout, and returns a client that starts at a working one of them.

@@ -25,7 +25,8 @@ _PURPOSES: dict[Task, str] = {
 
 
 class Failures:
-    """Each task belongs to one thread. `clock` is monotonic."""
+    """Reports the failures and recoveries of the agent's tasks. Each task belongs to one thread.
+    `clock` is monotonic."""
 
     def __init__(self, metrics: BackupMetrics, clock: Callable[[], float]) -> None:
         self._metrics = metrics

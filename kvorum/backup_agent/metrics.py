@@ -75,7 +75,7 @@ METRICS = (
 
 
 class BackupMetrics:
-    """The current values. Thread-safe."""
+    """The current values of the agent's metrics. Thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -84,7 +84,7 @@ class BackupMetrics:
         self.readiness = Readiness(time.monotonic)
 
     def restorable(self, revision: int, at: float) -> None:
-        """The archive holds everything that the cluster had at Unix time `at`, up to `revision`."""
+        """Record that the archive holds everything that the cluster had at Unix time `at`, up to `revision`."""
         with self._lock:
             self._values[RESTORABLE_REVISION][""] = revision
             self._values[RESTORABLE_TIME][""] = at
@@ -109,7 +109,8 @@ class BackupMetrics:
             self._values[CONFLICTS][""] = histories
 
     def collect(self) -> Iterator[prometheus_client.Metric]:
-        """prometheus_client's collector interface. Its own Counter would add `_created` series."""
+        """Yield the metrics, as a collector of prometheus_client does.
+        That library's Counter would add `_created` series."""
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
         with self._lock:
@@ -122,7 +123,7 @@ class BackupMetrics:
             yield family
 
     def render(self) -> str:
-        """Prometheus' text format."""
+        """The metrics in Prometheus' text format."""
         from prometheus_client import generate_latest  # lazily: every kvorumctl command imports this module
 
         return generate_latest(self).decode()

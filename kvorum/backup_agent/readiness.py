@@ -11,13 +11,14 @@ import threading
 from collections.abc import Callable
 
 LATE_SECONDS = 30.0
-"""How long the next extension may be overdue."""
+"""How long the next extension of the chain may be overdue before the agent stops being ready."""
 STORING_TASKS = ("changes", "head", "snapshot")
-"""The failure of another task, such as the removal of old backups, leaves the newest changes restorable."""
+"""The tasks whose failure makes the agent unready. The failure of another task, such as the removal of old backups,
+leaves the newest changes restorable."""
 
 
 class Readiness:
-    """Thread-safe. `clock` is monotonic."""
+    """Tracks whether the agent is backing up. Thread-safe. `clock` is monotonic."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -28,13 +29,13 @@ class Readiness:
         self._due_at = 0.0
 
     def extended(self, next_seconds: float) -> None:
-        """A restorable chain was extended, and the next extension is due within `next_seconds`."""
+        """Record that a restorable chain was extended, and that the next extension is due within `next_seconds`."""
         with self._lock:
             self._interruption, self._extended_at = "", self._clock()
             self._due_at = self._extended_at + next_seconds
 
     def interrupted(self, cause: str) -> None:
-        """New changes are not restorable until the next extension."""
+        """Record that new changes are not restorable until the next extension."""
         with self._lock:
             self._interruption = cause
 

@@ -30,11 +30,12 @@ class _File(NamedTuple):
     modified: float
     path: Path
     freed_bytes: int
-    """What its removal frees."""
+    """The bytes that removing the file frees: 0 if it has other hard links."""
 
 
 class Rotation:
-    """Its methods raise OSError. `report` gets a line for each file that is removed or damaged."""
+    """Removes old snapshots from a directory. Its methods raise OSError. `report` gets a line for each file that is
+    removed or damaged."""
 
     def __init__(self, space: MemberSpace, report: Callable[[str], None]) -> None:
         self._space = space
@@ -56,7 +57,7 @@ class Rotation:
             os.close(descriptor)
 
     def remove_partial(self) -> None:
-        """A writer that still runs holds a lock on its file."""
+        """Remove the unfinished files of dead writers. A writer that still runs holds a lock on its file."""
         for one in self._files("*.db.part"):
             with suppress(FileNotFoundError, BlockingIOError):
                 with suppress(PermissionError), open(one.path, "rb") as file, if_supported():
@@ -73,7 +74,8 @@ class Rotation:
         self._dispensable = [one for one in files if one not in spared]
 
     def make_room(self, count: int) -> None:
-        """Remove old snapshots for a new one of `count` bytes. None is given up for one that cannot fit anyway."""
+        """Remove old snapshots to make space for a new one of `count` bytes. If it cannot fit anyway, no snapshot is
+        removed for its sake."""
         need = self._space.need
         free = self._space.free_bytes()
         fits = free + sum(one.freed_bytes for one in self._dispensable) - count >= need.least
@@ -81,7 +83,8 @@ class Rotation:
         self._space.check(count)
 
     def expire(self, newest: Path, before: float) -> None:
-        """Remove the snapshots from `before` that time, and then those whose space a member wants."""
+        """Remove the snapshots that are older than the time `before`, and then those whose space a member wants.
+        `newest` always stays."""
         for one in self._files("*.db"):
             if one.path != newest and one.modified < before:
                 self._remove(one, "it has expired")
@@ -89,14 +92,15 @@ class Rotation:
         self._free(others, self._space.need.wanted - self._space.free_bytes())
 
     def _free(self, files: list[_File], count: int) -> None:
-        """It adds up sizes, because some file systems show freed space only later."""
+        """Remove `files` in order until `count` bytes are freed. It adds up their sizes, because some file systems show
+        freed space only later."""
         for one in files:
             if count > 0 and one.freed_bytes:
                 self._remove(one, "the disk is short of space")
                 count -= one.freed_bytes
 
     def _files(self, pattern: str) -> list[_File]:
-        """The oldest first."""
+        """The regular files that match `pattern`, oldest first."""
         found = []
         for path in self._directory.glob(pattern):
             with suppress(FileNotFoundError):
@@ -105,7 +109,8 @@ class Rotation:
         return sorted(found)
 
     def _is_intact(self, path: Path) -> bool:
-        """Without a checksum, a file that was cut off at a page's end would pass."""
+        """Whether the snapshot has a correct checksum.
+        Without one, a file that was cut off at a page's end would pass."""
         try:
             with open(path, "rb") as file:
                 snapshot_file.verified(file.fileno())

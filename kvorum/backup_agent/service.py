@@ -34,7 +34,8 @@ RETRY_SECONDS_MAX = 15.0
 STOP_SECONDS = 3.0
 
 NOT_PERMITTED = (errors.PermissionDenied, errors.UserEmpty, errors.UserNotFound)
-"""The last one is for a client certificate whose common name is not a user."""
+"""The errors of a user that may not back up.
+UserNotFound is for a client certificate whose common name is not a user."""
 _FINAL = (*NOT_PERMITTED, errors.AuthFailed, errors.VersionMismatch)
 
 
@@ -59,7 +60,7 @@ def await_archive(
 
 
 class Service:
-    """`space` is None for an archive in a bucket."""
+    """Runs the agent's tasks in threads, and retries them. `space` is None for an archive in a bucket."""
 
     def __init__(
         self,
@@ -169,7 +170,8 @@ class Service:
         self._store.clean_up((layout.SNAPSHOTS, layout.CHANGES))
 
     def _once_following(self, task: Task, work: Callable[[], object], pause: float, retry_seconds_max: float) -> None:
-        """Before that, the archive may yet turn out to be another cluster's."""
+        """Repeat `work`, but only once the agent follows the cluster.
+        Before that, the archive may yet turn out to be another cluster's."""
 
         def step() -> float:
             if not self._following.is_set():
@@ -216,7 +218,7 @@ def _disk_errors(space: MemberSpace) -> Iterator[None]:
 
 
 def _is_misconfigured(error: Exception) -> bool:
-    """The storage's settings are wrong, or those of a client URL (kvorum._connections.grpc)."""
+    """Whether the error shows wrong settings of the storage, or of a client URL (kvorum._connections.grpc)."""
     if isinstance(error, StoreError):
         return not isinstance(error, StoreUnavailable)
     return type(error) is errors.Refused and error.code is errors.Code.FAILED_PRECONDITION

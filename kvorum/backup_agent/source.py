@@ -19,14 +19,14 @@ from kvorum.sync.client import Client
 from kvorum.sync.snapshot import download
 
 POLL_TIMEOUT = 1.5
-"""After this time without a response, another member is tried. It doubles with each failure, for slow links."""
+"""How long the agent waits for changes before it tries another member. It doubles with each timeout, for slow links."""
 TIMEOUT = 30.0
 HOLD_SECONDS = 1.0
 """How often a member is told to keep a snapshot that is not being read. It gives up after 30 election timeouts."""
 
 
 class ClusterSource:
-    """The members that the cluster advertises are added to `endpoints`."""
+    """The agent's Source for a real cluster. It uses `endpoints`, and the members that the cluster advertises."""
 
     def __init__(self, endpoints: Sequence[str], connector: Connector) -> None:
         self._given = list(endpoints)
@@ -53,7 +53,11 @@ class ClusterSource:
         return response
 
     def began_empty(self, revision: int) -> bool:
-        """A cluster knows the times of exactly the revisions that were made in its current history."""
+        """Whether the history of the cluster, which is at `revision`, began without data.
+
+        A cluster knows the times of exactly the revisions that were made in its current history,
+        and revision 2 is the first write.
+        """
         (first_write,) = self._connected().revision_times([2], timeout=TIMEOUT)
         return revision < 2 or first_write is not None
 
@@ -103,7 +107,8 @@ class ClusterMember:
             return self._client.changes(position, max_bytes=1, timeout=TIMEOUT)
 
     def snapshot(self) -> Iterator[bytes]:
-        """The caller may take any time for a chunk. The member abandons the snapshot when the connection is closed."""
+        """Yield the chunks of a snapshot. The caller may take any time for a chunk. The member abandons the snapshot
+        when the connection is closed."""
         chunks = download(self._reader, self._client.call, self._client._engine, TIMEOUT)
         threading.Thread(target=self._hold, name="kvorum-hold", daemon=True).start()
         while not self._reader.done:

@@ -31,16 +31,17 @@ from kvorum.overview.thresholds import DISK_SPARE_BYTES
 from kvorum.wire import Method
 
 RESERVE_BYTES = 64 << 20
-"""The least that a member keeps free, and also the size of a WAL segment."""
+"""The least disk space that a member keeps free, and also the size of a WAL segment."""
 MATCH_BYTES, MATCH_ATTEMPTS = 16 << 20, 3
-"""Other programs write and delete during a comparison, so it is inexact, and is repeated before it fails."""
+"""The tolerance and the number of attempts for comparing this disk's free space with a member's. Other programs write
+and delete during a comparison."""
 
 _STATUS = pb.StatusRequest(metrics=True).SerializeToString()
 _FREE = 'kvorum_disk_free_bytes{{directory="{}"}}'
 
 
 class Need(NamedTuple):
-    """Free bytes. All are 0 on a disk without a member."""
+    """The free bytes that members need on a disk (see the module's docstring). All are 0 on a disk without a member."""
 
     least: int = 0
     wanted: int = 0
@@ -49,6 +50,7 @@ class Need(NamedTuple):
 
 
 def need_of(status: pb.StatusResponse) -> Need:
+    """The free space that the member with this status needs on its disk."""
     metrics = {one.name: one.value for one in status.metrics}
     data = max(status.dbSizeInUse, 1)
     store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)  # members before 0.7.0 do not report it
@@ -64,7 +66,8 @@ def need_of(status: pb.StatusResponse) -> Need:
 
 
 class MemberSpace:
-    """What the members need on the disk of `directory`. One thread at a time may measure, and any may check."""
+    """Tracks the space that members need on the disk of `directory`.
+    One thread at a time may measure, and any may check."""
 
     def __init__(
         self, directory: Path, endpoints: Sequence[str], connect: Callable[[], AbstractContextManager[Ask]]
