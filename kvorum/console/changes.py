@@ -30,7 +30,8 @@ class Draft:
     text: str
     form: str
     has_lease: bool
-    """At the mod revision `base`. Saving compares that, so the lease cannot end unnoticed."""
+    """Whether the key had a lease at the mod revision `base`.
+    Saving compares that revision, so the lease cannot end unnoticed."""
     lost_lease: bool = False
 
     def page(self, **more: Any) -> str:
@@ -39,7 +40,7 @@ class Draft:
 
 
 def _present(key: bytes) -> pb.KeyValue:
-    """Its mod revision is 0 if the key does not exist."""
+    """The key as it is now. Its mod revision is 0 if it does not exist."""
     return next(iter(console().client.get_response(key).kvs), pb.KeyValue(key=key))
 
 
@@ -51,7 +52,8 @@ def edit() -> str:
 
 @pages.post("/edit")
 def save() -> ResponseReturnValue:
-    """Every failure shows the editor again, with the user's text. So does a change of the format menu."""
+    """Save the editor's form. Every failure shows the editor again with the user's text,
+    and so does a change of the format menu."""
     wanted = request.form["form"]
     form = request.form.get("shown_form", wanted)
     if form not in editor.FORMS or wanted not in editor.FORMS:

@@ -21,7 +21,8 @@ WAIT_SECONDS = 0.8
 
 
 class Chart(NamedTuple):
-    """`lines` are the points of SVG polylines. An unknown figure leaves a gap between them."""
+    """A chart of one figure over time.
+    `lines` are the points of SVG polylines; an unknown figure leaves a gap between them."""
 
     title: str
     latest: str

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 @dataclass
 class Console:
-    """`sampler` is None on etcd."""
+    """The state that all requests share. `sampler` is None if the cluster is an etcd."""
 
     client: Client
     sampler: Sampler | None
@@ -35,7 +35,7 @@ class Console:
 
 
 class NeedsKvorum(Exception):
-    """The argument names what etcd lacks."""
+    """The page needs a feature that etcd lacks. The argument names that feature."""
 
 
 def console() -> Console:
@@ -50,10 +50,11 @@ class Epoch(NamedTuple):
 
 
 def epoch() -> Epoch:
-    """Part of the key of every cache, because a restored cluster uses the same revisions for other values.
+    """A value that changes whenever the cluster may have been restored. It is part of the key of every cache, because a
+    restored cluster uses the same revisions for other values.
 
-    No response identifies a restore, but each one restarts the members. So an epoch begins with each new instance ID;
-    a load balancer alternates between known ones. etcd has no such ID, but its restart ends the connection.
+    No response identifies a restore, but each one restarts the members. So an epoch begins with each new instance ID; a
+    load balancer alternates between known ones. etcd has no such ID, but its restart ends the connection.
     """
     if "epoch" not in g:
         shared = console()
@@ -66,7 +67,8 @@ def epoch() -> Epoch:
 
 
 def throttled(name: Hashable, read: Callable[[Callable[[], None]], T], seconds: float) -> T | None:
-    """See Throttle.get(). The page's template finds the result's age in `g.age`.
+    """The latest result of a background read (Throttle.get), or None until there is one. The page's template finds the
+    result's age in `g.age`.
 
     A result outlives its connection, which a proxy can replace during every long read. The next read corrects it.
     """
@@ -89,7 +91,7 @@ def raw(name: str) -> bytes:
 
 
 def number(name: str) -> int:
-    """0 if the parameter is missing."""
+    """A numeric parameter of the URL, or 0 if it is missing."""
     digits = raw(name) or b"0"
     if not digits.isdigit() or len(digits) > 18:
         abort(400, f"The parameter {name} must be a number.")
@@ -101,7 +103,7 @@ def required_key() -> bytes:
 
 
 def selection() -> Selection:
-    """The parameter `key`, or else `prefix`."""
+    """The keys that the URL selects: exactly its parameter `key`, or else all with its `prefix`."""
     return Selection(raw("key"), exact=True) if raw("key") else Selection(raw("prefix"))
 
 
@@ -110,7 +112,7 @@ def parameters_of(keys: Selection) -> dict[str, bytes]:
 
 
 def link(page: str, **parameters: Any) -> str:
-    """Empty parameters are left out."""
+    """The URL of a page with these parameters. Empty ones are left out."""
     query = urlencode({name: value for name, value in parameters.items() if value}, safe="/", quote_via=quote)
     return f"{url_for(page)}?{query}" if query else url_for(page)
 
@@ -120,7 +122,8 @@ def folder_of(key: bytes) -> bytes:
 
 
 def levels(name: bytes) -> list[tuple[bytes, bytes]]:
-    """Each level of a key or a prefix, with the whole name up to its end. Only the last few if there are many."""
+    """Split a key or a prefix at its slashes, into pairs of a level and the whole name up to that level's end. If there
+    are many levels, all but the last few are merged into the first."""
     ends = [at + 1 for at, byte in enumerate(name) if byte == ord("/") and at + 1 < len(name)][-7:]
     ends = [*ends, len(name)] if name else []
     return [(name[start:end], name[:end]) for start, end in zip([0, *ends], ends, strict=False)]

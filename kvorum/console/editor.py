@@ -8,7 +8,8 @@ from typing import NoReturn
 from kvorum._shared.values.view import as_text
 
 FORMS = ("text", "crlf", "hex")
-"""How the text of an editor stands for a value. A browser turns every line break into CRLF."""
+"""The ways in which the editor's text can stand for a value: with LF, with CRLF, or as hexadecimal digits. The form
+must be tracked, because a browser turns every line break into CRLF."""
 
 
 def editable(value: bytes) -> tuple[str, str]:
@@ -26,8 +27,11 @@ def _hexadecimal(value: bytes) -> str:
 
 
 def converted(text: str, form: str, wanted: str) -> tuple[str, str]:
-    """The text in the wanted form, or else in the one that keeps its bytes. Only a change between the two forms of
-    text changes the value. Raises ValueError."""
+    """Convert the editor's text to the `wanted` form, or else to one that keeps its bytes.
+    Returns the text and its form.
+
+    Only a change between "text" and "crlf" changes the value. Raises ValueError.
+    """
     if wanted == "hex":
         return _hexadecimal(edited(text, form)), wanted
     return editable(edited(text, form)) if form == "hex" else (text, wanted)
@@ -50,7 +54,7 @@ def _json_error(value: bytes) -> str:
 
 
 def edited(text: str, form: str) -> bytes:
-    """Raises ValueError."""
+    """The value that the editor's text stands for. Raises ValueError for invalid hexadecimal digits."""
     if form == "hex":
         return bytes.fromhex("".join(text.split()))
     text = text.replace("\r\n", "\n")

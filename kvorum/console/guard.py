@@ -13,7 +13,7 @@ from typing import Any
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 _LOOPBACK = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:[0-9]+)?")
-"""With any port, because an SSH tunnel can have another."""
+"""The accepted values of the Host header. Any port is accepted, because an SSH tunnel can have another one."""
 
 HEADERS = {
     "Content-Security-Policy": (

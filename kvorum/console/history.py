@@ -41,7 +41,7 @@ WAIT_SECONDS = 0.8
 
 
 class Step(NamedTuple):
-    """A version without its value, and how it differs from the one before."""
+    """A version of a key without its value, and how it differs from the version before."""
 
     version: Version
     is_deletion: bool
@@ -103,7 +103,7 @@ def timeline() -> str:
 
 @pages.get("/moment")
 def moment() -> ResponseReturnValue:
-    """Leads to the keys as they were at a revision or a time. Forms hold only text, so the prefix is encoded."""
+    """Redirect to the keys as they were at a revision or a time. Forms hold only text, so the prefix is hexadecimal."""
     try:
         prefix = bytes.fromhex(raw("encoded").decode())
     except ValueError:
@@ -125,7 +125,7 @@ def moment() -> ResponseReturnValue:
 
 @pages.route("/undo", methods=["GET", "POST"])
 def plan() -> ResponseReturnValue:
-    """Takes back the revisions `change`, or else all after `rev`."""
+    """Review or apply an undo of the revisions in the parameter `change`, or else of all after `rev`."""
     require_kvorum("Undo")
     return review.respond(_review_of_undo)
 

@@ -26,7 +26,7 @@ pages = Blueprint("keys", __name__)
 OMITTED_KEYS_SHOWN = 1000
 OMITTED_SECONDS = 0.8
 USAGE_SECONDS = 0.15
-"""How long the page waits for the sizes of folders. Otherwise a refresh adds them."""
+"""How long the page waits for the sizes of folders. If they take longer, a refresh adds them."""
 
 
 @lru_cache(maxsize=1)
@@ -36,8 +36,10 @@ def _lister(client: Client, is_etcd: bool, epoch: Hashable) -> Lister:
 
 @pages.before_app_request
 def _read_again() -> None:
-    """Caches and pauses serve the refreshes of an open page. A page that the user loads is read again, except for the
-    sizes of folders, because browsing would then keep the cluster busy."""
+    """Bypass the caches and pauses when the user loads a page. They are meant for the refreshes of an open page.
+
+    The sizes of folders are the exception, because browsing would otherwise keep the cluster busy.
+    """
     if request.headers.get("Sec-Fetch-Mode") != "navigate":
         return
     if request.blueprint == pages.name:
@@ -67,7 +69,8 @@ def level() -> str:
 
 @lru_cache(maxsize=4)
 def _with_value(client: Client, key: bytes, mod_revision: int, revision: int, epoch: Hashable) -> pb.KeyValue | None:
-    """Cached, so that an open page does not fetch a large value every second."""
+    """Fetch a key with its value. The result is cached, so that an open page does not fetch a large value every second;
+    `mod_revision` and `epoch` only identify the cache entry."""
     return next(iter(client.get_response(key, revision=revision).kvs), None)
 
 
@@ -99,7 +102,8 @@ def _format() -> str:
 
 
 def _leased(client: Client, prefix: bytes, revision: int, check: Callable[[], None]) -> tuple[list[bytes], int]:
-    """The first keys that have a lease, and the number of all. A read of only the keys need not report leases."""
+    """The first keys below `prefix` that have a lease, and the number of all such keys. It reads the values too,
+    because a keys-only read need not report leases."""
     stream = Stream(*txn.prefix_range(prefix), revision)
     first: list[bytes] = []
     count = 0
@@ -113,7 +117,7 @@ def _leased(client: Client, prefix: bytes, revision: int, check: Callable[[], No
 
 @pages.get("/exporting")
 def exporting() -> ResponseReturnValue:
-    """Starts the download, and lists what it omits. Both are read at the same revision."""
+    """Show the page that starts an export's download, and lists what it omits. Both are read at the same revision."""
     client = console().client
     prefix = raw("prefix")
     revision = number("rev")

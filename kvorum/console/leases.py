@@ -36,7 +36,8 @@ WAIT_SECONDS = 0.8
 
 
 class Lease(NamedTuple):
-    """`left_seconds` is as it was read, because a renewal may follow. `key_count` is None without permission."""
+    """A lease as the page shows it. `left_seconds` is not counted down, because a renewal may follow. `key_count` is
+    None if the user may not read its keys."""
 
     left_seconds: int
     id: int
@@ -55,8 +56,8 @@ class Entry(NamedTuple):
 
 
 class Group(NamedTuple):
-    """The entries of a folder, oldest first. `oldest` is the key for which a lock's others wait. It can be any key
-    below the prefix, and is empty if it is unknown."""
+    """The entries of a folder, oldest first. `oldest` is the key for which the other contenders of a lock wait. It can
+    be any key below the prefix, and is empty if it is unknown."""
 
     prefix: bytes
     entries: list[Entry]
@@ -80,7 +81,7 @@ class Reader:
         self._check = check
 
     def _responses(self, requests: list[api.Request[T]]) -> Iterator[T | None]:
-        """None for each request that is not permitted."""
+        """Send the requests in pipelines, and yield each response, or None if the request is not permitted."""
         for start in range(0, len(requests), READ_TOGETHER):
             self._check()
             pipeline = self._client.pipeline()
@@ -91,7 +92,7 @@ class Reader:
                     yield None
 
     def infos(self) -> Iterator[tuple[pb.LeaseTimeToLiveResponse, bool]]:
-        """Each lease, and whether the response has its keys."""
+        """Yield each lease, and whether its keys could be read."""
         ids = self._client.leases()
         without_keys = []
         responses = self._responses([api.get_lease_info(id) for id in ids])
@@ -118,6 +119,7 @@ class Reader:
             yield Group(prefix, sorted(entries)[:ENTRIES_SHOWN], len(entries), is_lock)
 
     def with_oldest(self, groups: list[Group]) -> Iterator[Group]:
+        """Yield each group with its `oldest` key, and without the entries that have been released meanwhile."""
         oldest = partial(api.get_prefix_response, sort_target="create", sort_order="ascend", limit=1, keys_only=True)
         responses = self._responses([oldest(group.prefix) for group in groups])
         for group, response in zip(groups, responses, strict=True):

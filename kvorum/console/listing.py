@@ -19,9 +19,10 @@ from kvorum.wire import Method
 
 PAGE_NAMES = 100
 SKIPPED_KEYS_MAX = 500
-"""Without `ls`, reading past so many keys of a folder is cheaper than the round trip that skips it."""
+"""How many keys of a folder are read past, where there is no `ls`, before a new request skips the rest. Up to this
+number, reading is cheaper than that round trip."""
 FETCHED_BYTES_MAX = 4 << 20
-"""Of the values that one request fetches for their previews. The page's next refresh continues."""
+"""How many bytes of values one request fetches for their previews. The page's next refresh continues."""
 FETCHED_TOGETHER = 8
 PREVIEWS_MAX = 2000
 FOLDERS_MAX = 100_000
@@ -34,7 +35,8 @@ class Preview(NamedTuple):
 
 
 class Folder(NamedTuple):
-    """`keys` is None in the past, and if the user may not read all of them."""
+    """A folder in a listing. `keys` is the number of its keys: None at a past revision, and if the user may not read
+    all of them."""
 
     name: bytes
     keys: int | None
@@ -47,7 +49,7 @@ class Key(NamedTuple):
 
 
 class Page(NamedTuple):
-    """`following` is the first name of the next page, if there is one."""
+    """One page of a listing. `following` is the first name of the next page, if there is one."""
 
     rows: list[Folder | Key]
     keys: int | None
@@ -56,7 +58,7 @@ class Page(NamedTuple):
 
 
 class Lister:
-    """Keeps the previews, so that a refresh fetches only the values that have changed. Thread-safe."""
+    """Reads the pages of listings. It keeps previews, so that a refresh fetches only changed values. Thread-safe."""
 
     def __init__(self, client: Client, is_etcd: bool) -> None:
         self._client = client
@@ -65,7 +67,8 @@ class Lister:
         self._previews: dict[tuple[bytes, int], Preview] = {}
 
     def page(self, prefix: bytes, first: bytes, revision: int) -> Page:
-        """A count at a past revision can visit every key, so there are none."""
+        """The page of names below `prefix` that begins at `first`. At a past `revision` it has no counts, because a
+        count there can visit every key."""
         if self._is_etcd or revision:
             listed = list(islice(self._walk(prefix, first, revision), PAGE_NAMES + 1))
             partial = False
@@ -80,7 +83,8 @@ class Lister:
         return Page(rows, total, following, partial)
 
     def _names(self, prefix: bytes, first: bytes) -> tuple[list[bytes], bool]:
-        """As `ls` reads them. A cursor is the key at which the listing continues."""
+        """Read the names with the List request, as `ls` does, and return them with the response's `partial`. A cursor
+        is the key at which the listing continues."""
         request = pb.ListRequest(prefix=prefix, cursor=first)
         names: list[bytes] = []
         while True:
@@ -92,8 +96,12 @@ class Lister:
             request.cursor = page.cursor
 
     def _walk(self, prefix: bytes, first: bytes, revision: int) -> Iterator[bytes]:
-        """For etcd and for the past, where there is no `ls`. In a large folder it abandons the stream, and starts
-        another after that folder. A read with a limit would count the whole range each time."""
+        """Yield the names below `prefix` by streaming its keys.
+        This is for etcd and past revisions, which have no `ls`.
+
+        In a large folder it abandons the stream, and starts another after that folder. A read with a limit would count
+        the whole range each time.
+        """
         start, end = txn.prefix_range(prefix)
         start = max(start, first)
         while end == b"\0" or start < end:
@@ -153,7 +161,7 @@ class Lister:
 
 
 def usage(client: Client, folder: bytes, check: Callable[[], None]) -> dict[bytes, Usage]:
-    """What `du` counts for the folder and for those in it."""
+    """What `du` counts for the folder and for each folder directly in it, by name."""
     folders: dict[bytes, Usage] = {}
 
     def add(child: Usage) -> None:

@@ -35,19 +35,23 @@ from kvorum.undo.selection import Selection
 REVIEWS_MAX = 8
 KEYS_OF_AN_ACTION = 25
 WAIT_SECONDS = 2.0
-"""A change that takes longer shows its progress."""
+"""How long a confirmation waits for its plan to be applied. After that, the page shows the progress."""
 
 
 class Entry(NamedTuple):
     change: Change
     value: bytes
-    """What is created or deleted."""
+    """The key's present value, or the new one if the change creates the key."""
     lines: list[Row]
 
 
 @dataclass
 class Review:
-    """`reverted` are the revisions that an undo takes back. `moment` is the time of the first, or of its target."""
+    """A plan that was shown to the user, and the state of its execution.
+
+    `reverted` are the revisions that an undo takes back. `moment` is the time of the first of them, or of the revision
+    to which the undo returns.
+    """
 
     plan: Plan
     keys: Selection
@@ -73,7 +77,7 @@ class Review:
 
     @property
     def parameters(self) -> dict[str, Any]:
-        """Those that make the plan again."""
+        """The URL parameters that make the same plan again."""
         target = {"change": self.reverted} if self.reverted else {"rev": self.plan.revision}
         return {**parameters_of(self.keys), **target}
 
@@ -96,7 +100,8 @@ _lock = threading.Lock()
 
 
 def respond(make: Callable[[], Review]) -> ResponseReturnValue:
-    """A POST confirms the plan that the address names. A GET shows its state, or else a new plan."""
+    """Handle a request for the review page. A POST confirms the plan that the URL names. A GET shows that plan's state,
+    or else a new plan from `make`."""
     id = raw("plan").decode("latin-1")
     if request.method == "POST":
         _confirm(id, skip_conflicts=bool(raw("skip")), accepts_rewrites=bool(raw("rewritten")))
@@ -105,7 +110,7 @@ def respond(make: Callable[[], Review]) -> ResponseReturnValue:
 
 
 def _show(make: Callable[[], Review], changed: str = "") -> str:
-    """`changed` says why the user is asked again."""
+    """Make a new plan, keep it, and render its page. `changed` says why the user is asked again."""
     began_in = epoch()
     review = make()
     review.epoch = began_in
@@ -126,7 +131,8 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
 
 
 def _confirm(id: str, *, skip_conflicts: bool, accepts_rewrites: bool) -> None:
-    """Does nothing if the plan has expired, is running or is done."""
+    """Apply the plan in a thread, and wait up to WAIT_SECONDS.
+    Does nothing if it has expired, is running or is done."""
     present = epoch()
     with _lock:
         review = _reviews.get(id)
@@ -204,7 +210,8 @@ def _undoable(plan: Plan) -> Revisions | None:
 
 
 def _outcome(review: Review) -> str:
-    """The address of the keys, with the parameters of the notice."""
+    """The URL to show after the plan is applied:
+    the page of its keys, with the parameters of a notice about the result."""
     plan = review.plan
     keys = review.keys
     counts = plan.counts

@@ -13,13 +13,13 @@ from kvorum.overview.tables import Change, View, view
 
 INTERVAL_SECONDS = 2.0
 UNWATCHED_SECONDS = 15.0
-"""The interval while no page shows the cluster."""
+"""The interval between surveys while no page shows the cluster."""
 SAMPLES_MAX = 300
-"""Beyond that, every second one is dropped."""
+"""The most samples that are kept. Beyond that, every second one is dropped."""
 
 
 class Sample(NamedTuple):
-    """An unknown figure is None. The latency and the size are the highest of all members."""
+    """The cluster's figures at one time; None if unknown. The latency and the size are the highest of all members."""
 
     time: float
     writes: float | None = None
@@ -53,7 +53,7 @@ def _sample(before: Survey, now: Survey) -> Sample:
 
 
 class Sampler:
-    """`error` is that of the last survey, if it has failed."""
+    """Surveys the cluster in a thread. `error` is that of the last survey, if it has failed."""
 
     def __init__(self, surveyor: Surveyor) -> None:
         self._surveyor = surveyor
@@ -75,7 +75,8 @@ class Sampler:
         self._thread.join()
 
     def watch(self, seconds: float) -> None:
-        """A page shows the cluster. Waits up to `seconds` if the latest survey is old."""
+        """Note that a page shows the cluster, which speeds the surveys up.
+        Waits up to `seconds` if the latest one is old."""
         if self.latest is not None and time.time() - self.latest.time > 2 * INTERVAL_SECONDS:
             self._has_result.clear()
         self._wanted.set()

@@ -29,7 +29,8 @@ class Row(NamedTuple):
 
 @pages.get("/search")
 def results() -> str:
-    """`rev` is the past that the user chose. `pinned`, `from`, `searched` and `found` continue a search."""
+    """Search for a moment, and render the matches. The URL parameter `rev` is the past revision that the user chose,
+    and `pinned`, `from`, `searched` and `found` continue a search."""
     text = raw("text")
     try:
         prefix = bytes.fromhex(raw("encoded").decode()) or raw("prefix")
@@ -53,7 +54,8 @@ def results() -> str:
 
 
 def _step(search: Search, pattern: Pattern, limit: int) -> tuple[list[Row], bool]:
-    """Also returns whether the search is complete."""
+    """Search for about STEP_SECONDS, or until `limit` keys match.
+    Returns their rows, and whether the search is complete."""
     deadline = monotonic() + STEP_SECONDS
     rows: list[Row] = []
     for matches in search.pages(limit):

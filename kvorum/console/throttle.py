@@ -21,7 +21,7 @@ RUNNING_MAX = 3
 
 
 class Abandoned(Exception):
-    """No page has asked for the result for a while."""
+    """Raised within a read to end it, because no page has asked for its result for a while."""
 
 
 @dataclass
@@ -69,13 +69,13 @@ class Throttle:
         return monotonic() - entry.read_at if entry is not None and entry.read_at else 0
 
     def hurry(self) -> None:
-        """Ends the pauses. The results stay until there are new ones."""
+        """End the pauses, so that each read runs at its next `get`. The results stay until there are new ones."""
         with self._lock:
             for entry in self._reads.values():
                 entry.due_at = 0
 
     def clear(self) -> None:
-        """After the user's own write, which every page must show."""
+        """Forget all results. Call it after the user's own write, which every page must show."""
         with self._lock:
             self._reads.clear()
 

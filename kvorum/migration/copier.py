@@ -44,18 +44,22 @@ from kvorum.wire import Method
 
 STEP_KEYS = 1000
 STEP_BYTES = 512 << 10
-"""A step is written when it reaches either of these limits."""
+"""The size of keys and values at which a step is written. It is also written when it has STEP_KEYS keys."""
 OPS_MAX, GROUP = 128, 64
-"""A transaction can have 128 operations, and a nested one as many as its parent leaves unused. That allows 63 groups of
-64 operations, plus the put of the position."""
+"""The most operations in a transaction, and the size of the nested groups that hold more.
+
+A nested transaction can have as many operations as its parent leaves unused. That allows 63 groups of 64 operations,
+plus the put of the position.
+"""
 SAVE_SECONDS = 5.0
 """The interval of position writes while no key changes. These writes are also how a copier detects that it was
 replaced."""
 SILENT_FEEDS_MAX = 3
-"""After so many silent feeds in a row, the fault is not in their connections, and all keys are compared again."""
+"""The number of silent feeds in a row after which all keys are compared again:
+the fault is then not in their connections."""
 
 Changes = Mapping[bytes, pb.KeyValue | None]
-"""The new state of keys. None: deleted."""
+"""The new state of each changed key, or None if the key was deleted."""
 TAKEN_OVER = "another `kvorumctl migrate` has taken over"
 
 
@@ -81,7 +85,7 @@ class Position(NamedTuple):
 
     @classmethod
     def decode(cls, text: bytes) -> Position:
-        """Raises Stop if the text is not what encode() writes."""
+        """Parse the text that encode() writes. Raises Stop for any other text."""
         try:
             fields = json.loads(text)
             next = None if fields["next"] is None else fields["next"].encode("latin-1")
@@ -118,9 +122,9 @@ class Copier:
         self.keys = self.left = 0
         """How many keys the source had at the beginning, and how many of them are not copied yet."""
         self.changed = 0
-        """How many changes of keys were written."""
+        """How many puts and deletions this copier has written to the target."""
         self.on_event: Callable[[Event], None] = lambda event: None
-        """Called with each change of the source within the prefix."""
+        """A callback that gets each change of the source within the prefix."""
         self._key = KEY + prefix
         self.clock = clock
         self._pages = Pages(source, target, self.end)
@@ -249,6 +253,8 @@ class Copier:
         self._write({}, self.position._replace(finished=True))
 
     def _follow(self, wait: float) -> None:
+        """Write the next whole revisions of the source's feed to the target,
+        waiting up to `wait` seconds for the first."""
         changes: dict[bytes, pb.KeyValue | None] = {}
         position = self.position
         size = 0
@@ -308,6 +314,7 @@ class Copier:
         return self.start <= key and (self.end == ALL or key < self.end) and not key.startswith(KEY)
 
     def _copy(self, start: bytes) -> None:
+        """Compare the page of keys that begins at `start`, and write the differences to the target."""
         try:
             piece = self._pages.read(start, self.position.revision)
         except errors.Compacted:  # the feed will advance the position to a newer revision
@@ -368,6 +375,8 @@ class Copier:
         return txn.put(key, kv.value, kv.lease if kv.lease in self.leases else 0)
 
     def _overtaken(self, found: Iterable[pb.KeyValue]) -> Exception:
+        """The error for a position in the target that is not the expected one:
+        temporary, unless another copier wrote it."""
         if not self._began or any(Position.decode(kv.value).writer == self.position.writer for kv in found):
             return errors.Unavailable("an earlier transaction has arrived late")
         return Stop(TAKEN_OVER)

@@ -30,7 +30,8 @@ from kvorum.migration.urls import Url
 from kvorum.wire import METHODS, Method
 
 CONFIRMATIONS = 3
-"""More than one, because a load balancer can alternate between a dead member and one that works."""
+"""How often a server must decline gRPC after JSON has worked. It is more than once, because a load balancer can
+alternate between a dead member and one that works."""
 
 _FRAME_HEADER_BYTES = 9
 _SETTINGS_FRAME = b"\x04"
@@ -40,9 +41,9 @@ _OUTAGE_STATUSES = (b"429", b"502", b"503", b"504")
 
 
 def serves_only_json(url: Url, seconds: float) -> bool:
-    """False if the URL serves gRPC. `seconds` limits each silence of the server.
+    """Whether the URL serves etcd's JSON API, but no gRPC. `seconds` limits each silence of the server.
 
-    Sets `url.dialed_host`. The addresses of a name take turns, so a detection after a failure leaves that member.
+    Sets `url.dialed_host`. The addresses of a name rotate, so a detection after a failure tries another member.
 
     Raises:
       Unavailable, Ambiguous: the URL is of no use now.
@@ -60,7 +61,8 @@ def _serves_only_json_at(url: Url, address: str, seconds: float) -> bool:
 
 
 def serves_grpc(url: Url, seconds: float) -> bool:
-    """False if the server declines gRPC. Raises Unavailable or Ambiguous if the attempt decides nothing."""
+    """Whether the URL serves gRPC; False if the server declines it.
+    Raises Unavailable or Ambiguous if the attempt decides nothing."""
     return race(Rotation(), _addresses(url), lambda address: _serves_grpc_at(url, address, seconds))[1]
 
 
@@ -104,7 +106,7 @@ def _probe(url: Url) -> H2Connection:
 
 
 def _response_headers(connection: H2Connection, line: socket.socket, reader: BufferedReader) -> dict[bytes, bytes]:
-    """Empty if the server demands HTTP/1.1."""
+    """Read the headers of the response to the probe. They are empty if the server demands HTTP/1.1."""
     while data := reader.read1():
         for event in connection.receive_data(data):
             if isinstance(event, events.ResponseReceived):

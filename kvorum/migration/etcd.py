@@ -39,16 +39,16 @@ T = TypeVar("T")
 FIRST_SECONDS = 5.0
 SMALL_SECONDS_MAX = 20.0
 LARGE_SECONDS_MAX = 640.0
-"""For an upload or a page of keys. A page of 4 MiB needs that on a link of 64 kbit/s."""
+"""The longest timeout for an upload or a page of keys. A page of 4 MiB needs that on a link of 64 kbit/s."""
 UPLOAD_BYTES = 16 << 10
-"""A request of this size is an upload."""
+"""The size from which a request counts as an upload."""
 ATTEMPTS_MIN = 3
 BATCH = 128
 """The number of requests that are in flight together, and share a timeout."""
 
 
 class Api(Protocol):
-    """The methods of a Store, with a timeout, which raises DeadlineExceeded."""
+    """One protocol of etcd: the methods of a Store, each with a timeout in `seconds` that raises DeadlineExceeded."""
 
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]: ...
 
@@ -58,7 +58,7 @@ class Api(Protocol):
 
 
 class _Kind(NamedTuple):
-    """Requests that need a similar time."""
+    """A class of requests that need a similar time, and so share a timeout."""
 
     method: Method
     is_large: bool
@@ -124,7 +124,8 @@ class Etcd(Store):
         self._cluster = header.cluster_id or self._cluster
 
     def _retry(self, kind: _Kind, send: Callable[[Api, float], T]) -> T:
-        """Raises the last failure if every URL has had its turn, or at once if none responds."""
+        """Call `send`, and after a failure again at the next URL. Raises the last failure once every URL was tried, or
+        at once if none responds."""
         attempts_left = max(ATTEMPTS_MIN, len(self._urls))
         longest = LARGE_SECONDS_MAX if kind.is_large else SMALL_SECONDS_MAX
         while True:
@@ -149,7 +150,8 @@ class Etcd(Store):
                 return result
 
     def _choose(self) -> Api:
-        """Raises Unreachable if no URL responds, or Refused if none serves etcd's API."""
+        """Connect to the first URL that works, with the protocol that it serves. Raises Unreachable if no URL responds,
+        or Refused if none serves etcd's API."""
         with ThreadPoolExecutor(len(self._urls)) as pool:
             failures = dict(zip(self._urls, pool.map(self._examine, self._urls), strict=True))
         working = [url for url, failure in failures.items() if failure is None]

@@ -84,7 +84,7 @@ class _Writes:
 def finish(
     copier: Copier, show: Callable[[str], None], quiet: float = 0.0, warn: Callable[[str], None] | None = None
 ) -> Report:
-    """Return when source and target are equal and the source has stopped changing.
+    """Copy until the source has stopped changing and the target equals it, and then mark the migration as finished.
 
     Args:
       show: called repeatedly with a status line.

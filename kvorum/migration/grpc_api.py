@@ -20,11 +20,12 @@ from kvorum.wire import Method
 PING_AFTER_SECONDS = 2.0
 PING_TIMEOUT_SECONDS = 3.0
 FEED_SILENT_SECONDS = 30.0
-"""Pings detect a stalled connection, so a silent feed is more likely receiving a large response over a slow link."""
+"""How long a feed may deliver nothing. It is long because pings detect a stalled connection, so a silent feed is more
+likely receiving a large response over a slow link."""
 
 
 class GrpcApi:
-    """A kvorum.migration.etcd.Api. It starts at the first of `urls`."""
+    """The kvorum.migration.etcd.Api over gRPC. It starts at the first of `urls`."""
 
     def __init__(self, urls: Sequence[Url], user: tuple[str, str] | None, dial_seconds: float) -> None:
         self._urls = urls
@@ -33,7 +34,7 @@ class GrpcApi:
         self._client = self._new_client()
 
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]:
-        """`seconds` limits the whole time."""
+        """Send the requests, and return a response or a refusal for each. `seconds` limits the whole time."""
         responses = call_all(self._client, method, requests, timeout=seconds, idempotent=True)
         for response in responses:
             # One member's trouble, such as an expired certificate. etcd's own refusals have their own classes.

@@ -59,7 +59,7 @@ _FIXED_BY_LOGIN = (
 
 
 def confirm_json(url: Url, seconds: float) -> None:
-    """Raises KvorumError unless etcd's JSON API responds at the URL. The request needs no login and no leader."""
+    """Raise KvorumError unless etcd's JSON API responds at the URL. The request needs no login and no leader."""
     with closing(JsonApi(url, None, requires_leader=False)) as api:
         (response,) = api.calls(Method.RANGE, [pb.RangeRequest()], seconds)
     if isinstance(response, errors.Refused) and not isinstance(response, (errors.EmptyKey, *_FIXED_BY_LOGIN)):
@@ -69,7 +69,7 @@ def confirm_json(url: Url, seconds: float) -> None:
 
 
 class JsonApi:
-    """A kvorum.migration.etcd.Api. With `requires_leader`, a member without a leader fails at once."""
+    """The kvorum.migration.etcd.Api over JSON. With `requires_leader`, a member without a leader fails at once."""
 
     def __init__(self, url: Url, user: tuple[str, str] | None, *, requires_leader: bool) -> None:
         self._url = url
@@ -81,7 +81,8 @@ class JsonApi:
         self._limits_responses = False
 
     def calls(self, method: Method, requests: Sequence[Message], seconds: float) -> list[Any]:
-        """`seconds` limits each silence of the server."""
+        """Send the requests, and return a response or a refusal for each.
+        `seconds` limits each silence of the server."""
         if method != Method.LEASE_KEEP_ALIVE and len(requests) == 1:
             return [self._call(method, seconds, requests[0])]
         with ThreadPoolExecutor(CONNECTIONS) as pool:
@@ -112,7 +113,10 @@ class JsonApi:
             self._idle.pop().close()
 
     def _feed_failed(self, error: KvorumError) -> KvorumError:
-        """Returns the error to report. An early etcd 3.4 limits JSON responses to 4 MiB, and so needs fragments."""
+        """Handle the failure of a feed, and return the error to report.
+
+        An early etcd 3.4 limits JSON responses to 4 MiB, so after that error the next feed asks for fragments.
+        """
         if self._limits_responses or not isinstance(error, errors.RequestTooLarge):
             return error
         self._limits_responses = True
@@ -150,7 +154,8 @@ class JsonApi:
         return [responses[request.ID] for request in requests]
 
     def _post(self, path: str, body: bytes, seconds: float) -> bytes:
-        """Like _exchange(), but logs in if etcd asks for that. Users that keep changing count as an outage."""
+        """Send a request, logging in if etcd asks for that, and return the body of the response. If etcd's users keep
+        changing until the timeout, that counts as an outage."""
         deadline = monotonic() + seconds
         while True:
             try:
@@ -288,7 +293,7 @@ def _parsed(text: bytes) -> dict[str, Any]:
 
 
 def _complete(response: dict[str, Any]) -> dict[str, Any]:
-    """etcd gives every response a header.
+    """Return `response`, or raise ConnectionLost if it lacks the header that etcd gives every response.
 
     Without this check, {} would be mistaken for an empty range or an expired lease.
     """

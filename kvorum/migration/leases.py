@@ -18,7 +18,7 @@ from kvorum.wire import Method
 LIST_SECONDS = 1.0
 """How often the source is asked for its leases."""
 BATCH = 500
-"""Leases that are granted or looked up between two rounds of renewals, so that none expires meanwhile."""
+"""How many leases are granted or looked up between two rounds of renewals, so that none expires meanwhile."""
 
 
 class Leases:

@@ -15,7 +15,7 @@ from kvorum.migration.stores import Store
 from kvorum.wire import Method
 
 KEY = b"kvorum/migration/"
-"""Keys with this prefix store migration state, and are neither copied nor compared."""
+"""The prefix of the keys that store migration state. They are neither copied nor compared."""
 KEYS_FIRST, KEYS_MAX = 500, 10_000
 """The initial and maximum keys per page. etcd also counts all keys after a page, so many small pages are slow."""
 BYTES_MAX = 4 << 20
@@ -35,7 +35,7 @@ class Piece(NamedTuple):
 
 
 class Pages:
-    """Reads the keys below `end`."""
+    """Reads the keys below `end` from both stores, a piece at a time."""
 
     def __init__(self, source: Store, target: Store, end: bytes) -> None:
         self._source = source

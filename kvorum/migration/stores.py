@@ -22,7 +22,7 @@ from kvorum.sync.watch import Responses
 from kvorum.wire import METHODS, Method
 
 ALL = b"\0"
-"""Selects all keys when used as both key and range_end."""
+"""The value that selects all keys when used as both key and range_end."""
 CALLS_MAX = 10_000
 """The maximum number of requests in flight."""
 SILENT_SECONDS = 5.0
@@ -32,8 +32,8 @@ class Feed(Protocol):
     """All changes of a store, in order."""
 
     silent_seconds: float
-    """If the store has a newer revision and the feed delivers nothing within this time, the copier opens another feed,
-    and gives it twice the time."""
+    """How long the feed may deliver nothing although the store has a newer revision. The copier then opens another
+    feed, and gives it twice the time."""
 
     def get(self, timeout: float) -> WatchResponse | None:
         """The next changes, with all events of a revision together. None if there are none within `timeout` seconds.
@@ -97,7 +97,8 @@ def call_all(
     timeout: float | None = None,
     idempotent: bool = False,
 ) -> list[Any]:
-    """Like Store.calls(), with all requests in flight together."""
+    """Send all requests at once, and return the response or the refusal for each, in their order. Raises Unavailable or
+    Ambiguous if one has no response."""
     payloads = [request.SerializeToString() for request in requests]
     pending = [client.submit(method, payload, timeout=timeout, idempotent=idempotent) for payload in payloads]
     responses: list[Any] = []

@@ -17,11 +17,12 @@ from kvorum._connections import tls_contexts
 from kvorum.core.client_urls import Tls
 
 PIPED_KEY_BYTES_MAX = 16 << 10
-"""The smallest capacity of a pipe among Linux and macOS. An RSA key of 16,384 bits has 13 KB."""
+"""The largest key that may come from a pipe. It is the smallest capacity of a pipe among Linux and macOS; an RSA key of
+16,384 bits has 13 KB."""
 
 
 class LoadedTls:
-    """`ask_passphrase` is called at most once, and only if the key is encrypted.
+    """The TLS contexts for both protocols. `ask_passphrase` is called at most once, and only if the key is encrypted.
 
     Raises:
       ValueError: a file is unusable.
@@ -43,7 +44,7 @@ class LoadedTls:
 
 
 def _content_of_pipe(path: str) -> bytes | None:
-    """None if `path` is no pipe."""
+    """Read the pipe at `path` to its end. Returns None if `path` is not a pipe."""
     if not (os.path.exists(path) and Path(path).is_fifo()):
         return None
     try:
@@ -58,7 +59,7 @@ def _content_of_pipe(path: str) -> bytes | None:
 
 @contextmanager
 def _readable(path: str, piped: bytes | None) -> Iterator[str]:
-    """Yields `path`, or a new pipe with its content. The ssl module takes a key only by its path."""
+    """Yield `path`, or the path of a new pipe that holds `piped`. The ssl module takes a key only by its path."""
     if piped is None:
         yield path
         return

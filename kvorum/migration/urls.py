@@ -19,7 +19,7 @@ BROKEN = (OSError, http.client.HTTPException)
 
 
 class Url:
-    """Without a scheme, `text` means https if there are TLS settings, as in etcdctl.
+    """A parsed URL of etcd. Without a scheme, `text` means https if there are TLS settings, as in etcdctl.
 
     Raises:
       ValueError: the URL has another form.
@@ -60,7 +60,7 @@ class Url:
         return http.client.HTTPConnection(self.host, self.port, timeout=seconds)
 
     def failure(self, error: Exception) -> errors.KvorumError:
-        """The error to raise for one of BROKEN."""
+        """The KvorumError to raise for an error of a connection to this URL (see BROKEN)."""
         kind = errors.DeadlineExceeded if isinstance(error, TimeoutError) else errors.ConnectionLost
         text = f"{self.address}: {error or type(error).__name__}"
         if isinstance(error, ssl.SSLCertVerificationError):
