@@ -129,7 +129,7 @@ class Audit:
 
 
 class _Files(RotatingFileHandler):
-    """The standard library's rotation, with files of mode 0600, and without a buffer that could tear lines."""
+    """A RotatingFileHandler whose files have mode 0600, and no buffer that could tear lines."""
 
     def _open(self) -> FileIO:  # type: ignore[override]
         file = os.open(self.baseFilename, os.O_WRONLY | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o600)

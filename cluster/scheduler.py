@@ -39,7 +39,7 @@ class Share:
         self.seconds = 0.0
         """What the steps of this share and its descendants have cost. The owner may reset it."""
         self.active = False
-        """It has work: it is in its parent's `ready`, or its step is running."""
+        """Whether this share has work: it is in its parent's `ready`, or its step is running."""
         self.ready: list[tuple[float, int, Share]] = []
         self.tag = 0.0
         self.now = 0.0
@@ -48,8 +48,8 @@ class Share:
 
 
 class Scheduler:
-    """`clock` returns the cost of all work so far, in seconds. A node uses its thread's CPU time, so that a job does
-    not pay for being preempted."""
+    """Runs the steps of jobs in fair order. `clock` returns the cost of all work so far, in seconds. A node uses its
+    thread's CPU time, so that a job does not pay for being preempted."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.clock = clock
@@ -58,7 +58,7 @@ class Scheduler:
         self._sequence = 0
 
     def connect(self, account: str) -> Share:
-        """The share of a new connection. Pass its account to `disconnect` once it has no work."""
+        """Create the share of a new connection. Pass its account to `disconnect` once it has no work."""
         share, connections = self._accounts.get(account) or (Share(self.root), 0)
         self._accounts[account] = (share, connections + 1)
         return Share(share)
@@ -74,7 +74,7 @@ class Scheduler:
         return bool(self.root.ready)
 
     def wake(self, job: Share) -> None:
-        """The job has work."""
+        """Mark the job as having work, and queue it and its idle ancestors."""
         job.woken = True
         share = job
         parent = job.parent
@@ -101,7 +101,7 @@ class Scheduler:
             self.charge(job, cost, more)
 
     def pop(self) -> Share:
-        """The job whose step is next. Call `charge` after that step. There must be a ready job."""
+        """Remove and return the job whose step is next. There must be a ready job. Call `charge` after its step."""
         share = self.root
         while share.ready:
             share = heappop(share.ready)[2]
@@ -109,7 +109,8 @@ class Scheduler:
         return share
 
     def charge(self, job: Share, cost: float, more: bool) -> None:
-        """Account for the step of the job from `pop`. `more`: it can continue at once."""
+        """Add the cost of a step to the job that `pop` returned, and to its ancestors. With `more`, the job can
+        continue at once, and is queued again."""
         share = job
         parent = job.parent
         more = more or job.woken

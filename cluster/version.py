@@ -7,7 +7,7 @@ import json
 from kvorum import __version__
 
 KVORUM = __version__
-"""The release."""
+"""The version of this release of kvorum."""
 
 ETCD = "3.7.0"
 """The etcd version whose API kvorum implements. Clients query it to decide which features to use.
@@ -19,7 +19,7 @@ ETCD_FIRST = "3.6.0"
 """The etcd version assumed for members of the early releases, which did not publish one."""
 
 FEATURE_LEVEL = 5
-"""The highest feature level, which selects the rules for applying log entries, that this version supports
+"""The highest feature level that this version supports. The level selects the rules for applying log entries
 (cluster/apply/proposer/features.py). The releases 03e358d and 89e0005 have 0."""
 
 

@@ -33,8 +33,11 @@ ZMTP_SOURCES = (
 )
 EDGE_SOURCES = (*sorted(path.name for path in HERE.glob("src/edge/edge*.c")), *TLS_SOURCES)
 FLAGS = ["-std=gnu11", "-O2", "-g", "-fwrapv", "-DNDEBUG", "-Wall", "-Wextra", "-fvisibility=hidden", "-pthread"]
-"""Without -Werror: a newer compiler's warning must not fail an installation. tests/native/test_warnings.py adds it.
--fwrapv and -DNDEBUG are among Python's own flags, which setuptools drops if $CFLAGS is set."""
+"""The flags of the C compiler.
+
+They lack -Werror: a newer compiler's warning must not fail an installation. tests/native/test_warnings.py adds it.
+-fwrapv and -DNDEBUG are among Python's own flags, which setuptools drops if $CFLAGS is set.
+"""
 
 
 def declarations(header: Path) -> str:
@@ -127,8 +130,8 @@ BUILDERS: tuple[Callable[[], FFI], ...] = (wal_ffi, fast_path_ffi, poller_ffi, e
 
 
 def _output_dir() -> str:
-    """Each interpreter has its own. setuptools compares only the times of files, but a module also depends on the
-    headers and libraries of the Python that has built it."""
+    """The build directory, of which each interpreter has its own. setuptools compares only the times of files, but a
+    module also depends on the headers and libraries of the Python that has built it."""
     interpreter = f"{sys.base_prefix} {sys.version}"
     return f"build/lib/{hashlib.sha256(interpreter.encode()).hexdigest()[:16]}"
 

@@ -21,12 +21,14 @@ _sent: Final = lib.meter_sent
 
 
 class CallMeter:
-    """Args:
-    rows: a memoryview of the counters, METER_ROW doubles for each of METER_METHODS.
-    bounds: the upper bounds of the latency buckets, in seconds.
-    address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
-      node's own processes are not counted, because a gateway counts its calls itself.
-    tracker: gets the source of every call and the slow calls, also those of the node's own processes.
+    """Counts the calls that pass through one socket, and measures their latency.
+
+    Args:
+      rows: a memoryview of the counters, METER_ROW doubles for each of METER_METHODS.
+      bounds: the upper bounds of the latency buckets, in seconds.
+      address: returns a client's address; "" for a process of this node, None if the client has disconnected. The
+        node's own processes are not counted, because a gateway counts its calls itself.
+      tracker: gets the source of every call and the slow calls, also those of the node's own processes.
     """
 
     def __init__(
@@ -73,14 +75,14 @@ class CallMeter:
         return ffi.gc(client, lib.meter_client_free)
 
     def sent(self, identity: bytes, batch: bytes, now: float) -> None:
-        """The client's queue has accepted this batch."""
+        """Count the responses in a batch that the client's queue has accepted."""
         client = self._clients.get(identity)
         if client is not None:
             _sent(client, batch, len(batch), now)
 
     def undeliverable(self, identity: bytes, now: float) -> None:
-        """A response has found the client gone. Its calls end as canceled now, because they would appear slow by the
-        time that `tick` notices."""
+        """End the calls of a client as canceled, because a response has found it gone. By the time that `tick` notices,
+        they would appear slow."""
         client = self._clients.get(identity)
         if client is not None:
             lib.meter_disconnected(client, now)

@@ -30,7 +30,8 @@ class Client(NamedTuple):
 
 
 class SlowCall(NamedTuple):
-    """`request` and `error` have at most HEAD_BYTES. `request` can contain a value or a password."""
+    """A call that took too long. `request` and `error` have at most HEAD_BYTES.
+    `request` can contain a value or a password."""
 
     client: Client
     slot: int
@@ -45,9 +46,11 @@ class SlowCall(NamedTuple):
 
 
 class CallTracker:
-    """Args:
-    slow_seconds: a call of one of `slow_methods` that takes longer is slow. Streams never are.
-    key_user: returns the user to whom a client's CURVE key is mapped, or "".
+    """Holds the counts and the slow calls that a CallMeter records.
+
+    Args:
+      slow_seconds: a call of one of `slow_methods` that takes longer is slow. Streams never are.
+      key_user: returns the user to whom a client's CURVE key is mapped, or "".
     """
 
     def __init__(self, slow_seconds: float, slow_methods: Iterable[int], key_user: Callable[[bytes], str]) -> None:
@@ -68,7 +71,7 @@ class CallTracker:
         return self._last
 
     def close(self, number: int) -> None:
-        """The connection has no more calls. It is forgotten once its counts and slow calls have been taken."""
+        """Mark a connection as closed. It is forgotten once its counts and slow calls have been taken."""
         self._closed.append(number)
 
     @property
@@ -77,8 +80,8 @@ class CallTracker:
         return int(self.pointer.source_count)
 
     def take_counts(self) -> tuple[list[tuple[Client, int, int, int]], int]:
-        """The calls since the last time: the client, gateway connection, token slot and count of each source, and the
-        number of calls of sources beyond SOURCES_MAX."""
+        """Return and reset the counts: the client, gateway connection, token slot and number of calls of each source,
+        and the number of calls of sources beyond SOURCES_MAX."""
         tracker = self.pointer
         clients = self._clients
         rows = _COUNT.iter_unpack(ffi.buffer(tracker.counts, tracker.source_count * _COUNT.size))
@@ -90,7 +93,7 @@ class CallTracker:
         return counts, uncounted
 
     def take_slow(self) -> tuple[list[SlowCall], int]:
-        """The first SLOW_MAX slow calls since the last time, and the number of further ones."""
+        """Return and forget the first SLOW_MAX slow calls since the last time, with the number of further ones."""
         count = self.pointer.slow_count
         self.pointer.slow_count = 0
         calls = [

@@ -19,8 +19,8 @@ groups that depend on the change, and cc compiles only new C. A clean build take
 
 Some code can't be compiled, and stays out of MODULES:
 
-  - classes derived from a named tuple, or from an exception other than Exception, and code that uses `vars()` of an
-    object
+  - classes derived from a named tuple, or from an exception other than Exception
+  - code that uses `vars()` of an object
   - code in which only a local variable holds memory whose address is stored in a C struct. A compiled function releases
     a local variable after its last use, not at its end, and cffi then frees the memory. Memory that is an argument of
     the call, or that an attribute or a `with` holds, is safe. The compiled modules use only such memory.
@@ -58,9 +58,9 @@ BUILDS = HERE / "compiled"
 KEPT = ROOT / "build" / "mypyc"
 SETUP = HERE / "mypyc_setup.py"
 INTERPRETED = "INTERPRET_KVORUM"
-"""Environment variable. If it is not empty, the interpreter runs everything."""
+"""The environment variable that, if it is not empty, makes the interpreter run everything."""
 ACCEPT_QUICK = "TEST_KVORUM_QUICK_BUILD"
-"""Environment variable. If it is not empty, a quick build is used where there is no optimized one."""
+"""The environment variable that, if it is not empty, allows a quick build where there is no optimized one."""
 QUICK_FLAGS = "-O0 -g0 -w -pipe"
 why_interpreted = "prefer() was not called"
 """Why this process and its forks import the sources; "" if they import the compiled modules."""
@@ -314,9 +314,8 @@ def source(module: str) -> str:
 
 def checksum() -> str:
     """The checksum of the compiled modules' sources, which names a build."""
-    found = hashlib.sha256(
-        str(sysconfig.get_config_var("SOABI")).encode()
-    )  # the same for patch releases of Python, which can use the same build
+    # SOABI is the same for patch releases of Python, which can use the same build.
+    found = hashlib.sha256(str(sysconfig.get_config_var("SOABI")).encode())
     for modules in MODULES.values():
         for module in modules:
             found.update((ROOT / source(module)).read_bytes())
@@ -374,8 +373,8 @@ def tools_checksum() -> str:
 
 
 def all_sources_checksum() -> str:
-    """Includes the interpreted modules, whose types and `Final` constants mypyc inlines. Like the tools, they are too
-    expensive to check when a node starts."""
+    """The checksum of all Python sources, including the interpreted modules, whose types and `Final` constants mypyc
+    inlines. Like that of the tools, it is too expensive to compute when a node starts."""
     found = hashlib.sha256()
     for package in ("kvorum", "cluster", "storage", "native"):
         for path in sorted([*(ROOT / package).rglob("*.py"), *(ROOT / package).rglob("*.pyi")]):
@@ -423,7 +422,7 @@ def _run(command: list[str]) -> subprocess.CompletedProcess[str]:
 
 
 def make(build: Path, made_from: str) -> int:
-    """Compile everything, and record `made_from` with it. Returns the exit code."""
+    """Compile everything into the directory `build`, and record `made_from` with it. Returns the exit code."""
     duration = "for the tests, about a minute" if build.suffix else "about 7 minutes of CPU time"
     print(f"kvorum: compiling the modules on the path of a request ({duration})", file=sys.stderr)
     kept = intermediate_dir(build.suffix)

@@ -108,7 +108,7 @@ assert _EVENT.size == ffi.sizeof("struct edge_event")
 assert SPAN.size == ffi.sizeof("struct edge_span")
 
 Event = tuple[int, int, int, int, int, int, int, int]
-"""call, deadline, at, length, extra, kind, method, status; edge.h defines their meaning for each kind."""
+"""An event as (call, deadline, at, length, extra, kind, method, status). edge.h defines the fields for each kind."""
 
 
 class Method(NamedTuple):
@@ -181,8 +181,11 @@ def record(kind: int, call: int, payload: bytes = b"", *, status: int = 0, metho
 
 
 def json_key_values(data: bytes, at: int, end: int, room: int) -> tuple[bytes, int]:
-    """The JSON of the adjacent KeyValue records of one field that begin at data[at], and where the rest begins. The
-    text has at most `room` bytes, and is empty if the first record is unusual or too large."""
+    """Convert adjacent KeyValue records of one protobuf field, from data[at] on, to JSON. Returns the text, and the
+    offset at which the rest begins.
+
+    The text has at most `room` bytes, and is empty if the first record is unusual or too large.
+    """
     if not 0 <= at <= end <= len(data):
         raise ValueError("edge: the records are not within the data")
     text = bytearray(room)
@@ -200,7 +203,7 @@ def _tls_mode(tls: bool, also_plain: bool) -> int:
 
 
 class Edge:
-    """Owns listeners and connections.
+    """The gateway's server for gRPC and HTTP/1.1, in C. It owns the listeners and the connections.
 
     Raises OSError for an error of the kernel, ValueError if the methods or limits are invalid.
     """
@@ -272,7 +275,7 @@ class Edge:
         return ffi.string(lib.edge_tls_refusal(self._edge)).decode(errors="replace")  # type: ignore[no-any-return]
 
     def fileno(self) -> int:
-        """Readable when poll() has something to do."""
+        """A file descriptor that is readable when poll() has something to do."""
         return int(lib.edge_fileno(self._edge))
 
     def poll(self, timeout: float = 0) -> Batch:
@@ -308,10 +311,10 @@ class Edge:
         return found
 
     def fan_out(self, payload: bytes, calls: array[int], suffixes: bytes, ends: array[int]) -> int:
-        """Send one message to each stream of `calls` (array "Q"): the payload, then its suffix,
-        suffixes[ends[i-1]:ends[i]].
+        """Send one message to each stream of `calls` (array "Q"): the payload, and then that stream's suffix.
 
-        ends is an array "I"; a suffix is of at most EDGE_SUFFIX_MAX bytes. Returns how many streams were found.
+        The suffix of stream i is suffixes[ends[i-1]:ends[i]], and has at most EDGE_SUFFIX_MAX bytes. `ends` is an array
+        "I". Returns how many streams were found.
         Raises ValueError if the ends decrease, are too far apart, or exceed the suffixes.
         """
         if len(calls) != len(ends):
@@ -325,8 +328,8 @@ class Edge:
         return found
 
     def fail(self, status: int, text: str, methods: bytes) -> int:
-        """Fail all pending calls of these methods. Streams are left to the caller, except
-        those whose messages are calls. Returns the number of failed calls."""
+        """Fail all pending calls of these methods. Streams are left to the caller, except those whose messages are
+        calls. Returns the number of failed calls."""
         return int(lib.edge_fail(self._edge, methods, len(methods), status, text.encode()))
 
     def drain(self, grace: float) -> int:
@@ -338,7 +341,8 @@ class Edge:
         return int(lib.edge_drain(self._edge, int(grace * 1000)))
 
     def set_mode(self, mode: int) -> None:
-        """SERVE, HOLD, REFUSE or SHUT: see edge_set_mode. Raises OSError if a closed port cannot be opened again."""
+        """Set how clients are treated: SERVE, HOLD, REFUSE or SHUT (see edge_port_mode in edge.h). Raises OSError if a
+        closed port cannot be opened again."""
         if lib.edge_set_mode(self._edge, mode):
             number = ffi.errno
             raise OSError(number, f"cannot listen on the client port again: {os.strerror(number)}")
@@ -355,7 +359,7 @@ class Edge:
         return {name: int(getattr(stats, name)) for name, _ in ffi.typeof("struct edge_stats").fields}
 
     def method_stats(self, method: int) -> list[int]:
-        """The numbers of struct edge_method_stats, in its order. Raises KeyError."""
+        """The counters of one method, in the order of struct edge_method_stats. Raises KeyError."""
         stats = ffi.new("struct edge_method_stats *")
         if lib.edge_method_stats(self._edge, method, stats):
             raise KeyError(method)

@@ -14,10 +14,10 @@ ENDS: Final[int] = lib.FAST_ENDS
 KEY_BYTES: Final[int] = lib.FAST_KEY_BYTES
 UNLIMITED: Final = 1 << 60
 ROWS_BYTES, PUTS_MAX = 256 << 10, 1024
-"""The limits for one call."""
+"""The most bytes of rows, and the most puts, that one call into C produces."""
 _POSITIONS: Final = 4096
 _LAST_END: Final = offsets.EVENT_END - ENDS
-"""The negative index in `ends` of the end of the last change's rows."""
+"""The index, counted from the end of `ends`, of the offset at which the last put's rows end."""
 _keys: Final = lib.fast_path_keys
 _apply: Final = lib.fast_path_apply
 _unpack: Final = ffi.unpack
@@ -59,7 +59,7 @@ class FastPath:
 
     def keys(self, batch: bytes, *, changed: bool) -> list[bytes]:
         """The keys to look up before the scanned batch's plain puts are applied: those that are not cached, or with
-        `changed` all."""
+        `changed` all of them."""
         scanner = self.scanner
         positions = self._positions if scanner.count <= _POSITIONS else ffi.new("uint64_t[]", scanner.count)
         found: int = _keys(self._cache, changed, batch, scanner.out, scanner.count, positions)

@@ -20,7 +20,8 @@ class KeyMeta:
 
 
 class KeyCache:
-    """The entries use at most twice `size` bytes. 8 MiB hold 150,000 keys of 12 bytes. Not thread-safe."""
+    """Caches the KeyMeta of keys, in at most twice `size` bytes. 8 MiB hold 150,000 keys of 12 bytes.
+    Not thread-safe."""
 
     def __init__(self, size: int) -> None:
         table = lib.key_cache_open(size)

@@ -24,9 +24,10 @@ from setuptools import Extension, setup
 
 MYPY_OPTIONS = ("--config-file=", "--ignore-missing-imports", "--follow-imports=silent")
 PYTHON_FLAGS = ("-fwrapv", "-DNDEBUG")
-"""setuptools drops Python's own flags if $CFLAGS is set. These two change the meaning of the code."""
+"""Those of Python's own C flags that change the meaning of the code. setuptools drops them if $CFLAGS is set."""
 LIBRARY_FLAGS = ("-fvisibility=hidden", "-fno-plt", "-Wno-misleading-indentation")
-"""The first two make calls direct. The third turns off a check that is slow in GCC for such long files."""
+"""The C flags for the library of each group. The first two make calls direct. The third turns off a check that is slow
+in GCC for such long files."""
 COLD_FUNCTIONS = (
     "CPy_AddTraceback",
     "CPy_AttributeError",
@@ -34,8 +35,8 @@ COLD_FUNCTIONS = (
     "CPy_TypeErrorTraceback",
     "PyErr_SetString",
 )
-"""Most of the generated C handles errors. Declaring these functions cold makes the compiler move that code away from
-the rest, so that a request touches fewer pages of code."""
+"""The error-handling functions that are declared cold. Most of the generated C handles errors, and the compiler then
+moves that code away from the rest, so that a request touches fewer pages of code."""
 
 
 def write_cold_header(path: Path) -> None:

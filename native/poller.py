@@ -77,8 +77,7 @@ class Router(NamedTuple):
 
 
 class Dealer(NamedTuple):
-    """A DEALER of native/src/zmtp/zmtp.h, which connects and reconnects to a host and port, or without a port to a
-    path.
+    """A DEALER of native/src/zmtp/zmtp.h, which keeps connecting to a host and port, or without a port to a path.
 
     queue_offline: queue messages while there is no connection; otherwise they are refused with EAGAIN.
     discard_input: drop received messages.
@@ -109,7 +108,9 @@ class Dealer(NamedTuple):
 
 
 class Poller:
-    """See native/src/zmtp/poller.h. A source is identified by a number: its bit in the masks of `wait`.
+    """Polls, reads and writes the sockets of a process (native/src/zmtp/poller.h).
+
+    A source is identified by a number: its bit in the masks of `wait`.
 
     All calls on an added socket must go through the poller. Only a socket of libzmq that `wait` has reported may be
     read directly. Not thread-safe.
@@ -165,9 +166,8 @@ class Poller:
             self._sockets.append(source)
             number = lib.poller_add_socket(self._poller, source.underlying)
         if number < 0:
-            loggable = (
-                source._replace(curve=b"") if isinstance(source, Router) else source
-            )  # the key must not be logged
+            # The secret key must not be logged.
+            loggable = source._replace(curve=b"") if isinstance(source, Router) else source
             raise OSError(ffi.errno, f"{loggable} cannot be polled: {os.strerror(ffi.errno)}")
         if isinstance(source, Router | Dealer) and source.tls is not None:
             self._encrypt(number, source.tls, source.host.encode() if isinstance(source, Dealer) else ffi.NULL)
@@ -187,7 +187,7 @@ class Poller:
             raise MemoryError
 
     def allow(self, source: int, keys: Collection[bytes]) -> None:
-        """Admit the clients with these public keys, and no others. Open connections stay."""
+        """Make a Router with CURVE admit the clients with these public keys, and no others. Open connections stay."""
         if lib.poller_allow(self._poller, source, b"".join(keys), len(keys)):
             raise MemoryError
 
@@ -206,8 +206,8 @@ class Poller:
             raise MemoryError
 
     def advise(self, source: int, text: bytes, *, counted: bool) -> None:
-        """Make a Router with CURVE fail the first request of a client without CURVE with this text. The client's
-        messages are still never reported. `counted`: such a client counts in `refusals`."""
+        """Set the error text with which a Router with CURVE fails the first request of a client without CURVE. The
+        client's messages are still never reported. With `counted`, such a client counts in `refusals`."""
         if lib.poller_advise(self._poller, source, text, counted):
             raise MemoryError
 
@@ -239,12 +239,12 @@ class Poller:
         return None if found == ffi.NULL else ffi.string(found).decode()
 
     def enable_chunks(self, source: int, name: bytes) -> None:
-        """From now on, `send` splits one-part messages of more than CHUNK_BYTES for this connection of a Router into
-        chunk records, without copying them first. No effect if the connection is local or gone."""
+        """Make `send` split one-part messages of more than CHUNK_BYTES for this connection of a Router into chunk
+        records, without copying them first. No effect if the connection is local or gone."""
         lib.poller_enable_chunks(self._poller, source, name, len(name))
 
     def queued_bytes(self, source: int, name: bytes) -> int:
-        """What waits to be written to this connection of a Router; 0 if it is gone."""
+        """How many bytes wait to be written to this connection of a Router; 0 if it is gone."""
         size: int = lib.poller_queued(self._poller, source, name, len(name))
         return size
 
@@ -275,8 +275,8 @@ class Poller:
         lib.poller_remove(self._poller, source)
 
     def disconnected(self, source: int) -> bool:
-        """Whether a Dealer has lost its connection since the last call. All messages that it received have been read by
-        then."""
+        """Whether a Dealer has lost its connection since the last call.
+        By then, all messages that it received have been read."""
         found: int = lib.poller_disconnected(self._poller, source)
         return bool(found)
 

@@ -46,7 +46,8 @@ The client alone (`import kvorum` and kvorumctl) needs no compiler, and runs on 
 
 
 def interpreter() -> str:
-    """Such as "Python 3.14". Builds without CPython's stable ABI, which the C parts use, have other names."""
+    """The kind and version of this Python, such as "Python 3.14". Builds without CPython's stable ABI, which the C
+    parts use, have other names."""
     if sys.implementation.name != "cpython":
         return f"{sys.implementation.name} {_VERSION}"
     if sysconfig.get_config_var("Py_GIL_DISABLED"):

@@ -14,8 +14,8 @@ class Relay:
     """Replaces the gateway's poll, and forwards calls while it waits.
 
     Args:
-      edge, apply, watch: the source numbers in `poller` of the edge's descriptor and of the Dealers to the two
-      processes.
+      edge, apply, watch: the source numbers in `poller` of the edge's descriptor, and of the Dealers to the apply
+        process and the watch process.
       few: with this many calls in flight, Python takes over and batches them.
     """
 
@@ -29,7 +29,8 @@ class Relay:
         self._counted = 0
 
     def wait(self, which: int, milliseconds: int) -> int:
-        """As Poller.wait, but returns only when there is something for Python."""
+        """Wait like Poller.wait, and forward plain calls meanwhile.
+        Returns the mask of the sources that need Python."""
         if lib.relay_wait(self._relay, which, milliseconds, self._ready) < 0 and ffi.errno != errno.EINTR:
             raise OSError(ffi.errno, "waiting for calls")
         ready: int = self._ready[0]

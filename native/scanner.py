@@ -16,7 +16,7 @@ NO_LIMIT = (1 << 32) - 1
 
 
 class Scanner:
-    """Owns the result array, which grows as needed. Not thread-safe.
+    """Classifies the records of a batch as PUT or OTHER. Its result array grows as needed. Not thread-safe.
 
     Args:
       payload_max: a larger request is classified as OTHER.
@@ -32,7 +32,7 @@ class Scanner:
         self.others = 0
         """How many records of the last batch are OTHER."""
         self.count = 0
-        """The length of the last batch's array."""
+        """How many integers the last batch's result array has."""
         self._numbers: list[int] | None = None
 
     def load(self, batch: bytes) -> bool:

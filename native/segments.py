@@ -1,5 +1,4 @@
-"""Reads and checks a directory of log segments as it is on disk, for the WAL and for `kvorum wal verify` and
-`dump`.
+"""Reads and checks a directory of log segments as it is on disk, for the WAL and for `kvorum wal verify` and `dump`.
 
     0000000000000007.wal  0000000000000008.wal  0000000000000009.wal   00000000000000a1.spare   spare.tmp
       |  header: how 6 ended   |  header: how 7 ended   |                  |                       |
@@ -13,8 +12,7 @@ damage synced data. A crash can only leave a torn tail in the last segment. `wal
 distinguishes the two, and the writer cuts the tail.
 
 This module cannot detect that the newest segments are missing, or that the whole directory is an old copy. The raft
-process compares the log with the store for that. This module only reads; `locked` takes and releases the lock to test
-it.
+process compares the log with the store for that. This module only reads; `locked` takes the lock only to test it.
 """
 
 from __future__ import annotations
@@ -91,7 +89,7 @@ class Header(NamedTuple):
 
 
 class Run(NamedTuple):
-    """Consecutive entries of one term. They replace all earlier entries from `first` on.
+    """Consecutive log entries of one term. They replace all earlier entries from `first` on.
 
     `prev_term` is the term of the entry before `first`. A run without offsets only cuts the log. If `after_snapshot`, a
     snapshot has replaced the entries before `first`.
@@ -223,7 +221,7 @@ def walk(directory: Path, ids: tuple[int, int] | None = None) -> Iterator[Segmen
 
 
 def _follows(segment: Segment, before: Segment) -> Segment | Damaged:
-    """`segment`, if its header matches the end of `before`."""
+    """Return `segment` if its header matches the end of the segment `before`, and otherwise Damaged."""
     header = segment.header
     if header.log_id != before.header.log_id:
         return Damaged(segment.path, 0, f"it is of another log than {before.path.name}")

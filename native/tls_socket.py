@@ -14,11 +14,11 @@ from native import tls_survey
 from native._edge import ffi, lib
 
 _LOCK = threading.RLock()
-"""Held while files are read, and during each step of a handshake."""
+"""The lock that is held while TLS files are read, and during each step of a handshake."""
 
 
 def survey() -> list[tls_survey.State]:
-    """What the servers of this process have loaded. The process must have no Edge."""
+    """Describe the TLS files that the servers of this process have loaded. The process must have no Edge."""
     with _LOCK:
         return tls_survey.survey(ffi, lib)
 
@@ -57,7 +57,7 @@ class TlsServer:
 
 
 class TlsSocket(socket.socket):
-    """A connection for one thread, with a timeout that must not be None. It supports handshake, recv, sendall and
+    """A TLS connection for one thread, with a timeout that must not be None. It supports handshake, recv, sendall and
     shutdown. They raise TimeoutError, ConnectionResetError if the client has gone, and ConnectionAbortedError with the
     reason if TLS fails."""
 

@@ -13,7 +13,8 @@ Period = tuple[int, int]
 
 
 class State(NamedTuple):
-    """The fields of tls_state, with the paths of its config. "" and None stand for none."""
+    """One set of TLS files as it is loaded: the fields of tls_state, with the paths of its config.
+    "" and None stand for none."""
 
     certificate: str
     key: str
@@ -45,7 +46,7 @@ def survey(ffi: Any, lib: Any) -> list[State]:
 
 
 def spare(ffi: Any, lib: Any, config: Mapping[str, str | int]) -> object:
-    """Include files that no socket uses in surveys, as long as the result is kept."""
+    """Make surveys include TLS files that no socket uses, for as long as the caller keeps the result."""
     kept = fields(ffi, config)
     files = lib.tls_spare_new(ffi.new("struct tls_config *", kept))
     if files == ffi.NULL:
@@ -54,7 +55,7 @@ def spare(ffi: Any, lib: Any, config: Mapping[str, str | int]) -> object:
 
 
 def fields(ffi: Any, config: Mapping[str, str | int]) -> dict[str, Any]:
-    """The initializer of a tls_config, in which "" stands for NULL. It owns the texts."""
+    """The cffi initializer of a struct tls_config, in which "" stands for NULL. It owns the memory of the texts."""
     return {
         name: ffi.new("char[]", os.fsencode(value)) if isinstance(value, str) else value
         for name, value in config.items()
