@@ -162,8 +162,12 @@ class AuditFile:
         self._dropped = dropped
         self._files = _Files(path, maxBytes=bytes_max, backupCount=files_max - 1, delay=True)
         self._lines: deque[bytes] = deque()
-        self._enqueued = self._dequeued = 0  # bytes; each counter is written by one thread only
-        self._refused = self._lost = self._reported = 0  # lines
+        # Each of these counters is written by one thread only.
+        self._enqueued = 0  # bytes
+        self._dequeued = 0  # bytes
+        self._refused = 0  # lines that did not fit into the queue
+        self._lost = 0  # lines that could not be written
+        self._reported = 0  # lines that were reported as dropped
         self._torn = False  # the file ends within a line
         self._error = ""
         self._warnings = log.RateLimited()
@@ -207,7 +211,8 @@ class AuditFile:
             self._torn = False
             self._error = ""
         except OSError as error:
-            self._torn, self._error = self._torn or written > 0, error.strerror or str(error)
+            self._torn = self._torn or written > 0
+            self._error = error.strerror or str(error)
             self._lost += data.count(b"\n", written)
 
     def _report(self) -> None:

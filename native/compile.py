@@ -397,7 +397,8 @@ def main(arguments: list[str]) -> int:
         sys.exit("usage: python -m native.compile [--quick | --prune]")
     KEPT.mkdir(parents=True, exist_ok=True)
     with open(KEPT / "lock", "w", encoding="utf-8") as lock:
-        build, sources = BUILDS / checksum(), all_sources_checksum()
+        build = BUILDS / checksum()
+        sources = all_sources_checksum()
         if arguments == ["--prune"] and not _outdated(sources):
             return 0  # `make up` does not wait for a running compilation
         fcntl.flock(lock, fcntl.LOCK_EX)  # a concurrent installation in this clone waits, then reuses the build

@@ -98,7 +98,9 @@ RETRIED = lib.EDGE_RETRIED
 USER_BYTES_MAX: int = lib.EDGE_USER_BYTES_MAX
 BULK_BYTES: int = lib.EDGE_BULK_BYTES
 
-_VERSION_TEXT_BYTES, _METHODS_MAX = 32, 256  # the sizes of the arrays that edge_version_stats fills
+# The sizes of the arrays that edge_version_stats fills.
+_VERSION_TEXT_BYTES = 32
+_METHODS_MAX = 256
 
 _RECORD = struct.Struct("<IBBHQ")
 _EVENT = struct.Struct("<QQIIIBBH")

@@ -13,8 +13,10 @@ from native.scanner import Scanner
 ENDS: Final[int] = lib.FAST_ENDS
 KEY_BYTES: Final[int] = lib.FAST_KEY_BYTES
 UNLIMITED: Final = 1 << 60
-ROWS_BYTES, PUTS_MAX = 256 << 10, 1024
-"""The most bytes of rows, and the most puts, that one call into C produces."""
+ROWS_BYTES = 256 << 10
+"""The most bytes of rows that one call into C produces."""
+PUTS_MAX = 1024
+"""The most puts that one call into C applies."""
 _POSITIONS: Final = 4096
 _LAST_END: Final = offsets.EVENT_END - ENDS
 """The index, counted from the end of `ends`, of the offset at which the last put's rows end."""

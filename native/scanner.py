@@ -42,7 +42,9 @@ class Scanner:
         while True:
             found: int = _scan(batch, size, self._payload_max, self.out, self._capacity, self._others)
             if found >= 0:
-                self.count, self.others, self._numbers = found, self._others[0], None
+                self.count = found
+                self.others = self._others[0]
+                self._numbers = None
                 return True
             if found == -1 or self._capacity >= self._capacity_max:
                 return False

@@ -37,8 +37,10 @@ ADVICE = (
 )
 _SEGMENT = re.compile(r"([0-9a-f]{16})\.wal")
 _SPARE = re.compile(r"([0-9a-f]{16})\.spare")
-_VERSION, _VERSION_AT = struct.Struct("<I"), 8
-"""The format version in a segment's header, and its offset, which is the same in every format."""
+_VERSION = struct.Struct("<I")
+"""The encoding of the format version in a segment's header."""
+_VERSION_AT = 8
+"""The offset of the format version in a segment's header. It is the same in every format."""
 _ENTRY_HEADER = "<QQ4xI"  # term, index, length (skipped), kind
 TYPES = {
     lib.WAL_ENTRY: "entry",

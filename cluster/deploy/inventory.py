@@ -21,8 +21,12 @@ from cluster.deploy.steps import Refusal
 from kvorum.backup.store import is_bucket
 from storage.log.configuration import MEMBERS_MAX
 
-MEMBERS, MONITORING, ETCD = "kvorum", "kvorum_monitoring", "kvorum_etcd"
-"""The names of the inventory's groups."""
+MEMBERS = "kvorum"
+"""The inventory's group of the members' hosts."""
+MONITORING = "kvorum_monitoring"
+"""The inventory's group of the monitoring hosts."""
+ETCD = "kvorum_etcd"
+"""The inventory's group of etcd's hosts, for a move from etcd."""
 PREVIOUS = "previous"
 """The value of PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
@@ -340,7 +344,8 @@ def _host(variables: _Variables, read: Callable[[str], str]) -> Host:
     address = variables.text("kvorum_address")
     names = variables.words("kvorum_certificate_names")
     try:
-        address, names = address and reading.normal_host(address), tuple(map(reading.normal_host, names))
+        address = address and reading.normal_host(address)
+        names = tuple(map(reading.normal_host, names))
     except reading.CertificateError as error:
         raise Refusal(f"{alias}: {error}") from error
     agent = None

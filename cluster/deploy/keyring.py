@@ -152,7 +152,8 @@ class Keyring:
         """Decode the directory's records. Raises Refusal if one is damaged."""
         self.directory = directory
         self.files = files
-        self.record, self.recovery = self._decoded(Record, RECORD), self._decoded(Recovery, RECOVERY)
+        self.record = self._decoded(Record, RECORD)
+        self.recovery = self._decoded(Recovery, RECOVERY)
         asked_for = self._decoded(Recovery, PREPARATION)
         self.prepared = asked_for if asked_for.id != self.recovery.id else Recovery()
         """The recovery that is being prepared, or is ready to switch. It has no ID if there is none."""

@@ -18,8 +18,10 @@ INSTALLER = "apt-get"
 PACKAGES = ("prometheus",)
 READS = "/etc/prometheus/prometheus.yml"
 CHECK = ("promtool", "check", "config", READS)
-PROMETHEUS, GRAFANA = "prometheus", "grafana-server"
-"""The names of the systemd services."""
+PROMETHEUS = "prometheus"
+"""The name of Prometheus's systemd service."""
+GRAFANA = "grafana-server"
+"""The name of Grafana's systemd service."""
 DIRECTORY = "/etc/prometheus/kvorum"
 DASHBOARDS = "/var/lib/grafana/dashboards/kvorum"
 

@@ -158,7 +158,8 @@ class Prediction:
         config = settings.parse(step.config)
         assert data is not None
         urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
-        self._cluster, self.view = data.cluster, self._with((Member(data.member, data.name, urls),))
+        self._cluster = data.cluster
+        self.view = self._with((Member(data.member, data.name, urls),))
         self._write(step.host, [File(CONFIG, step.config), step.mark])
         if step.install:
             self._install(step.host)

@@ -6,8 +6,10 @@ from dataclasses import dataclass
 
 from cluster.deploy.keyring import Source
 
-CONFIRMED, UNATTENDED = "confirmed", "unattended"
-"""The values of `Run.consent`: the operator has typed the cluster's name, or there is no terminal to ask for it."""
+CONFIRMED = "confirmed"
+"""The value of `Run.consent` if the operator has given the cluster's name."""
+UNATTENDED = "unattended"
+"""The value of `Run.consent` if the run has no terminal at which to ask for the cluster's name."""
 SKIPPED = "skipped"
 """The value of `Run.chosen` if the recovery that the run asks for was complete before the run."""
 

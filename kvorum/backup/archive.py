@@ -130,7 +130,8 @@ class Archive:
         reach: dict[History, int] = {}
         heads: dict[History, Head] = {}
         for history, candidates in self._newest_heads().items():
-            reach[history], found = 0, []
+            reach[history] = 0
+            found = []
             for stored in candidates:
                 try:
                     head = layout.decode_head(stored.name, self._read(stored.name))
@@ -150,7 +151,8 @@ class Archive:
                     snapshot = known.get(stored) or layout.decode_manifest(
                         stored.name, history, self._read(stored.name)
                     )
-                    manifests[snapshot], position = stored, snapshot.point.position
+                    manifests[snapshot] = stored
+                    position = snapshot.point.position
                 except _Missing:
                     continue
                 except DamagedPiece as error:

@@ -196,7 +196,8 @@ def from_archive(
             for change in reading.changes():
                 state._apply(change)
                 show(changes + reading.point.revision - first, 2 * changes)
-            state.revision, state.cluster_id = reading.point.revision, reading.chain.snapshot.cluster_id
+            state.revision = reading.point.revision
+            state.cluster_id = reading.chain.snapshot.cluster_id
 
         point.read(archive, target, consume, warn)
         yield state

@@ -106,7 +106,8 @@ class S3Store(Store):
                     if chunk:
                         offset += len(chunk)
                         yield chunk
-                        attempts, started = 0, time.monotonic()
+                        attempts = 0
+                        started = time.monotonic()
             attempts += 1
             if not self._client.back_off(chunk, attempts, started):
                 raise chunk

@@ -192,7 +192,9 @@ class S3Client:
             self._clients = {False: self._new_client(session, 1)}
         except (exceptions.BotoCoreError, exceptions.ClientError, ValueError, OSError, RuntimeError) as error:
             raise StoreError(f"the settings for S3 are not usable: {self._harmless(error)}") from None
-        self._session, self._keys, self._renews_itself = session, keys, hasattr(credentials, "refresh_needed")
+        self._session = session
+        self._keys = keys
+        self._renews_itself = hasattr(credentials, "refresh_needed")
         return True
 
     def _renew_credentials(self) -> bool:

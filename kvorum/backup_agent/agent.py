@@ -233,7 +233,8 @@ class Agent:
             run.head_due = self._clock() + HEAD_SECONDS
             return
         self._failures.succeeded("head")
-        run.head, run.head_due = head, self._clock() + pause
+        run.head = head
+        run.head_due = self._clock() + pause
         self._reached(run, end)
 
     def _put_head(self, history: History, head: Head) -> float:

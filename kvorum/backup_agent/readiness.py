@@ -31,7 +31,8 @@ class Readiness:
     def extended(self, next_seconds: float) -> None:
         """Record that a restorable chain was extended, and that the next extension is due within `next_seconds`."""
         with self._lock:
-            self._interruption, self._extended_at = "", self._clock()
+            self._interruption = ""
+            self._extended_at = self._clock()
             self._due_at = self._extended_at + next_seconds
 
     def interrupted(self, cause: str) -> None:

@@ -32,9 +32,10 @@ from kvorum.wire import Method
 
 RESERVE_BYTES = 64 << 20
 """The least disk space that a member keeps free, and also the size of a WAL segment."""
-MATCH_BYTES, MATCH_ATTEMPTS = 16 << 20, 3
-"""The tolerance and the number of attempts for comparing this disk's free space with a member's. Other programs write
-and delete during a comparison."""
+MATCH_BYTES = 16 << 20
+"""How far a member's free space may differ from this disk's and still match: other programs write and delete too."""
+MATCH_ATTEMPTS = 3
+"""How often the free space is compared before a member counts as being on another disk."""
 
 _STATUS = pb.StatusRequest(metrics=True).SerializeToString()
 _FREE = 'kvorum_disk_free_bytes{{directory="{}"}}'

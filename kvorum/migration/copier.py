@@ -45,8 +45,10 @@ from kvorum.wire import Method
 STEP_KEYS = 1000
 STEP_BYTES = 512 << 10
 """The size of keys and values at which a step is written. It is also written when it has STEP_KEYS keys."""
-OPS_MAX, GROUP = 128, 64
-"""The most operations in a transaction, and the size of the nested groups that hold more.
+OPS_MAX = 128
+"""The most operations in a transaction."""
+GROUP = 64
+"""How many operations go into each nested transaction, if a step has too many for one transaction.
 
 A nested transaction can have as many operations as its parent leaves unused. That allows 63 groups of 64 operations,
 plus the put of the position.
@@ -119,8 +121,10 @@ class Copier:
         self.start, self.end = txn.prefix_range(prefix)
         self.leases = Leases(source, target, clock)
         self.position = Position(0, 0, self.start, writer)
-        self.keys = self.left = 0
-        """How many keys the source had at the beginning, and how many of them are not copied yet."""
+        self.keys = 0
+        """How many keys the source had at the beginning."""
+        self.left = 0
+        """How many of the source's keys are not copied yet."""
         self.changed = 0
         """How many puts and deletions this copier has written to the target."""
         self.on_event: Callable[[Event], None] = lambda event: None
@@ -287,7 +291,8 @@ class Copier:
         if self._arrived:
             return True
         if self._feed is None:
-            self._feed, self._heard_at = self.source.feed(self.position.revision + 1), self.clock()
+            self._feed = self.source.feed(self.position.revision + 1)
+            self._heard_at = self.clock()
         response = self._feed.get(wait)
         if response is not None:
             self._heard_at = self.clock()
@@ -365,7 +370,9 @@ class Copier:
             found = answer.responses[0].response_range.kvs
             if not found or found[0].value != text:  # if equal, a duplicate of this request was applied
                 raise self._overtaken(found)
-        self.position, self._saved, self._saved_at = position, text, self.clock()
+        self.position = position
+        self._saved = text
+        self._saved_at = self.clock()
         self.changed += len(changes)
 
     def _operation(self, key: bytes, kv: pb.KeyValue | None) -> pb.RequestOp:

@@ -107,7 +107,8 @@ class Leases:
                 self.expired.add(id)
 
     def _confirmed(self, id: int, sent_at: float, ttl: int) -> None:
-        self._renew_at[id], self._safe_until[id] = sent_at + ttl / 3, sent_at + ttl
+        self._renew_at[id] = sent_at + ttl / 3
+        self._safe_until[id] = sent_at + ttl
 
     def lost(self) -> bool:
         """Whether the target lacks a lease that holds keys.

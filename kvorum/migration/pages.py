@@ -16,8 +16,10 @@ from kvorum.wire import Method
 
 KEY = b"kvorum/migration/"
 """The prefix of the keys that store migration state. They are neither copied nor compared."""
-KEYS_FIRST, KEYS_MAX = 500, 10_000
-"""The initial and maximum keys per page. etcd also counts all keys after a page, so many small pages are slow."""
+KEYS_FIRST = 500
+"""The number of keys in the first page."""
+KEYS_MAX = 10_000
+"""The most keys in a page. etcd also counts all keys after a page, so many small pages are slow."""
 BYTES_MAX = 4 << 20
 """The target size of a page. The key limit for it is estimated from the previous page."""
 
