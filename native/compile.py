@@ -431,14 +431,14 @@ def make(build: Path, made_from: str) -> int:
     command = [sys.executable, "-P", str(SETUP), groups, str(kept.relative_to(ROOT)), "--quiet", "build_ext"]
     command += ["--parallel", str(os.cpu_count() or 1), "--build-lib", f"{kept}/lib", "--build-temp", f"{kept}/temp"]
     is_clean_build = not kept.exists()
-    made = _run(command)
-    if made.returncode and not is_clean_build:
+    result = _run(command)
+    if result.returncode and not is_clean_build:
         # mypyc (2.4.1) can generate C that doesn't compile when a module calls an enum of a group that it didn't read
         # again: "no member named CPyDef_kvorum___wire___Method".
         shutil.rmtree(kept)
-        made = _run(command)
-    if made.returncode:
-        print(made.stdout, file=sys.stderr)
+        result = _run(command)
+    if result.returncode:
+        print(result.stdout, file=sys.stderr)
         return 1
     new = BUILDS / "new"
     shutil.rmtree(new, ignore_errors=True)

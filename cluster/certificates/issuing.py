@@ -129,14 +129,14 @@ def signers(ca: Pair) -> list[reading.Certificate]:
     """The certificate of the CA's key, and those above it. The file may hold others too. Raises CertificateError."""
     listed = reading.certificates(ca.certificate)
     key = _key(ca.key)
-    own = [one for one in listed if one.has_key(key)]
+    own = [certificate for certificate in listed if certificate.has_key(key)]
     if not own:
         raise CertificateError("the CA's key does not belong to the CA's certificate")
-    signer = max(own, key=lambda one: one.ends)
+    signer = max(own, key=lambda certificate: certificate.ends)
     usage = extension(signer.parsed, x509.KeyUsage)
     if not signer.is_ca or (usage and not usage.key_cert_sign):
         raise CertificateError(f"{signer.subject} is not a CA: it may not sign certificates")
-    return reading.path([signer, *(one for one in listed if one not in own)], ())
+    return reading.path([signer, *(certificate for certificate in listed if certificate not in own)], ())
 
 
 def _issue(
@@ -151,7 +151,7 @@ def _issue(
     above = signers(ca)
     ca_key = _key(ca.key)
     issuer = above[0].parsed
-    first_to_end = min(above, key=lambda one: one.ends)
+    first_to_end = min(above, key=lambda certificate: certificate.ends)
     if first_to_end.ends <= now:
         raise CertificateError(f"the CA {first_to_end.subject} expired on {_time(first_to_end.ends):%Y-%m-%d}")
     builder = _builder(subject, key, now, min(_end(now, days), first_to_end.ends), is_ca=False)
@@ -164,7 +164,7 @@ def _issue(
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=not list(subject))
     if usages:
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-    intermediates = b"".join(one.pem for one in above if not one.is_self_signed())
+    intermediates = b"".join(certificate.pem for certificate in above if not certificate.is_self_signed())
     return _sign(builder, ca_key) + intermediates
 
 

@@ -78,13 +78,13 @@ def certificates(pem: bytes) -> list[Certificate]:
     if b"CERTIFICATE-----" not in pem:
         raise CertificateError("it contains no certificate in PEM format")
     try:
-        return [_described(one) for one in x509.load_pem_x509_certificates(pem)]
+        return [_described(certificate) for certificate in x509.load_pem_x509_certificates(pem)]
     except (ValueError, x509.InvalidVersion, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as error:
         raise CertificateError("it contains a damaged certificate") from error
 
 
 def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
-    return next((one.value for one in certificate.extensions if isinstance(one.value, kind)), None)
+    return next((present.value for present in certificate.extensions if isinstance(present.value, kind)), None)
 
 
 def _described(parsed: x509.Certificate) -> Certificate:
@@ -98,7 +98,7 @@ def _described(parsed: x509.Certificate) -> Certificate:
         common_name=str(common_names[-1].value) if common_names else "",
         subject=parsed.subject.rfc4514_string(),
         issuer=parsed.issuer.rfc4514_string(),
-        hosts=tuple(str(one.value).lower() for one in names if isinstance(one, x509.DNSName | x509.IPAddress)),
+        hosts=tuple(str(entry.value).lower() for entry in names if isinstance(entry, x509.DNSName | x509.IPAddress)),
         starts=parsed.not_valid_before_utc.timestamp(),
         ends=parsed.not_valid_after_utc.timestamp(),
         is_ca=constraints.ca if constraints else parsed.version is x509.Version.v1 and parsed.issuer == parsed.subject,
@@ -133,14 +133,14 @@ def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: floa
 
     def extensions(found: list[Certificate]) -> Iterator[list[Certificate]]:
         candidates = () if found[-1] in trusted else dict.fromkeys((*trusted, *chain))
-        signers = [one for one in candidates if one not in found and one.is_ca and one.signed(found[-1])]
+        signers = [ca for ca in candidates if ca not in found and ca.is_ca and ca.signed(found[-1])]
         if not signers:
             yield found
-        for signer in sorted(signers, key=lambda one: (one in trusted, one.ends), reverse=True):
+        for signer in sorted(signers, key=lambda ca: (ca in trusted, ca.ends), reverse=True):
             yield from extensions([*found, signer])
 
     def rank(found: list[Certificate]) -> tuple[bool, bool]:
-        return found[-1] in trusted, now is None or all(one.starts <= now <= one.ends for one in found)
+        return found[-1] in trusted, now is None or all(cert.starts <= now <= cert.ends for cert in found)
 
     return max(itertools.islice(extensions([chain[0]]), PATHS_MAX), key=rank)
 

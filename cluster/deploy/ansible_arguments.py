@@ -22,7 +22,7 @@ _VALUES = {
     "become_password_file": "--become-password-file",
 }
 _DEFAULTS = {"connection": "ssh", "become_method": "sudo"}
-_OF_SSH = ("ssh_common_args", "ssh_extra_args", "scp_extra_args", "sftp_extra_args")
+_SSH_OPTIONS = ("ssh_common_args", "ssh_extra_args", "scp_extra_args", "sftp_extra_args")
 _NOT_REPEATED = (*OF_RUN, "built_package", "command_began")
 _SECRET = re.compile(r"(?i)pass|pwd|secret|token|credential|vault|key")
 _PATH_VARIABLE = re.compile(r"kvorum_(secrets|peer_key|server_key)|.*_file")
@@ -40,9 +40,9 @@ def repeated(parsed: Mapping[str, Any]) -> Iterator[str]:
     for name, flag in _VALUES.items():
         if parsed.get(name) and parsed[name] != _DEFAULTS.get(name):
             yield f"{flag}={parsed[name]}"
-    for name in _OF_SSH:
+    for name in _SSH_OPTIONS:
         if parsed.get(name):
-            yield f"--{name.replace('_', '-')}={_of_ssh(parsed[name])}"
+            yield f"--{name.replace('_', '-')}={_ssh_arguments(parsed[name])}"
     yield from (f"--vault-password-file={path}" for path in parsed.get("vault_password_files", ()))
     yield from (f"--vault-id={_vault_id(text)}" for text in parsed.get("vault_ids", ()))
     for text in parsed.get("extra_vars", ()):
@@ -54,7 +54,7 @@ def _inventory(source: str) -> str:
     return source if is_list_of_hosts else os.path.abspath(source)
 
 
-def _of_ssh(text: str) -> str:
+def _ssh_arguments(text: str) -> str:
     """The ssh arguments in `text`, with absolute paths for a configuration file (-F) and a key (-i)."""
     return re.sub(r"(?<!\S)(-[Fi] *)([\w.][^\s'\"]*)", lambda match: match[1] + _ssh_path(match[2]), text)
 

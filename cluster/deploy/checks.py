@@ -85,11 +85,13 @@ def _unsuitable(found: Facts, package: Package) -> str:
 
 
 def check_site(site: Site) -> None:
-    for one in site.machines:
-        if one.facts.data and one.name != one.alias and not one.host.name:
-            site.note(f"{one.alias} stays the member {one.name}; kvorum_name records that")
-    problems = [problem for one in site.machines for problem in _setting_problems(one)]
-    problems += [problem for one in site.machines if not one.facts.data for problem in _host_problems(site, one)]
+    for machine in site.machines:
+        if machine.facts.data and machine.name != machine.alias and not machine.host.name:
+            site.note(f"{machine.alias} stays the member {machine.name}; kvorum_name records that")
+    problems = [problem for machine in site.machines for problem in _setting_problems(machine)]
+    problems += [
+        problem for machine in site.machines if not machine.facts.data for problem in _host_problems(site, machine)
+    ]
     _refuse(problems)
 
 
@@ -179,14 +181,14 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
     elif system.fsync_seconds > FSYNC_SECONDS_GOOD:
         site.note(f"{slow}; every write waits for one, so below {FSYNC_SECONDS_GOOD * 1000:.0f} ms is advisable")
 
-    apart = {other.alias: _apart(system.clock, other.facts.system.clock) for other in site.machines}
+    apart = {other.alias: _clock_distance(system.clock, other.facts.system.clock) for other in site.machines}
     wrong = {other: seconds for other, seconds in apart.items() if seconds > thresholds.CLOCK_SECONDS}
     if 2 * len(wrong) >= len(apart):
         yield f"the clock of {alias} is {min(wrong.values()):.0f} s or more from that of {', '.join(wrong)}: run NTP"
-    elif (seconds := _apart(system.clock, (0.0, 0.0))) > CONTROLLER_CLOCK_SECONDS_MAX:
+    elif (seconds := _clock_distance(system.clock, (0.0, 0.0))) > CONTROLLER_CLOCK_SECONDS_MAX:
         yield f"the clock of {alias} is {seconds:.0f} s from this machine's, which dates the certificates: run NTP"
 
 
-def _apart(one: tuple[float, ...], other: tuple[float, ...]) -> float:
+def _clock_distance(one: tuple[float, ...], other: tuple[float, ...]) -> float:
     """The least distance between two clocks, each known as an interval."""
     return max(one[0] - other[1], other[0] - one[1], 0.0)

@@ -95,9 +95,9 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
     chain = keyring.get(f"clients/{name}/client.pem")
     key = keyring.get(f"clients/{name}/client.key")
     is_usable = is_pair(chain, key)
-    if not any(one.path("trusted-ca-file") for one in tls.machines):
+    if not any(machine.path("trusted-ca-file") for machine in tls.machines):
         return
-    if tls.supplied or not any(one.key for one in tls.active):
+    if tls.supplied or not any(authority.key for authority in tls.active):
         if not is_usable or is_due(site, chain):
             needed = "a new certificate" if is_usable else "a certificate"
             site.note(
@@ -105,7 +105,9 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
                 f"it into {keyring.path(f'clients/{name}')} as client.pem and client.key"
             )
         return
-    issuer = next((one for one in reversed(tls.active) if one.key and tls.is_accepted(one.chain)), None)
+    issuer = next(
+        (authority for authority in reversed(tls.active) if authority.key and tls.is_accepted(authority.chain)), None
+    )
     if issuer is None:
         return
     if not is_usable or not issuer.has_signed(chain) or (is_due(site, chain) and issuer.can_extend(chain)):
@@ -114,7 +116,7 @@ def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
 
 
 def voters(site: Site) -> list[Machine]:
-    return [one for one in site.holders if one.member and not one.member.is_learner]
+    return [machine for machine in site.holders if machine.member and not machine.member.is_learner]
 
 
 def endpoints(keyring: Keyring) -> list[str]:
@@ -127,8 +129,8 @@ def _environment(site: Site, name: str) -> str:
     """The text of the client's file `env`, which sets the variables of kvorumctl and etcdctl."""
     keyring = site.keyring
     members = voters(site)
-    values = {"KVORUMCTL_ENDPOINTS": ",".join(one.endpoint for one in members)}
-    values["ETCDCTL_ENDPOINTS"] = ",".join(one.client_url for one in members)
+    values = {"KVORUMCTL_ENDPOINTS": ",".join(machine.endpoint for machine in members)}
+    values["ETCDCTL_ENDPOINTS"] = ",".join(machine.client_url for machine in members)
     files = {
         "KVORUMCTL_CURVE_SERVER_KEY": "cluster.key",
         "KVORUMCTL_CURVE_CLIENT_KEY": "client.key_secret",

@@ -72,11 +72,19 @@ def _check_identity(site: Site) -> None:
     """Raise Refusal unless the hosts have the data of one cluster, and the secrets directory is that cluster's."""
     own = site.keyring.record
     directory = site.keyring.directory
-    usable = [one for one in site.machines if not one.is_lost and (one.member or one.serves or site.view is None)]
-    clusters = {one.alias: one.facts.data.cluster for one in usable if one.facts.data and one.facts.data.cluster}
-    for one in usable:  # a restore can have changed the cluster's ID
-        if one.is_former and own.id and one.facts.files.get(MARK, "").strip() == own.id:
-            clusters.pop(one.alias, None)
+    usable = [
+        machine
+        for machine in site.machines
+        if not machine.is_lost and (machine.member or machine.serves or site.view is None)
+    ]
+    clusters = {
+        machine.alias: machine.facts.data.cluster
+        for machine in usable
+        if machine.facts.data and machine.facts.data.cluster
+    }
+    for machine in usable:  # a restore can have changed the cluster's ID
+        if machine.is_former and own.id and machine.facts.files.get(MARK, "").strip() == own.id:
+            clusters.pop(machine.alias, None)
     if len(set(clusters.values())) > 1:
         have = ", ".join(f"{alias} has {cluster}" for alias, cluster in clusters.items())
         raise Refusal(f"the hosts have the data of different clusters ({have}): an inventory describes one")
@@ -103,9 +111,11 @@ def _check_identity(site: Site) -> None:
 
 def _has_the_keys_in_use(site: Site) -> bool:
     """Whether the secrets directory can sign for the members, and no rotation has begun without it."""
-    domains = [one for one in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if one.bundles and not one.supplied]
+    domains = [
+        domain for domain in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if domain.bundles and not domain.supplied
+    ]
     keys = curve_keys.CurveKeys(site)
-    on_members = {curve_keys.public_key(text) for one in keys.holders for text in curve_keys.held(one)}
+    on_members = {curve_keys.public_key(text) for machine in keys.holders for text in curve_keys.held(machine)}
     for domain in domains:
         for bundle in domain.bundles:
             if not any(ca.key and anchor(ca.chain, bundle) for ca in domain.active):

@@ -54,15 +54,15 @@ class CurveKeys:
     def __init__(self, site: Site) -> None:
         self.site = site
         keyring = site.keyring
-        self.machines = [one for one in site.machines if one.path(SECRET_KEY)]
-        self.holders = [one for one in site.holders if one in self.machines and held(one)]
+        self.machines = [machine for machine in site.machines if machine.path(SECRET_KEY)]
+        self.holders = [machine for machine in site.holders if machine in self.machines and held(machine)]
         self.active = [keyring.get(f"{stem(CURVE, number)}.key_secret") for number in keyring.active(CURVE)]
         self._of_clients = [keyring.get(f"clients/{name}/cluster.key") for name in sorted(keyring.clients)]
 
     @property
     def is_rotating(self) -> bool:
         newest = public_key(self.active[-1])
-        return len(self.active) > 1 or any(public_key(held(one)[0]) != newest for one in self.holders)
+        return len(self.active) > 1 or any(public_key(held(machine)[0]) != newest for machine in self.holders)
 
     @property
     def for_clients(self) -> str:
@@ -84,8 +84,8 @@ class CurveKeys:
         The newest key replaces the present one once that is retired, and all copies of the public key are the newest.
         """
         newest = self.active[-1]
-        present = next((held(one)[0] for one in (machine, *self.holders) if one in self.holders), self.active[0])
-        copies = [*self._of_clients, *(one.facts.files.get(public_path(one), "") for one in self.holders)]
+        present = next((held(other)[0] for other in (machine, *self.holders) if other in self.holders), self.active[0])
+        copies = [*self._of_clients, *(other.facts.files.get(public_path(other), "") for other in self.holders)]
         distributed = {public_key(text) for text in copies} - {""}
         is_unused = distributed == {public_key(newest)}
         if public_key(present) not in map(public_key, self.active) and is_unused:
@@ -105,10 +105,10 @@ class CurveKeys:
         if public_key(files.get(public_path(machine), "")) != public_key(self.for_clients):
             yield File(public_path(machine), self.for_clients)
 
-        secrets = {f"{_OF_MEMBER}{_file_name(one)}": one.facts.files.get(MEMBER_KEY, "") for one in self.machines}
+        secrets = {f"{_OF_MEMBER}{_file_name(other)}": other.facts.files.get(MEMBER_KEY, "") for other in self.machines}
         if not public_key(files.get(MEMBER_KEY, "")):
-            secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = made = curve.generate("root")[1]
-            yield private(MEMBER_KEY, made)
+            secrets[f"{_OF_MEMBER}{_file_name(machine)}"] = member_key = curve.generate("root")[1]
+            yield private(MEMBER_KEY, member_key)
         of_client = _prefix_of_clients(site)
         for name in sorted(site.keyring.clients):
             secrets[f"{of_client}{name}"] = site.keyring.get(f"clients/{name}/client.key_secret")
@@ -126,7 +126,7 @@ class CurveKeys:
 def is_only_on_members(site: Site, user: str) -> bool:
     """Whether the members allow a key that this secrets directory made for `user`, whom it no longer knows."""
     name = f"{_prefix_of_clients(site)}{user}.key"
-    return user not in site.keyring.clients and any(name in _allowed(one) for one in site.holders)
+    return user not in site.keyring.clients and any(name in _allowed(machine) for machine in site.holders)
 
 
 def _prefix_of_clients(site: Site) -> str:

@@ -24,12 +24,12 @@ from cluster.deploy.steps import Disable, Keep, Refusal, SetAside, StartEtcd, St
 
 def members(facts: Mapping[str, Facts]) -> dict[str, Etcd]:
     """The members of etcd, by the alias of their hosts."""
-    return {alias: one.etcd for alias, one in sorted(facts.items()) if one.etcd}
+    return {alias: observed.etcd for alias, observed in sorted(facts.items()) if observed.etcd}
 
 
 def has_stopped(facts: Mapping[str, Facts]) -> bool:
     found = members(facts).values()
-    return bool(found) and all(one.is_final for one in found)
+    return bool(found) and all(etcd.is_final for etcd in found)
 
 
 def check(site: Site) -> None:
@@ -51,7 +51,7 @@ def check(site: Site) -> None:
             raise Refusal(f"{unit} on {alias} is not a member of the etcd at FROM_ETCD: check that and FROM_UNIT")
         if not etcd.running and not etcd.is_final:
             raise Refusal(f"etcd on {alias} has not stopped in good order, so its database may lack writes")
-    if missing := sorted(name for id, name in expected.items() if id not in {one.member for one in found.values()}):
+    if missing := sorted(name for id, name in expected.items() if id not in {etcd.member for etcd in found.values()}):
         raise Refusal(
             f"no reachable host runs {', '.join(missing)} of etcd as {unit}, so the playbook could not stop all of "
             f"etcd. Check FROM_UNIT, list etcd's other hosts in the group {ETCD}, and remove dead members from etcd"
@@ -78,7 +78,7 @@ def with_final_state(site: Site, move: Recovery) -> Recovery:
 def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> None:
     """Raise Refusal if the move cannot be undone, and Unconfirmed if the operator must first agree to lose writes."""
     having = [host.alias for host in inventory.hosts if facts[host.alias].data]
-    if not any(one.is_retired for one in members(facts).values()):
+    if not any(etcd.is_retired for etcd in members(facts).values()):
         raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
     if having and keyring.recovery.request != inventory.recovery:
         raise Refusal(f"the data of this cluster does not come from {inventory.recovery}, so UNDO is refused")
@@ -86,14 +86,16 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
         if observed.unreachable and alias not in inventory.monitoring:
             raise Refusal(f"UNDO needs all hosts, but {alias} is unreachable: {observed.unreachable}")
     if having and keyring.recovery.source:
-        intact = sum(one.is_final or one.running for one in members(facts).values())
+        intact = sum(etcd.is_final or etcd.running for etcd in members(facts).values())
         count = len(keyring.recovery.source.etcd_members)
         if 2 * intact <= count:
             raise Refusal(f"UNDO is refused: only {intact} of etcd's {count} members have the data that the move left")
     if having:
         _check_hosts_of_undo(facts)
     if having and not (run.consent or run.is_rehearsal):
-        reached = max((str(one.view.revision) for one in facts.values() if one.view), key=int, default="unknown")
+        reached = max(
+            (str(observed.view.revision) for observed in facts.values() if observed.view), key=int, default="unknown"
+        )
         raise Unconfirmed(
             f"etcd, at revision {keyring.recovery.revision}, replaces kvorum, whose revision is {reached}. etcd lacks "
             f"all that was written since the move. kvorum's data on {', '.join(having)} is renamed, not deleted"
@@ -103,8 +105,10 @@ def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyri
 def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
     """Raise Refusal if a majority of kvorum's members is outside the inventory, and would keep serving beside etcd. The
     inventory may have changed since the move."""
-    listed = {member.id: member.name for one in facts.values() if one.view for member in one.view.members}
-    reached = {one.data.member for one in facts.values() if one.data}
+    listed = {
+        member.id: member.name for observed in facts.values() if observed.view for member in observed.view.members
+    }
+    reached = {observed.data.member for observed in facts.values() if observed.data}
     others = sorted(name or id for id, name in listed.items() if id not in reached)
     if 2 * len(others) > len(listed):
         raise Refusal(f"{', '.join(others)} would keep serving beside etcd: add their hosts to the inventory")
@@ -113,12 +117,12 @@ def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
 def way_back(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> list[Step]:
     """The next steps that undo the move. etcd starts last, so it never serves at the same time as kvorum."""
     steps: list[Step] = []
-    for alias, one in facts.items():
-        if one.data:
-            enabled = [unit for unit in (AGENT_UNIT, BACKUP_TIMER) if one.unit(unit).enabled]
+    for alias, observed in facts.items():
+        if observed.data:
+            enabled = [unit for unit in (AGENT_UNIT, BACKUP_TIMER) if observed.unit(unit).enabled]
             steps += [Disable(alias, f"turn off {unit}", unit) for unit in enabled]
-            wal_dir = settings.path(settings.parse(one.files.get(CONFIG, "")), "wal-dir")
-            directories = tuple(filter(None, (wal_dir, one.data.path)))
+            wal_dir = settings.path(settings.parse(observed.files.get(CONFIG, "")), "wal-dir")
+            directories = tuple(filter(None, (wal_dir, observed.data.path)))
             steps.append(SetAside(alias, f"stop kvorum, and rename {' and '.join(directories)}", directories))
     if steps:
         return steps

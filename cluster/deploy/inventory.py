@@ -292,7 +292,7 @@ def _place_of_backup(text: str, cluster: _Variables, hosts: Iterable[Host]) -> B
     host, colon, path = text.partition(":/")
     if not colon or "/" in host:
         return Backup(cluster.path("kvorum_restore").rstrip("/"))
-    if host not in [one.alias for one in hosts]:
+    if host not in [listed_host.alias for listed_host in hosts]:
         raise Refusal(f"RESTORE names the host {host}, which is not among the inventory's members")
     return Backup(f"/{path}".rstrip("/"), host)
 
@@ -437,7 +437,7 @@ def _prefix(user: str, given: object) -> str:
     if not isinstance(given, str):
         raise Refusal(f"kvorum_users: {user} has the prefix {given!r}; put it into quotes")
     if re.search(r"[,*?\s]|^\[.*\]$", given):
-        meant = [re.split(r"[*?]", one)[0] for one in re.split(r"[,\s]+", given.strip("[] ")) if one]
+        meant = [re.split(r"[*?]", word)[0] for word in re.split(r"[,\s]+", given.strip("[] ")) if word]
         raise Refusal(
             f"kvorum_users: {user} has the prefix {given!r}, but a prefix is neither a list nor a pattern. Did you "
             f"mean {json.dumps(meant)}? If keys really begin so, write {json.dumps({'literal': given})}"

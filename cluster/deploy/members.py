@@ -46,9 +46,9 @@ def check(site: Site) -> None:
             hosts = "\n".join(f"{host.alias}: {site.facts[host.alias].unreachable}" for host in site.unreachable)
             raise Refusal(f"no member serves, and a cluster is not founded while a host is unreachable:\n{hosts}")
         situations.check(site)
-        for one in site.holders:
-            if one.facts.data and not one.facts.data.member and not site.model:
-                raise Refusal(f"{one.alias}: {one.facts.data.path} has data, but not a member's: move it away")
+        for machine in site.holders:
+            if machine.facts.data and not machine.facts.data.member and not site.model:
+                raise Refusal(f"{machine.alias}: {machine.facts.data.path} has data, but not a member's: move it away")
         return
     unknown = " or ".join(host.alias for host in site.unreachable if host.alias not in site.absent)
     hint = f". If it is on {unknown}, which is unreachable, give that host its kvorum_name" if unknown else ""
@@ -61,24 +61,27 @@ def check(site: Site) -> None:
     for alias, member in site.absent.items():
         if alias in remove or _is_named(member, remove):
             problems.append(f"{alias} is unreachable: to remove it, also take it out of the inventory")
-    for one in site.machines:
-        if {one.alias, one.name} & set(remove) or (one.member and _is_named(one.member, remove)):
-            if one.member and one.member.name and not one.is_lost and not site.strangers:
-                site.note(f"REMOVE has nothing left to do for {one.alias}: it is in the inventory, and has its data")
-        elif one.is_lost and not _may_recover(one):
+    for machine in site.machines:
+        if {machine.alias, machine.name} & set(remove) or (machine.member and _is_named(machine.member, remove)):
+            if machine.member and machine.member.name and not machine.is_lost and not site.strangers:
+                site.note(
+                    f"REMOVE has nothing left to do for {machine.alias}: it is in the inventory, and has its data"
+                )
+        elif machine.is_lost and not _may_recover(machine):
             problems.append(
-                f"the data of the member {one.name} on {one.alias} is missing or unusable. If its disk is only not "
-                f"mounted, mount it. Otherwise REMOVE={one.name} removes the member, and the host joins as a new one"
+                f"the data of the member {machine.name} on {machine.alias} is missing or unusable. If its disk is "
+                f"only not mounted, mount it. Otherwise REMOVE={machine.name} removes the member, and the host joins "
+                "as a new one"
             )
-        elif one.facts.data and not one.member and not (one.is_former and _is_recovering(site)):
+        elif machine.facts.data and not machine.member and not (machine.is_former and _is_recovering(site)):
             problems.append(
-                f"{one.alias} is not a member, but has data in {one.facts.data.path}. REMOVE={one.name} renames that "
-                "directory, and the host joins as a new member"
+                f"{machine.alias} is not a member, but has data in {machine.facts.data.path}. "
+                f"REMOVE={machine.name} renames that directory, and the host joins as a new member"
             )
-        elif one.facts.stray_wal and not one.member and not site.inventory.survivor:
+        elif machine.facts.stray_wal and not machine.member and not site.inventory.survivor:
             problems.append(
-                f"{one.alias} is not a member, but has a WAL in {one.facts.stray_wal}. REMOVE={one.name} renames that "
-                "directory, and the host joins as a new member"
+                f"{machine.alias} is not a member, but has a WAL in {machine.facts.stray_wal}. "
+                f"REMOVE={machine.name} renames that directory, and the host joins as a new member"
             )
     if problems:
         raise Refusal("\n".join(problems))
@@ -126,14 +129,16 @@ def _is_replaced(site: Site, machine: Machine) -> bool:
 
 def install(site: Site) -> Iterator[Step]:
     """The steps that install the package on hosts that are not members yet. Members get it when they restart."""
-    for one in site.machines:
-        is_member = one in site.holders and one.facts.data and one.facts.version
-        if not is_member and not site.is_current(one):
-            yield Install(one.alias, f"install kvorum {site.inventory.package.version}", site.urls_of_others(one))
+    for machine in site.machines:
+        is_member = machine in site.holders and machine.facts.data and machine.facts.version
+        if not is_member and not site.is_current(machine):
+            yield Install(
+                machine.alias, f"install kvorum {site.inventory.package.version}", site.urls_of_others(machine)
+            )
 
 
 def founders(site: Site) -> str:
-    return ",".join(f"{one.name}={url}" for one in site.machines for url in one.peer_urls)
+    return ",".join(f"{machine.name}={url}" for machine in site.machines for url in machine.peer_urls)
 
 
 def found(site: Site) -> Iterator[Step]:
@@ -143,18 +148,22 @@ def found(site: Site) -> Iterator[Step]:
     members = founders(site)
     if site.holders:  # the founders are settled
         members = settings.text_of(site.holders[0].installed.get("initial-cluster"))
-    founding = [one for one in site.machines if f"{one.name}={one.peer_urls[0]}" in members.split(",")]
+    founding = [machine for machine in site.machines if f"{machine.name}={machine.peer_urls[0]}" in members.split(",")]
     first = {
         "initial_cluster": members,
         "initial_cluster_state": "new",
         "initial_cluster_token": site.keyring.record.id,
     }
-    configs = {one: one.config(**first) for one in founding if not one.facts.data}
+    configs = {machine: machine.config(**first) for machine in founding if not machine.facts.data}
     if steps := [_configure(one, text) for one, text in configs.items() if text != one.facts.files.get(CONFIG)]:
         yield from steps
     elif configs:
-        for one in founding:
-            yield _revive(site, one) if one.facts.data else Start(one.alias, f"start {one.name} as a founding member")
+        for machine in founding:
+            yield (
+                _revive(site, machine)
+                if machine.facts.data
+                else Start(machine.alias, f"start {machine.name} as a founding member")
+            )
 
 
 def _configure(machine: Machine, text: str) -> Step:
@@ -193,10 +202,16 @@ def revive(site: Site) -> Iterator[Step]:
     Stopped members start together, because none may become ready without the others. Running members may only seem not
     to serve, so they go one at a time.
     """
-    down = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.serves]
-    down += [one for one in site.machines if one.is_lost and _may_recover(one) and not _is_replaced(site, one)]
-    stopped = [one for one in down if not one.facts.unit().running]
-    running = sorted(down, key=lambda one: not _reasons(site, one))
+    down = [
+        machine for machine in site.holders if machine.facts.data and machine.facts.data.member and not machine.serves
+    ]
+    down += [
+        machine
+        for machine in site.machines
+        if machine.is_lost and _may_recover(machine) and not _is_replaced(site, machine)
+    ]
+    stopped = [machine for machine in down if not machine.facts.unit().running]
+    running = sorted(down, key=lambda machine: not _reasons(site, machine))
     chosen = stopped or running[:1]
     for machine in chosen:
         yield _revive(site, machine)
@@ -268,13 +283,17 @@ def change_membership(site: Site) -> Iterator[Step]:
     """
     if not site.view or not site.caller:
         return
-    if former := [one for one in site.machines if one.is_former]:  # they may serve the old data
+    if former := [machine for machine in site.machines if machine.is_former]:  # they may serve the old data
         yield from map(set_aside, former)
         return
     caller = site.caller.alias
-    dead = [one.member for one in site.machines if one.member and _is_replaced(site, one)]
+    dead = [machine.member for machine in site.machines if machine.member and _is_replaced(site, machine)]
     dead += [member for member in site.strangers if not member.listening or member.is_learner]
-    joining = [one for one in site.machines if not one.member or one.member.is_learner or not one.facts.data]
+    joining = [
+        machine
+        for machine in site.machines
+        if not machine.member or machine.member.is_learner or not machine.facts.data
+    ]
     # A founder that starts late is a voter. Without it, the cluster would refuse other changes.
     joining.sort(key=lambda one: (one.member is None, one.member is not None and one.member.is_learner))
     if dead:
@@ -285,11 +304,11 @@ def change_membership(site: Site) -> Iterator[Step]:
         site.note(f"{joining[0].alias} joins when all members are reachable, or the lost ones are removed")
     elif site.strangers:
         leader = site.view.leader
-        yield _remove(site, caller, min(site.strangers, key=lambda one: one.id == leader))
+        yield _remove(site, caller, min(site.strangers, key=lambda member: member.id == leader))
 
 
 def _remove(site: Site, caller: str, member: Member) -> Step:
-    if not _has_quorum(site, [one for one in _voters(site) if one != member]):
+    if not _has_quorum(site, [voter for voter in _voters(site) if voter != member]):
         raise Refusal(f"without {_label(member)}, too few members would run for a quorum: bring the others back first")
     return Remove(caller, f"remove the member {_label(member)}", member.id)
 
@@ -311,8 +330,8 @@ def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
     elif not all(Domain(site, ca).is_ready(machine) for ca in (PEER_CA, CLIENTS_CA)):
         raise Refusal(f"{machine.alias} cannot join until all members are reachable and trust its certificates' CA")
     else:
-        others = [one for one in site.members if one != member]
-        named = [(one.id if one.name in ("", machine.name) else one.name, one.peer_urls) for one in others]
+        others = [other for other in site.members if other != member]
+        named = [(other.id if other.name in ("", machine.name) else other.name, other.peer_urls) for other in others]
         cluster = ",".join(
             f"{name}={url}" for name, urls in (*named, (machine.name, machine.peer_urls)) for url in urls
         )
@@ -327,7 +346,9 @@ def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
 
 def roll(site: Site) -> Iterator[Step]:
     """Restart the next member that needs it, the leader last."""
-    waiting = sorted((one for one in site.holders if one.serves and _reasons(site, one)), key=site.leads)
+    waiting = sorted(
+        (machine for machine in site.holders if machine.serves and _reasons(site, machine)), key=site.leads
+    )
     if not waiting:
         return
     machine = waiting[0]
@@ -344,11 +365,11 @@ def roll(site: Site) -> Iterator[Step]:
 
 def settle(site: Site) -> Iterator[Step]:
     """The steps that need no restart: update the configuration file, and enable the member at boot."""
-    for one in (one for one in site.holders if one.serves and not one.is_changed):
-        text = config_of(site, one)
-        if settings.parse(text) != one.installed or settings.own_part(text) != settings.own_part(
-            one.facts.files[CONFIG]
+    for machine in (machine for machine in site.holders if machine.serves and not machine.is_changed):
+        text = config_of(site, machine)
+        if settings.parse(text) != machine.installed or settings.own_part(text) != settings.own_part(
+            machine.facts.files[CONFIG]
         ):
-            yield Write(one.alias, f"update {CONFIG}, which needs no restart", (File(CONFIG, text),))
-        if not one.facts.unit().enabled:
-            yield Start(one.alias, f"enable {one.name} at boot")
+            yield Write(machine.alias, f"update {CONFIG}, which needs no restart", (File(CONFIG, text),))
+        if not machine.facts.unit().enabled:
+            yield Start(machine.alias, f"enable {machine.name} at boot")

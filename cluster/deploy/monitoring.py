@@ -94,7 +94,9 @@ def _prometheus(cluster: Monitored, settings: str) -> list[File]:
     own = f"{DIRECTORY}/clusters/{cluster.name}"
     rules = f"{DIRECTORY}/rules.yml"
     members = [{"targets": [address], "labels": {"member": name}} for name, address in sorted(cluster.members.items())]
-    agents = [{"targets": [one], "labels": {"cluster_job": job}} for one in sorted(cluster.backup_agents.values())]
+    agents = [
+        {"targets": [address], "labels": {"cluster_job": job}} for address in sorted(cluster.backup_agents.values())
+    ]
     found = [File(rules, cluster.rules.encode()), _json(f"{own}/members.json", members)]
     found.append(_json(f"{own}/backup-agents.json", agents))
 
@@ -132,7 +134,7 @@ def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
     items = before.get(key) or []
     if not isinstance(items, list):
         raise MonitoringError(f"{READS}: {key} is not a list")
-    names = [one.get("job_name") if isinstance(one, dict) else one for one in items]
+    names = [existing.get("job_name") if isinstance(existing, dict) else existing for existing in items]
     if (item["job_name"] if isinstance(item, dict) else item) in names:
         return text
     changed = _inserted(text, key, json.dumps(item))

@@ -32,12 +32,12 @@ def establish(site: Site) -> Iterator[Keep]:
     keys = CurveKeys(site)
     _check(site, domains, keys)
     if not keyring.record.id:
-        cluster = next((one.facts.data.cluster for one in site.holders if one.facts.data), "")
+        cluster = next((machine.facts.data.cluster for machine in site.holders if machine.facts.data), "")
         says = f"take over cluster {cluster}" if cluster else "begin a new cluster"
         files = {".gitignore": "*\n"} | keyring.recorded(Record(random_text(), cluster))
         yield Keep("", f"{says}, with its secrets in {keyring.directory}", files)
         return
-    for domain in (one for one in domains if one.machines and not one.supplied and not one.active):
+    for domain in (domain for domain in domains if domain.machines and not domain.supplied and not domain.active):
         if not site.holders:
             yield _new_ca(site, domain.ca)
         elif domain.bundles:
@@ -61,12 +61,12 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
     """Raise Refusal if a CA or a CURVE key in the secrets directory is damaged, or is not the members'."""
     keyring = site.keyring
     advice = "It belongs to another cluster, or is an outdated copy: restore the right one"
-    for domain in (one for one in domains if not one.supplied):
+    for domain in (domain for domain in domains if not domain.supplied):
         known = [*domain.active, *domain.retired]
-        for one in known:
-            if not parsed(one.chain):
-                raise Refusal(f"{one.name}.pem is damaged: restore it from your copy")
-        if known and domain.bundles and not any(anchor(one.chain, "".join(domain.bundles)) for one in known):
+        for authority in known:
+            if not parsed(authority.chain):
+                raise Refusal(f"{authority.name}.pem is damaged: restore it from your copy")
+        if known and domain.bundles and not any(anchor(ca.chain, "".join(domain.bundles)) for ca in known):
             raise Refusal(f"the members do not trust {domain.active[-1].name}.pem. {advice}")
         if domain.active and domain.active[-1].key and is_due(site, domain.active[-1].chain):
             site.note(f"{domain.active[-1].name}.pem is in the last third of its life: replace it with ROTATE=ca")
@@ -74,7 +74,7 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
     for name in names:
         if not public_key(keyring.get(name)):
             raise Refusal(f"{keyring.path(name)} is damaged: restore it from your copy")
-    on_members = {public_key(text) for one in keys.holders for text in held(one)}
+    on_members = {public_key(text) for machine in keys.holders for text in held(machine)}
     if names and on_members and not on_members & {public_key(keyring.get(name)) for name in names}:
         raise Refusal(f"the members have another CURVE key than {keyring.path(names[-1])}. {advice}")
 
@@ -92,17 +92,19 @@ def requested(site: Site) -> Iterator[Keep]:
         raise Refusal(f"a rotation cannot begin while {site.unreachable[0].alias} is unreachable")
     newest = {secret: max(keyring.generations(secret), default=0) for secret in (CLIENTS_CA, CURVE)}
     if "ca" in inventory.rotate and (site.holders or site.expects_restored_data):
-        managed = [one for one in (peers, clients) if one.active and not one.supplied]
+        managed = [domain for domain in (peers, clients) if domain.active and not domain.supplied]
         if not managed:
             raise Refusal(
                 "ROTATE=ca: the playbook manages no CA of this cluster; see docs/install/deploy.md for your own"
             )
-        for one in site.machines:
+        for machine in site.machines:
             for setting in ("cert-file", "trusted-ca-file"):
-                if one.path(setting) and one.path(setting) == one.path(f"peer-{setting}"):
-                    raise Refusal(f"ROTATE=ca: on {one.alias}, give {setting} and peer-{setting} separate files first")
+                if machine.path(setting) and machine.path(setting) == machine.path(f"peer-{setting}"):
+                    raise Refusal(
+                        f"ROTATE=ca: on {machine.alias}, give {setting} and peer-{setting} separate files first"
+                    )
         if clients not in managed or not clients.is_rotating:
-            for domain in (one for one in managed if not one.is_rotating):
+            for domain in (domain for domain in managed if not domain.is_rotating):
                 newest[domain.ca] = _following(site, domain.ca)
                 yield _new_ca(site, domain.ca)
     if "curve" in inventory.rotate and site.holders:
@@ -126,8 +128,8 @@ def _new_ca(site: Site, ca: str) -> Keep:
     """The step that makes a CA's next generation.
     It writes the key first: a generation exists once its certificate does."""
     name = stem(ca, _following(site, ca))
-    made = issuing.make_ca(f"kvorum {name} {site.keyring.record.id[:8]}", site.now)
-    return Keep("", f"make the CA {name}", {f"{name}.key": as_text(made.key), f"{name}.pem": as_text(made.certificate)})
+    pair = issuing.make_ca(f"kvorum {name} {site.keyring.record.id[:8]}", site.now)
+    return Keep("", f"make the CA {name}", {f"{name}.key": as_text(pair.key), f"{name}.pem": as_text(pair.certificate)})
 
 
 def _new_curve_key(site: Site) -> Keep:

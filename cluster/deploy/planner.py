@@ -180,15 +180,15 @@ def _install(site: Site, phase: Phase) -> Iterable[Step]:
 def _files(site: Site) -> Iterator[Step]:
     """The steps that write each host's keys, certificates and marks. Members reload them while they run."""
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
-    for one in (one for one in site.machines if one.facts.version):
-        wanted = {file.path: file for file in (*copies.marks(site), _mounts(one))}
-        if site.mark and not one.is_former:
+    for machine in (machine for machine in site.machines if machine.facts.version):
+        wanted = {file.path: file for file in (*copies.marks(site), _mounts(machine))}
+        if site.mark and not machine.is_former:
             wanted[RECOVERED] = File(RECOVERED, site.mark + "\n")
-        for file in (*(file for source in sources for file in source.files(one)), *_copies(site, one)):
+        for file in (*(file for source in sources for file in source.files(machine)), *_copies(site, machine)):
             wanted.setdefault(file.path, file)
-        if changed := tuple(file for file in wanted.values() if file.content != one.facts.files.get(file.path)):
+        if changed := tuple(file for file in wanted.values() if file.content != machine.facts.files.get(file.path)):
             names = ", ".join(map(_file_label, changed))
-            yield Write(one.alias, f"write {names}", changed)
+            yield Write(machine.alias, f"write {names}", changed)
 
 
 def _file_label(file: File) -> str:

@@ -20,9 +20,13 @@ class Prediction:
         self.facts = dict(facts)
         self.secrets = dict(secrets)
         self.package = package
-        self.view = next((one.view for one in facts.values() if one.view and one.view.members), None)
+        self.view = next(
+            (observed.view for observed in facts.values() if observed.view and observed.view.members), None
+        )
         """The cluster; None until it is founded, or if no member serves."""
-        self._cluster = next((one.data.cluster for one in facts.values() if one.data and one.view), "new")
+        self._cluster = next(
+            (observed.data.cluster for observed in facts.values() if observed.data and observed.view), "new"
+        )
         self._count = 0
 
     def apply(self, step: Step) -> None:
@@ -71,10 +75,10 @@ class Prediction:
                 self.facts[alias] = replace(self.facts[alias], idle_etcd_units=left)
             case _:
                 assert self.view is not None, step
-                self.view = self._called(self.view, step)
+                self.view = self._view_after_call(self.view, step)
         self.publish()
 
-    def _called(self, view: View, step: Step) -> View:
+    def _view_after_call(self, view: View, step: Step) -> View:
         """The cluster after a step that calls its API."""
         match step:
             case steps.AddLearner():
@@ -82,7 +86,7 @@ class Prediction:
             case steps.Promote():
                 return _edited(view, step.member, lambda member: replace(member, is_learner=False))
             case steps.Remove():
-                return replace(view, members=tuple(one for one in view.members if one.id != step.member))
+                return replace(view, members=tuple(member for member in view.members if member.id != step.member))
             case steps.SetUser():
                 users = {step.name: (step.name,)}
                 roles = {step.name: step.permissions}
@@ -146,7 +150,7 @@ class Prediction:
         founders = [entry.partition("=")[::2] for entry in settings.listed(config, "initial-cluster")]
         members = tuple(Member(f"{recovery}-{its}", its, (url,)) for its, url in founders)
         if self.view is None or self.view.members != members:
-            self.view = self._with(members)
+            self.view = self._view_with_members(members)
         self._cluster = step.cluster or self._cluster
         self._write(step.host, [File(CONFIG, step.config), step.mark, File(PREPARED, None)])
         self._set_unit(step.host, MEMBER_UNIT, Unit())
@@ -159,13 +163,13 @@ class Prediction:
         assert data is not None
         urls = settings.listed(config, "initial-advertise-peer-urls", "listen-peer-urls")
         self._cluster = data.cluster
-        self.view = self._with((Member(data.member, data.name, urls),))
+        self.view = self._view_with_members((Member(data.member, data.name, urls),))
         self._write(step.host, [File(CONFIG, step.config), step.mark])
         if step.install:
             self._install(step.host)
         self._set_unit(step.host, MEMBER_UNIT, _RUNNING)
 
-    def _with(self, members: tuple[Member, ...]) -> View:
+    def _view_with_members(self, members: tuple[Member, ...]) -> View:
         """A view of the cluster with other members. If the cluster does not serve, its users are not known."""
         known = self.view or View("", auth="clients/root/password" in self.secrets)
         return replace(known, leader=members[0].id, members=members)

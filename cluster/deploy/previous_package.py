@@ -37,7 +37,11 @@ class History:
 
     def after(self, package: Package, facts: Mapping[str, Facts]) -> History:
         """The history after a run that installs `package`. A second attempt at a failed upgrade keeps `previous`."""
-        others = [one.package for one in facts.values() if one.data and one.package not in ("", package.checksum)]
+        others = [
+            observed.package
+            for observed in facts.values()
+            if observed.data and observed.package not in ("", package.checksum)
+        ]
         is_settled = bool(self.previous) and package.checksum == self.wanted  # by an earlier round
         previous = self.previous
         if others and not is_settled and previous not in others:
@@ -49,8 +53,8 @@ class History:
         if not checksum:
             return ""
         paths = (*others, *self.paths)
-        beside = [str(one) for path in paths for one in sorted(Path(path).parent.glob("kvorum*"))]
-        for path in dict.fromkeys((*paths, *(one for one in beside if one.endswith((".deb", ".tar.gz"))))):
+        beside = [str(neighbour) for path in paths for neighbour in sorted(Path(path).parent.glob("kvorum*"))]
+        for path in dict.fromkeys((*paths, *(name for name in beside if name.endswith((".deb", ".tar.gz"))))):
             if os.path.isfile(path) and os.access(path, os.R_OK):
                 with open(path, "rb") as file:
                     if hashlib.file_digest(file, "sha256").hexdigest() == checksum:

@@ -72,9 +72,9 @@ def _check_leftovers(site: Site) -> None:
         if not keyring.record.cluster and not site.holders:  # this run would found an empty cluster instead
             raise Refusal(text)
         site.note(text)
-    for one in site.machines:
-        for unit in one.facts.idle_etcd_units:
-            site.note(f"{one.alias}: {unit} starts at the next boot. Disable it if it uses the ports of the member")
+    for machine in site.machines:
+        for unit in machine.facts.idle_etcd_units:
+            site.note(f"{machine.alias}: {unit} starts at the next boot. Disable it if it uses the ports of the member")
 
 
 def check_request(site: Site, buckets: list[str]) -> None:
@@ -85,13 +85,13 @@ def check_request(site: Site, buckets: list[str]) -> None:
     if site.inventory.survivor:
         survivor.check_request(site)
         return
-    for one in site.machines:
-        needed = _needed_bytes(site, one)
-        free = one.facts.system.free_bytes
-        if free < needed and PREPARED not in one.facts.files:  # a new preparation replaces the last one
+    for machine in site.machines:
+        needed = _needed_bytes(site, machine)
+        free = machine.facts.system.free_bytes
+        if free < needed and PREPARED not in machine.facts.files:  # a new preparation replaces the last one
             raise Refusal(
-                f"{one.alias} has {free >> 20} MiB free for {settings.data_dir(one.settings)}, but the restore needs "
-                f"{needed >> 20} MiB. The present data is kept, so it frees nothing"
+                f"{machine.alias} has {free >> 20} MiB free for {settings.data_dir(machine.settings)}, but the "
+                f"restore needs {needed >> 20} MiB. The present data is kept, so it frees nothing"
             )
     if (others := _majority_elsewhere(site)) and not (site.inventory.prepare or _is_drill(site, buckets)):
         raise Refusal(
@@ -115,18 +115,18 @@ def _needed_bytes(site: Site, machine: Machine) -> int:
 def _majority_elsewhere(site: Site) -> list[str]:
     """The running members outside the inventory, if they are a majority of the present cluster."""
     if site.view:
-        count = sum(not one.is_learner for one in site.members)
-        running = [one.name for one in site.strangers if one.listening and not one.is_learner]
+        count = sum(not member.is_learner for member in site.members)
+        running = [member.name for member in site.strangers if member.listening and not member.is_learner]
     else:
         count = len(clients.endpoints(site.keyring))
-        reached = {address for one in site.machines for address in one.facts.system.reachable}
-        running = sorted(reached - {one.endpoint for one in site.machines})
+        reached = {address for machine in site.machines for address in machine.facts.system.reachable}
+        running = sorted(reached - {machine.endpoint for machine in site.machines})
     return running if 2 * len(running) > count else []
 
 
 def _is_drill(site: Site, buckets: list[str]) -> bool:
     """Whether the restore is a drill: a copy of the cluster on other hosts, which writes to no shared archive."""
-    shares_a_host = any(one.endpoint in clients.endpoints(site.keyring) for one in site.machines)
+    shares_a_host = any(machine.endpoint in clients.endpoints(site.keyring) for machine in site.machines)
     return not (site.view or shares_a_host or buckets)
 
 
@@ -137,7 +137,7 @@ def confirm(site: Site) -> None:
     """Describe a new recovery. Raises Unconfirmed if it replaces something, and the operator has not been asked."""
     inventory = site.inventory
     lines = list(_description(site))
-    has_data = any(one.facts.data for one in site.machines) or bool(inventory.from_etcd)
+    has_data = any(machine.facts.data for machine in site.machines) or bool(inventory.from_etcd)
     is_risky = has_data or recovery.is_foreign(site) or bool(_majority_elsewhere(site))
     if is_risky and not (site.run.consent or inventory.prepare or site.run.is_rehearsal):
         raise Unconfirmed("\n".join(lines))
@@ -180,11 +180,11 @@ def _description(site: Site) -> Iterator[str]:
 
 
 def _present_data(site: Site) -> Iterator[str]:
-    having = {one.alias: one.facts.data for one in site.machines if one.facts.data}
+    having = {machine.alias: machine.facts.data for machine in site.machines if machine.facts.data}
     if not having:
         return
     cluster = max(data.cluster for data in having.values())
-    reports = [known for one in site.machines for known in (one.facts.view, one.facts.alone) if known]
+    reports = [known for machine in site.machines for known in (machine.facts.view, machine.facts.alone) if known]
     if reports:
         newest = max(reports, key=lambda known: (known.keys is not None, known.revision))
         state = _state(cluster, newest.revision, "now", newest.keys)

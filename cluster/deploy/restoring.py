@@ -92,25 +92,27 @@ def package_of(site: Site, recovery: Recovery) -> str:
 
 
 def unprepared(site: Site, recovery: Recovery) -> list[Machine]:
-    return [one for one in site.machines if one.facts.files.get(PREPARED) != _marker(site, recovery, one)]
+    return [
+        machine for machine in site.machines if machine.facts.files.get(PREPARED) != _marker(site, recovery, machine)
+    ]
 
 
 def prepare(site: Site, recovery: Recovery, machines: list[Machine]) -> Iterator[Step]:
     backup = site.inventory.restore
     source = recovery.source
     assert source
-    for one in machines:
+    for machine in machines:
         yield Prepare(
-            one.alias,
-            f"restore revision {source.revision} beside {settings.data_dir(one.settings)}",
-            config=_config(recovery, one),
-            directories=one.directories,
-            needs=one.revocation_lists,
-            data_dir=settings.data_dir(one.settings),
-            wal_dir=one.path("wal-dir"),
-            marker=_marker(site, recovery, one),
-            urls=site.urls_of_others(one),
-            unpack=not site.is_current(one),
+            machine.alias,
+            f"restore revision {source.revision} beside {settings.data_dir(machine.settings)}",
+            config=_config(recovery, machine),
+            directories=machine.directories,
+            needs=machine.revocation_lists,
+            data_dir=settings.data_dir(machine.settings),
+            wal_dir=machine.path("wal-dir"),
+            marker=_marker(site, recovery, machine),
+            urls=site.urls_of_others(machine),
+            unpack=not site.is_current(machine),
             flags=tuple(_flags(site, recovery)),
             location=backup.location if backup and backup.is_bucket else "",
             environment=backup.environment if backup else {},
@@ -143,9 +145,9 @@ def _flags(site: Site, recovery: Recovery) -> Iterator[str]:
 
 def discard(site: Site) -> Iterator[Step]:
     """Free the space of a preparation that is no longer recorded."""
-    for one in site.machines:
-        if _prepared_id(one) not in ("", site.keyring.prepared.id):
-            yield Discard(one.alias, "remove the data of a cancelled restore")
+    for machine in site.machines:
+        if _prepared_id(machine) not in ("", site.keyring.prepared.id):
+            yield Discard(machine.alias, "remove the data of a cancelled restore")
 
 
 # ---- switch
@@ -156,7 +158,7 @@ def unswitched(site: Site, recovery: Recovery) -> list[Machine]:
         has_member = machine.facts.data is not None and bool(machine.facts.data.member)
         return has_member and not machine.is_former and _prepared_id(machine) != recovery.id
 
-    return [one for one in site.machines if not has_switched(one)]
+    return [machine for machine in site.machines if not has_switched(machine)]
 
 
 def switch(site: Site) -> Iterator[Step]:
@@ -166,26 +168,26 @@ def switch(site: Site) -> Iterator[Step]:
     if lacking := [one for one in left if not _has_data_of(one, recovery)]:  # for example, a disk was replaced
         yield from prepare(site, recovery, lacking)
         return
-    for one in left:
-        if recovery.guarded_archives and one.facts.unit(AGENT_UNIT) != Unit():
-            yield Disable(one.alias, "turn off the backup agent", AGENT_UNIT)
+    for machine in left:
+        if recovery.guarded_archives and machine.facts.unit(AGENT_UNIT) != Unit():
+            yield Disable(machine.alias, "turn off the backup agent", AGENT_UNIT)
         if recovery.source.etcd_members:
-            for unit in one.facts.idle_etcd_units:
-                yield Disable(one.alias, f"disable {unit}, which would serve the old data after a reboot", unit)
-        says = f"switch {one.name} to revision {recovery.source.revision}"
+            for unit in machine.facts.idle_etcd_units:
+                yield Disable(machine.alias, f"disable {unit}, which would serve the old data after a reboot", unit)
+        says = f"switch {machine.name} to revision {recovery.source.revision}"
         if recovery.revision != recovery.source.revision:
             says += f", which becomes {recovery.revision}"
-        if one.is_former:
+        if machine.is_former:
             says += "; stop the former member, and rename its data"
         yield Switch(
-            one.alias,
+            machine.alias,
             says,
-            config=_config(recovery, one),
-            directories=one.directories,
-            former=one.data_directories,
+            config=_config(recovery, machine),
+            directories=machine.directories,
+            former=machine.data_directories,
             suffix=suffix(recovery),
-            can_undo=one.is_former and one.facts.files.get(RECOVERED, "").strip() == recovery.previous,
+            can_undo=machine.is_former and machine.facts.files.get(RECOVERED, "").strip() == recovery.previous,
             mark=File(RECOVERED, recovery.id + "\n"),
             cluster=recovery.cluster,
-            marker=one.facts.files[PREPARED],
+            marker=machine.facts.files[PREPARED],
         )

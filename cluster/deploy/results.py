@@ -11,14 +11,16 @@ from cluster.deploy.steps import CheckAgent, CheckPorts, CheckSnapshots, CheckTa
 
 
 def checks(site: Site) -> Iterator[Step]:
-    for one in voters(site):
-        if urls := site.urls_of_others(one):
-            yield CheckPorts(one.alias, "check the ports of the other members", urls)
-        yield CheckWrite(one.alias, "check a write and a read")
-        if backups.has_daily_snapshots(one):
-            yield CheckSnapshots(one.alias, "check the daily snapshots")
-        if one.host.backup_agent is not None:
-            yield CheckAgent(one.alias, "check that the continuous backup is current", backups.agent_metrics(one))
+    for machine in voters(site):
+        if urls := site.urls_of_others(machine):
+            yield CheckPorts(machine.alias, "check the ports of the other members", urls)
+        yield CheckWrite(machine.alias, "check a write and a read")
+        if backups.has_daily_snapshots(machine):
+            yield CheckSnapshots(machine.alias, "check the daily snapshots")
+        if machine.host.backup_agent is not None:
+            yield CheckAgent(
+                machine.alias, "check that the continuous backup is current", backups.agent_metrics(machine)
+            )
     if not site.is_complete:
         return
     for alias in site.inventory.monitoring:

@@ -273,7 +273,7 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
     if not response.progress.failure:
         response.progress = replace(response.progress, may_fall_back=_may_fall_back(request, inventory))
         try:
-            _go_on(request, inventory, response)
+            _plan_forward(request, inventory, response)
             return
         except Unconfirmed as unconfirmed:
             cluster = f"the cluster of {request.given.source} ({_keyring(inventory).name})"
@@ -288,7 +288,7 @@ def _plan_or_fall_back(request: Request, inventory: Inventory, response: Respons
     _fall_back(request, inventory, response)
 
 
-def _go_on(request: Request, inventory: Inventory, response: Response) -> None:
+def _plan_forward(request: Request, inventory: Inventory, response: Response) -> None:
     """Read the recovery's source, if any, and plan the steps towards the inventory.
     Raises Unconfirmed, Refusal and OSError."""
     if request.failure:
@@ -317,16 +317,16 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
     """Whether a failure of the move may start etcd again. That is so only while kvorum is not known to have served,
     because etcd would lack its writes."""
     facts = request.facts.values()
-    if request.check or not _takes_from_etcd(inventory) or any(one.view for one in facts):
+    if request.check or not _takes_from_etcd(inventory) or any(observed.view for observed in facts):
         return False
     keyring = _keyring(inventory)
     if not (keyring.prepared.id or keyring.recovery.id):  # the move of another secrets directory may have stopped etcd
         return False
     if keyring.recovery.id and _unreachable(request, inventory):
         return False
-    if any(one.data for one in facts):  # it may have served between two runs
+    if any(observed.data for observed in facts):  # it may have served between two runs
         return request.progress.may_fall_back
-    return any(one.etcd and one.etcd.is_retired for one in facts)
+    return any(observed.etcd and observed.etcd.is_retired for observed in facts)
 
 
 def _plan(request: Request, inventory: Inventory, run: Run, response: Response) -> None:

@@ -44,7 +44,7 @@ class Machine:
             own = settings.parse(self.own_part)
         except ValueError as error:
             raise Refusal(f"{self.alias}: {CONFIG} is not TOML ({error}): correct it") from error
-        if not self._keeps(own, model):
+        if not self._keeps_own_part(own, model):
             name = host.name or (facts.data and facts.data.name) or host.alias
             address, advertised = self._addresses()
             if model is None:
@@ -56,7 +56,7 @@ class Machine:
         self.settings: dict[str, Value] = settings.parse(self.own_part) | host.settings
         self.name = settings.text_of(self.settings.get("name", "default"))
 
-    def _keeps(self, own: Settings, model: Settings | None) -> bool:
+    def _keeps_own_part(self, own: Settings, model: Settings | None) -> bool:
         """Whether the host's configuration file can stay: it describes the member that the host is, or will be."""
         if self.facts.data:
             return settings.data_dir(self.installed) == self.facts.data.path
@@ -74,7 +74,12 @@ class Machine:
         """
         host = self.host
         system = self.facts.system
-        found = [one for name in host.names for one in system.resolved.get(name, ()) if one in system.addresses]
+        found = [
+            resolved
+            for name in host.names
+            for resolved in system.resolved.get(name, ())
+            if resolved in system.addresses
+        ]
         if host.address and not found and settings.as_address(host.address):
             raise Refusal(f"{self.alias}: kvorum_address is {host.address}, but it has {', '.join(system.addresses)}")
         if not system.addresses:
@@ -83,7 +88,7 @@ class Machine:
         candidates = (host.address,) if host.address else (address, *host.names)
         for name in candidates:
             with contextlib.suppress(reading.CertificateError):  # an alias need not be a host name
-                if all(reading.covers(as_bytes(one.certificate), name) for one in host.supplied.values()):
+                if all(reading.covers(as_bytes(supplied.certificate), name) for supplied in host.supplied.values()):
                     return address, name
         raise Refusal(
             f"{self.alias}: its certificates must be valid for {host.address or address}, or for the name that "
@@ -130,9 +135,14 @@ class Machine:
     @property
     def directories(self) -> tuple[str, ...]:
         """The directories that the member writes to, and that its unit does not provide."""
-        logs = [self.path("audit-log"), *(one for one in listed(self.settings, "log-outputs") if one.startswith("/"))]
+        logs = [
+            self.path("audit-log"),
+            *(output for output in listed(self.settings, "log-outputs") if output.startswith("/")),
+        ]
         found = {settings.data_dir(self.settings), self.path("wal-dir"), *(log.rpartition("/")[0] for log in logs)}
-        return tuple(sorted(one for one in found if one and not f"{one}/".startswith(f"{HOME}/")))
+        return tuple(
+            sorted(directory for directory in found if directory and not f"{directory}/".startswith(f"{HOME}/"))
+        )
 
     @property
     def data_directories(self) -> tuple[str, str]:
@@ -241,13 +251,13 @@ class Site:
 
     def _check_distinct(self) -> None:
         for what, counts in (
-            ("peer URL", Counter(url for one in self.machines for url in one.peer_urls)),
-            ("name", Counter(one.name for one in self.machines)),
+            ("peer URL", Counter(url for machine in self.machines for url in machine.peer_urls)),
+            ("name", Counter(machine.name for machine in self.machines)),
         ):
             for value, count in counts.items():
                 if count == 1:
                     continue
-                aliases = [one.alias for one in self.machines if value in (one.name, *one.peer_urls)]
+                aliases = [machine.alias for machine in self.machines if value in (machine.name, *machine.peer_urls)]
                 raise Refusal(f"{' and '.join(aliases)} have the same {what}, {value}: each member needs its own")
 
     def _match(self) -> list[Member]:
@@ -257,11 +267,15 @@ class Site:
         def take(matching: list[Member]) -> Member | None:
             return left.pop(left.index(matching[0])) if matching else None
 
-        current = [one for one in self.machines if not one.is_former]
-        for one in current:
-            one.member = take([each for each in left if one.facts.data and one.facts.data.member == each.id])
-        for one in current:
-            one.member = one.member or take([each for each in left if set(each.peer_urls) & set(one.peer_urls)])
+        current = [machine for machine in self.machines if not machine.is_former]
+        for machine in current:
+            machine.member = take(
+                [each for each in left if machine.facts.data and machine.facts.data.member == each.id]
+            )
+        for machine in current:
+            machine.member = machine.member or take(
+                [each for each in left if set(each.peer_urls) & set(machine.peer_urls)]
+            )
         for host in self.unreachable:
             names = {host.name, host.alias, host.address, host.target} - {""}
             if member := take([each for each in left if names & {each.name, *map(host_of, each.peer_urls)}]):
@@ -277,11 +291,13 @@ class Site:
     def holders(self) -> list[Machine]:
         """The members whose keys and certificates are in use, or can be at any moment."""
         if self.view is None:
-            return [one for one in self.machines if one.facts.data and not one.is_former]
+            return [machine for machine in self.machines if machine.facts.data and not machine.is_former]
         return [
-            one
-            for one in self.machines
-            if one.member and not one.is_lost and (one.facts.data or (one.facts.unit().enabled and not one.is_changed))
+            machine
+            for machine in self.machines
+            if machine.member
+            and not machine.is_lost
+            and (machine.facts.data or (machine.facts.unit().enabled and not machine.is_changed))
         ]
 
     @property
@@ -298,8 +314,8 @@ class Site:
     def urls_of_others(self, machine: Machine) -> tuple[str, ...]:
         """The URLs that the machine must reach on the other members: their peer ports, and their native ports, which
         `can-stop` and the backup agent use."""
-        others = [one for one in self.machines if one is not machine]
-        urls = [url for one in others for url in (*one.peer_urls, f"tcp://{one.endpoint}")]
+        others = [other for other in self.machines if other is not machine]
+        urls = [url for other in others for url in (*other.peer_urls, f"tcp://{other.endpoint}")]
         return tuple(url for url in urls if url.count("://") == 1 and not settings.is_loopback(host_of(url)))
 
     def note(self, text: str) -> None:

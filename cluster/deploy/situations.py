@@ -31,7 +31,7 @@ def check(site: Site) -> None:
     if site.view or not record.cluster:
         return
     hosts = "".join(f"{host.alias} is unreachable: {site.facts[host.alias].unreachable}\n" for host in site.unreachable)
-    if not site.holders and (former := [one.alias for one in site.machines if one.is_former]):
+    if not site.holders and (former := [machine.alias for machine in site.machines if machine.is_former]):
         raise Lost(
             f"{', '.join(former)} have the data from before {site.keyring.recovery.request}, which {directory} "
             f"records. If that was a drill on other hosts, use the secrets directory from before it.",
@@ -71,18 +71,22 @@ def _restore(site: Site, archived: Source | None) -> str:
         return commands.restore(inventory, site.keyring, archived.path, archived.point)
     if inventory.buckets:
         return commands.restore(inventory, site.keyring, inventory.buckets[0])
-    may_be_repetition = site.keyring.recovery.source and any(one.facts.data for one in site.machines)
+    may_be_repetition = site.keyring.recovery.source and any(machine.facts.data for machine in site.machines)
     return commands.line(inventory, RESTORE="SNAPSHOT-OR-ARCHIVE", AGAIN="yes" if may_be_repetition else "")
 
 
 def usable(site: Site) -> list[Machine]:
     """The members whose data is not known to be unusable."""
-    having = [one for one in site.holders if one.facts.data and one.facts.data.member and not one.facts.data.refused]
-    return [one for one in having if not _has_failed(one)]
+    having = [
+        machine
+        for machine in site.holders
+        if machine.facts.data and machine.facts.data.member and not machine.facts.data.refused
+    ]
+    return [machine for machine in having if not _has_failed(machine)]
 
 
 def newest(site: Site) -> Machine | None:
-    return max(usable(site), key=lambda one: one.position, default=None)
+    return max(usable(site), key=lambda machine: machine.position, default=None)
 
 
 def can_return(site: Site) -> bool:
@@ -99,7 +103,9 @@ def _has_failed(machine: Machine) -> bool:
 
 def _voters(site: Site) -> list[Member]:
     """The cluster's voters, as known to the running member that has the newest log."""
-    knowing = max((one for one in site.holders if one.facts.alone), key=lambda one: one.position, default=None)
+    knowing = max(
+        (machine for machine in site.holders if machine.facts.alone), key=lambda machine: machine.position, default=None
+    )
     if knowing is None or knowing.facts.alone is None:
         return []
     return [member for member in knowing.facts.alone.members if not member.is_learner]
@@ -111,8 +117,8 @@ def _is_available(site: Site, member: Member) -> bool:
     A founder without a name counts, because it has yet to start. A member that has failed gets another try, unless
     SURVIVOR is given.
     """
-    hosts = [one for one in site.holders if one.facts.data and one.facts.data.member == member.id]
+    hosts = [machine for machine in site.holders if machine.facts.data and machine.facts.data.member == member.id]
     if hosts:
         return not (site.inventory.survivor and _has_failed(hosts[0]))
-    is_elsewhere = not any(set(one.peer_urls) & set(member.peer_urls) for one in site.machines)
+    is_elsewhere = not any(set(machine.peer_urls) & set(member.peer_urls) for machine in site.machines)
     return not member.name or (member.listening and is_elsewhere)

@@ -81,5 +81,9 @@ def _undo(inventory: Inventory, facts: Mapping[str, Facts]) -> str:
     """
     if inventory.from_etcd:
         return f"{inventory.recovery} UNDO=yes"
-    kept = [(one.set_aside.position, f"{alias}:{one.set_aside.path}") for alias, one in facts.items() if one.set_aside]
+    kept = [
+        (observed.set_aside.position, f"{alias}:{observed.set_aside.path}")
+        for alias, observed in facts.items()
+        if observed.set_aside
+    ]
     return f"RESTORE={shlex.quote(max(kept)[1])}" if kept else ""

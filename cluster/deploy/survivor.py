@@ -14,7 +14,7 @@ from cluster.deploy.steps import Disable, File, Force, Refusal, Step
 def named(site: Site) -> Machine:
     """The machine that SURVIVOR names. Raises Refusal if it is not reachable, or has no usable data."""
     name = site.inventory.survivor
-    found = next((one for one in site.machines if name in (one.alias, one.name)), None)
+    found = next((machine for machine in site.machines if name in (machine.alias, machine.name)), None)
     if found is None:
         raise Refusal(f"SURVIVOR is {name}, which is not a reachable member of the inventory")
     if not found.facts.data or not found.facts.data.member or found.facts.data.refused or found.is_former:
@@ -45,12 +45,12 @@ def check(site: Site, phase: Phase) -> None:
 
 def check_request(site: Site) -> None:
     """Make the checks that need the running members, before the run stops them. Raises Refusal."""
-    running = [one.facts.alone for one in site.holders if one.facts.alone]
+    running = [machine.facts.alone for machine in site.holders if machine.facts.alone]
     if situations.can_return(site):
         raise Refusal("SURVIVOR is refused, because a majority still has its data or runs: run without it")
     if len(situations.usable(site)) > 1 and not running:
         raise Refusal("SURVIVOR is refused, because no member runs, and they may have a quorum: run without it first")
-    own_urls = {url for one in site.machines for url in one.peer_urls}
+    own_urls = {url for machine in site.machines for url in machine.peer_urls}
     for member in (member for known in running for member in known.members):
         if member.listening and own_urls.isdisjoint(member.peer_urls):
             raise Refusal(
@@ -88,9 +88,9 @@ def steps(site: Site) -> Iterator[Step]:
     continue alone while another member runs."""
     survivor = named(site)
     recovery = site.keyring.recovery
-    others = [one for one in site.holders if one is not survivor]
-    if running := [one for one in others if one.facts.unit().running or one.facts.unit().enabled]:
-        yield from (Disable(one.alias, f"stop {one.name}", MEMBER_UNIT) for one in running)
+    others = [machine for machine in site.holders if machine is not survivor]
+    if running := [machine for machine in others if machine.facts.unit().running or machine.facts.unit().enabled]:
+        yield from (Disable(machine.alias, f"stop {machine.name}", MEMBER_UNIT) for machine in running)
         return
     yield Force(
         survivor.alias,

@@ -42,7 +42,7 @@ def parsed(pem: str) -> tuple[Certificate, ...]:
 
 
 def joined(certificates: Iterable[Certificate]) -> str:
-    return "".join(dict.fromkeys(as_text(one.pem) for one in certificates))
+    return "".join(dict.fromkeys(as_text(certificate.pem) for certificate in certificates))
 
 
 @lru_cache(maxsize=4096)
@@ -92,16 +92,16 @@ class Authority:
         kept = as_bytes(key) if is_pair(old, key) else None
         try:
             if name:
-                made = issuing.issue(ca, name, hosts, now=site.now, days=days, key=kept)
+                pair = issuing.issue(ca, name, hosts, now=site.now, days=days, key=kept)
             else:
-                made = issuing.renew(ca, as_bytes(old), now=site.now, days=days, key=kept)
+                pair = issuing.renew(ca, as_bytes(old), now=site.now, days=days, key=kept)
         except CertificateError as error:
             raise Refusal(f"{self.name}.pem cannot sign: {error}. ROTATE=ca makes a new CA") from error
-        return as_text(made.certificate), as_text(made.key)
+        return as_text(pair.certificate), as_text(pair.key)
 
     def can_extend(self, chain: str) -> bool:
         """Whether the CA outlasts the certificate, so that a renewal would end later."""
-        return min(one.ends for one in parsed(self.chain)) > parsed(chain)[0].ends
+        return min(certificate.ends for certificate in parsed(self.chain)) > parsed(chain)[0].ends
 
 
 @lru_cache(maxsize=64)
@@ -148,17 +148,19 @@ class Domain:
         self.site = site
         self.ca = ca
         self.setting = _BUNDLES[ca]
-        self.machines = [one for one in site.machines if one.path(f"{_PREFIXES[ca][0]}cert-file")]
-        self.holders = [one for one in site.holders if one in self.machines]
+        self.machines = [machine for machine in site.machines if machine.path(f"{_PREFIXES[ca][0]}cert-file")]
+        self.holders = [machine for machine in site.holders if machine in self.machines]
         self.supplied = next((host.supplied[ca].ca for host in site.inventory.hosts if ca in host.supplied), "")
         generations = authorities(site, ca)
         active = site.keyring.active(ca)
         if ca == PEER_CA:  # a new CA for peers retires the old one at once
             active = active[-1:]
         self.active = [generations[number] for number in active]
-        self.retired = [one for number, one in generations.items() if number not in active]
-        self.bundles = [one.file(self.setting) for one in self.holders if parsed(one.file(self.setting))]
-        self.served = [one.file(f"{prefix}cert-file") for one in self.holders for prefix in self._prefixes(one)]
+        self.retired = [authority for number, authority in generations.items() if number not in active]
+        self.bundles = [machine.file(self.setting) for machine in self.holders if parsed(machine.file(self.setting))]
+        self.served = [
+            machine.file(f"{prefix}cert-file") for machine in self.holders for prefix in self._prefixes(machine)
+        ]
         clients = sorted(site.keyring.clients) if ca == CLIENTS_CA and not self.supplied else []
         self.in_use = self.served + [site.keyring.get(f"clients/{name}/client.pem") for name in clients]
 
@@ -172,7 +174,7 @@ class Domain:
         Once the members' certificates have expired, no member list is available, so the inventory stands in for it.
         """
         site = self.site
-        has_expired = any(one.ends < site.now for chain in self.served for one in parsed(chain)[:1])
+        has_expired = any(certificate.ends < site.now for chain in self.served for certificate in parsed(chain)[:1])
         return site.is_complete or (site.view is None and not site.unreachable and has_expired)
 
     def is_accepted(self, chain: str) -> bool:
@@ -189,12 +191,12 @@ class Domain:
 
     @property
     def is_rotating(self) -> bool:
-        old = {one for authority in self.retired for one in parsed(authority.pem)} - set(parsed(self.wanted))
+        old = {cert for authority in self.retired for cert in parsed(authority.pem)} - set(parsed(self.wanted))
         return len(self.active) > 1 or any(old & set(parsed(bundle)) for bundle in self.bundles)
 
     @property
     def wanted(self) -> str:
-        return self.supplied or "".join(one.anchors for one in self.active)
+        return self.supplied or "".join(authority.anchors for authority in self.active)
 
     def files(self, machine: Machine) -> Iterator[File]:
         """The TLS files that the machine should have. A file that is not listed stays as it is."""
@@ -217,15 +219,19 @@ class Domain:
     def _bundle(self, current: str) -> str:
         """The bundle `current` with every wanted CA added, and without retired CAs that are unused (rules 1 and 3)."""
         wanted = parsed(self.wanted)
-        old = parsed(current if self.supplied else "".join(one.pem for one in self.retired))
+        old = parsed(current if self.supplied else "".join(authority.pem for authority in self.retired))
         needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
         is_unused = self._sees_all and not any(
             anchor(chain, joined(old)) and not anchor(chain, self.wanted) for chain in needed
         )
-        kept = joined(one for one in parsed(current) if one in wanted or one not in old or not is_unused)
+        kept = joined(
+            certificate
+            for certificate in parsed(current)
+            if certificate in wanted or certificate not in old or not is_unused
+        )
         if self.supplied:
             return joined((*parsed(kept), *wanted))
-        return kept + "".join(one.anchors for one in self.active if not anchor(one.chain, kept))
+        return kept + "".join(authority.anchors for authority in self.active if not anchor(authority.chain, kept))
 
     def is_ready(self, machine: Machine) -> bool:
         """Whether the members accept the certificates of a host that joins."""

@@ -46,11 +46,11 @@ def check(site: Site) -> None:
     _check_outdated_command(site)
     package = site.inventory.package
     readable = newest_formats(package.version, package.formats)
-    for one in (one for one in site.holders if one.facts.version and not site.is_current(one)):
-        for name, found in _formats(site, one).items():
+    for machine in (machine for machine in site.holders if machine.facts.version and not site.is_current(machine)):
+        for name, found in _formats(site, machine).items():
             if found > readable.get(name, 0):
                 raise Refusal(
-                    f"the {name} on {one.alias} has format {found}, but kvorum {package.version} reads only up to "
+                    f"the {name} on {machine.alias} has format {found}, but kvorum {package.version} reads only up to "
                     f"format {readable.get(name, 0)}. To go back to it, and lose what was written since the upgrade, "
                     f"run:\n{commands.restore(site.inventory, site.keyring, _last_snapshot(site))}"
                 )
@@ -77,34 +77,39 @@ def _formats(site: Site, machine: Machine) -> Formats:
     facts = machine.facts
     if facts.data and facts.data.formats:
         return facts.data.formats
-    others = [one.facts for one in site.holders if one.serves and one.facts.version]
-    bounds = [(one.data and one.data.formats) or newest_formats(one.version, one.formats) for one in (facts, *others)]
-    return {**bounds[0], "store": min(one["store"] for one in bounds)}
+    others = [other.facts for other in site.holders if other.serves and other.facts.version]
+    bounds = [
+        (observed.data and observed.data.formats) or newest_formats(observed.version, observed.formats)
+        for observed in (facts, *others)
+    ]
+    return {**bounds[0], "store": min(bound["store"] for bound in bounds)}
 
 
 def _last_snapshot(site: Site) -> str:
-    taken = [(age, f"{one.alias}:{path}") for one in site.machines for path, age in one.facts.snapshots.items()]
+    taken = [
+        (age, f"{machine.alias}:{path}") for machine in site.machines for path, age in machine.facts.snapshots.items()
+    ]
     return min(taken)[1] if taken else "SNAPSHOT-OF-THAT-RELEASE"
 
 
 def snapshot(site: Site) -> Iterator[Step]:
     """The step that saves a snapshot before the first member gets a new package. One from an interrupted run is reused
     for an hour."""
-    members = [one for one in site.holders if one.facts.data]
+    members = [machine for machine in site.holders if machine.facts.data]
     if not site.view or any(map(site.is_current, members)):
         return
     path = f"{BACKUPS}/before-upgrade-{site.inventory.package.checksum[:12]}.db"
-    if not any(one.facts.snapshots.get(path, 3600) < 3600 for one in members):
-        serving = [one for one in members if one.facts.view and one.facts.view.members]
-        chosen = max(serving, key=lambda one: one.facts.system.free_bytes)
+    if not any(machine.facts.snapshots.get(path, 3600) < 3600 for machine in members):
+        serving = [machine for machine in members if machine.facts.view and machine.facts.view.members]
+        chosen = max(serving, key=lambda machine: machine.facts.system.free_bytes)
         yield Snapshot(chosen.alias, f"save a snapshot as {path}", path, site.view.size)
 
 
 def way_back(site: Site) -> str:
     """The advice on how to go back if a member does not start with the inventory's package. It is "" if no member has
     another package, and there is no snapshot from before an upgrade."""
-    others = [one.facts for one in site.holders if one.facts.version and not site.is_current(one)]
-    if not others and not any(one.facts.snapshots for one in site.machines):
+    others = [machine.facts for machine in site.holders if machine.facts.version and not site.is_current(machine)]
+    if not others and not any(machine.facts.snapshots for machine in site.machines):
         return ""
     former = site.run.former_package or UNKNOWN_PACKAGE
     which = f"kvorum {others[0].version}, which the other members run" if others else "the former package"

@@ -46,16 +46,20 @@ def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
 
 def targets(site: Site) -> tuple[dict[str, str], dict[str, str]]:
     """The addresses of the members' metrics, and of their backup agents', by the members' names."""
-    agents = {one.name: backups.agent_metrics(one) for one in site.holders if one.host.backup_agent is not None}
-    return {one.name: one.client_url.partition("://")[2] for one in site.holders}, agents
+    agents = {
+        machine.name: backups.agent_metrics(machine)
+        for machine in site.holders
+        if machine.host.backup_agent is not None
+    }
+    return {machine.name: machine.client_url.partition("://")[2] for machine in site.holders}, agents
 
 
 def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
     ca, certificate, key = (
         as_bytes(site.keyring.get(f"clients/{PROMETHEUS}/{name}")) for name in ("ca.pem", "client.pem", "client.key")
     )
-    is_encrypted = all(one.client_url.startswith("https:") for one in site.holders)
-    if is_encrypted and not certificate and any(one.path("trusted-ca-file") for one in site.holders):
+    is_encrypted = all(machine.client_url.startswith("https:") for machine in site.holders)
+    if is_encrypted and not certificate and any(machine.path("trusted-ca-file") for machine in site.holders):
         directory = site.keyring.path(f"clients/{PROMETHEUS}")
         raise Refusal(f"Prometheus needs a certificate of your CA: put client.pem and client.key into {directory}")
     members, agents = targets(site)

@@ -170,7 +170,9 @@ class Archive:
             elif snapshot.manifest in sizes:
                 damage.append(DamagedPiece(snapshot.name, "is missing"))
         complete.sort(key=lambda snapshot: (snapshot.history, snapshot.point, snapshot.name))
-        self._superseded = {manifests[one]: one for one, later in pairwise(complete) if one.history == later.history}
+        self._superseded = {
+            manifests[earlier]: earlier for earlier, later in pairwise(complete) if earlier.history == later.history
+        }
         generation = max((history.generation for history in reach), default=0)
         return Index(complete, heads, damage, generation, times, reach)
 

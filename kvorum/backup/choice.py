@@ -23,7 +23,7 @@ from kvorum.backup.targets import Ambiguous, Broken, ExactPoint, Outside, Target
 
 LISTED_MAX = 10
 _ID_DIGITS_MIN = 8
-_INSTEAD = "Give a revision instead of the time."
+_GIVE_REVISION = "Give a revision instead of the time."
 """The advice for an uncertain time. It names no flag, because restore, undo and diff have different ones."""
 
 
@@ -137,13 +137,13 @@ def _placed(
         last = f"revision {found.last.revision}" if found.last else "after the last change"
         raise Uncertain(
             f"{target} is uncertain, because a clock was wrong: the times of history {name(catalogue, history)} put "
-            f"it somewhere from {first} to {last}. {_INSTEAD}{ranges(catalogue)}"
+            f"it somewhere from {first} to {last}. {_GIVE_REVISION}{ranges(catalogue)}"
         )
     latest = time.time() + AGREEMENT_SECONDS
     if target.time > latest >= catalogue.chains_of(history)[0].snapshot.point.time:
         raise Uncertain(
             f"{target} is in the future, so the clock of the cluster or of this machine is wrong. By the cluster's, it "
-            f"is at revision {found.place.revision}. {_INSTEAD}{ranges(catalogue)}"
+            f"is at revision {found.place.revision}. {_GIVE_REVISION}{ranges(catalogue)}"
         )
     if found.overruled:
         warn(f"a clock was wrong at other revisions, whose times were ignored: {target} can be less exact")

@@ -140,7 +140,7 @@ class Reading:
                         mark = change.time_ms / 1000
                         marked = change.index
                     elif self._given_index is not None and change.index > self._given_index:
-                        raise self._never(f"entry {change.index} came before that revision")
+                        raise self._never_existed(f"entry {change.index} came before that revision")
                     else:
                         self._index = change.index
                         self.time = mark
@@ -172,9 +172,9 @@ class Reading:
             with suppress(DamagedPiece):  # the target does not depend on it
                 marked = next((change.index for change in rest if not change.events), self.chain.end.position.entry + 1)
         if self._index < marked <= given and marked > 1:
-            raise self._never(f"entry {marked} came after that revision")
+            raise self._never_existed(f"entry {marked} came after that revision")
 
-    def _never(self, reason: str) -> Outside:
+    def _never_existed(self, reason: str) -> Outside:
         return Outside(f"{self._target} never existed: {reason}.{choice.ranges(self.catalogue)}")
 
     def _trim(self, change: pb.Change) -> bool:

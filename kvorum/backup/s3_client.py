@@ -93,7 +93,7 @@ class S3Client:
         self._renews_itself = False
         self._renewed_at = self._noticed_at = float("-inf")
         self._load_settings()
-        self._endpoint = self._harmless(self._clients[False].meta.endpoint_url)
+        self._endpoint = self._sanitized(self._clients[False].meta.endpoint_url)
 
     def call(self, action: str, operation: str, *, retry: bool = True, **arguments: Any) -> dict[str, Any]:
         """Make a request, which must be safe to repeat. `action` completes the message "cannot ...".
@@ -191,7 +191,7 @@ class S3Client:
                 raise StoreError("the credentials for S3 contain a line break or another character that is not allowed")
             self._clients = {False: self._new_client(session, 1)}
         except (exceptions.BotoCoreError, exceptions.ClientError, ValueError, OSError, RuntimeError) as error:
-            raise StoreError(f"the settings for S3 are not usable: {self._harmless(error)}") from None
+            raise StoreError(f"the settings for S3 are not usable: {self._sanitized(error)}") from None
         self._session = session
         self._keys = keys
         self._renews_itself = hasattr(credentials, "refresh_needed")
@@ -218,7 +218,7 @@ class S3Client:
             status = error.response.get("ResponseMetadata", {}).get("HTTPStatusCode", 0)
             details = error.response.get("Error", {})
             code = str(details.get("Code") or status)
-            reply = self._harmless(f"{code}: {details.get('Message') or 'no message'}")
+            reply = self._sanitized(f"{code}: {details.get('Message') or 'no message'}")
             message = f"{start}: {_CAUSES[code]} ({reply})" if code in _CAUSES else f"{start}: {reply}"
             if status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES:
                 return StoreUnavailable(message)
@@ -229,13 +229,13 @@ class S3Client:
             return StoreUnavailable(f"{start}: the server closed the connection without a response")
         if isinstance(error, exceptions.EndpointConnectionError):
             cause = str(error.kwargs.get("error", "")).rpartition("] ")[2]
-            return StoreUnavailable(f"{start}: cannot connect ({self._harmless(cause)}); check AWS_ENDPOINT_URL")
+            return StoreUnavailable(f"{start}: cannot connect ({self._sanitized(cause)}); check AWS_ENDPOINT_URL")
         if isinstance(error, exceptions.SSLError) and "EOF" not in str(error):
             hint = "for a private CA set AWS_CA_BUNDLE, and for a server without TLS use http://"
-            return StoreError(f"{start}: TLS failed ({self._harmless(error.kwargs.get('error'))}); {hint}")
+            return StoreError(f"{start}: TLS failed ({self._sanitized(error.kwargs.get('error'))}); {hint}")
         if isinstance(error, exceptions.ParamValidationError):
-            return StoreError(f"{start}: {self._harmless(error)}")
-        return StoreUnavailable(f"{start}: {self._harmless(error) or type(error).__name__}")
+            return StoreError(f"{start}: {self._sanitized(error)}")
+        return StoreUnavailable(f"{start}: {self._sanitized(error) or type(error).__name__}")
 
     def close(self) -> None:
         """Close the connections, and end the waits of other threads."""
@@ -244,7 +244,7 @@ class S3Client:
             for client in self._clients.values():
                 client.close()
 
-    def _harmless(self, text: object) -> str:
+    def _sanitized(self, text: object) -> str:
         """The text as one short line, without credentials or control characters."""
         line = re.sub(r"[^\s/]*:[^\s/]*@", "", str(text))
         for secret in sorted(self._secrets, key=len, reverse=True):

@@ -272,7 +272,7 @@ class Agent:
         if chain is None:
             self._metrics.restorable(0, 0)
             reason = "the cluster has a new history" if index.snapshots else "the archive has none"
-            return self._begin_anew(history, now, reason)
+            return self._begin_with_snapshot(history, now, reason)
         snapshot = chain.snapshot
         self._metrics.restorable(chain.end.revision, chain.end.time)
         try:
@@ -280,9 +280,9 @@ class Agent:
             resume = pb.ChangePosition.FromString(serialized)
             self._source.changes(resume)
         except DamagedPiece as damage:
-            return self._begin_anew(history, now, str(damage))
+            return self._begin_with_snapshot(history, now, str(damage))
         except errors.ChangesDropped:
-            return self._begin_anew(history, now, "the cluster has dropped changes that the archive lacks")
+            return self._begin_with_snapshot(history, now, "the cluster has dropped changes that the archive lacks")
         self._mark()
         log.info("continuing after revision %d", chain.end.revision)
         run = _Run(history, _Stored(Position.of(resume), resume), resume, snapshot)
@@ -293,7 +293,7 @@ class Agent:
             run.snapshot_wanted = "the recipients have changed"
         return run
 
-    def _begin_anew(self, history: History, now: pb.ChangesResponse, reason: str) -> _Run:
+    def _begin_with_snapshot(self, history: History, now: pb.ChangesResponse, reason: str) -> _Run:
         self._metrics.readiness.interrupted(f"waiting for a snapshot: {reason}")
         self._mark()
         start = Point(Position.of(now.position), now.complete_ms / 1000)

@@ -58,46 +58,46 @@ class Rotation:
 
     def remove_partial(self) -> None:
         """Remove the unfinished files of dead writers. A writer that still runs holds a lock on its file."""
-        for one in self._files("*.db.part"):
+        for stored in self._files("*.db.part"):
             with suppress(FileNotFoundError, BlockingIOError):
-                with suppress(PermissionError), open(one.path, "rb") as file, if_supported():
+                with suppress(PermissionError), open(stored.path, "rb") as file, if_supported():
                     fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                self._remove(one, "it is unfinished")
+                self._remove(stored, "it is unfinished")
 
     def verify(self) -> None:
         """Find the newest intact snapshot. Call it before the transfer, which a member abandons if it pauses."""
         files = self._files("*.db")
-        good = next((one for one in reversed(files) if self._is_intact(one.path)), None)
+        good = next((stored for stored in reversed(files) if self._is_intact(stored.path)), None)
         newer = files[files.index(good) + 1 :] if good else files
         # A file that this user cannot read may be intact.
-        spared = {good, *[one for one in newer if not os.access(one.path, os.R_OK)][-1:]}
-        self._dispensable = [one for one in files if one not in spared]
+        spared = {good, *[stored for stored in newer if not os.access(stored.path, os.R_OK)][-1:]}
+        self._dispensable = [stored for stored in files if stored not in spared]
 
     def make_room(self, count: int) -> None:
         """Remove old snapshots to make space for a new one of `count` bytes. If it cannot fit anyway, no snapshot is
         removed for its sake."""
         need = self._space.need
         free = self._space.free_bytes()
-        fits = free + sum(one.freed_bytes for one in self._dispensable) - count >= need.least
+        fits = free + sum(stored.freed_bytes for stored in self._dispensable) - count >= need.least
         self._free(self._dispensable, need.wanted + (count if fits else 0) - free)
         self._space.check(count)
 
     def expire(self, newest: Path, before: float) -> None:
         """Remove the snapshots that are older than the time `before`, and then those whose space a member wants.
         `newest` always stays."""
-        for one in self._files("*.db"):
-            if one.path != newest and one.modified < before:
-                self._remove(one, "it has expired")
-        others = [one for one in self._files("*.db") if one.path != newest]
+        for stored in self._files("*.db"):
+            if stored.path != newest and stored.modified < before:
+                self._remove(stored, "it has expired")
+        others = [stored for stored in self._files("*.db") if stored.path != newest]
         self._free(others, self._space.need.wanted - self._space.free_bytes())
 
     def _free(self, files: list[_File], count: int) -> None:
         """Remove `files` in order until `count` bytes are freed. It adds up their sizes, because some file systems show
         freed space only later."""
-        for one in files:
-            if count > 0 and one.freed_bytes:
-                self._remove(one, "the disk is short of space")
-                count -= one.freed_bytes
+        for stored in files:
+            if count > 0 and stored.freed_bytes:
+                self._remove(stored, "the disk is short of space")
+                count -= stored.freed_bytes
 
     def _files(self, pattern: str) -> list[_File]:
         """The regular files that match `pattern`, oldest first."""
@@ -119,6 +119,6 @@ class Rotation:
             self._report(f"Cannot rely on {path}: {error}")
             return False
 
-    def _remove(self, one: _File, reason: str) -> None:
-        one.path.unlink(missing_ok=True)
-        self._report(f"Removed {one.path}: {reason}")
+    def _remove(self, stored: _File, reason: str) -> None:
+        stored.path.unlink(missing_ok=True)
+        self._report(f"Removed {stored.path}: {reason}")

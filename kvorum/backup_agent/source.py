@@ -89,7 +89,12 @@ class ClusterSource:
         found = addresses(client.hello(timeout=self._timeout), members, via)
         # A backup that was asked to use TLS must not move to a URL without it.
         schemes = ("https://",) if client._channel.address.startswith(TLS_SCHEMES) else ("tcp://", "http://")
-        return [one for route in found.values() for one in route if one.startswith(schemes) and PIN not in one]
+        return [
+            address
+            for route in found.values()
+            for address in route
+            if address.startswith(schemes) and PIN not in address
+        ]
 
 
 class ClusterMember:

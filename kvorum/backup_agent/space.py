@@ -52,7 +52,7 @@ class Need(NamedTuple):
 
 def need_of(status: pb.StatusResponse) -> Need:
     """The free space that the member with this status needs on its disk."""
-    metrics = {one.name: one.value for one in status.metrics}
+    metrics = {metric.name: metric.value for metric in status.metrics}
     data = max(status.dbSizeInUse, 1)
     store = int(metrics.get("kvorum_store_size_bytes") or status.dbSize)  # members before 0.7.0 do not report it
     growth = min(store, store * (status.dbSizeQuota - data) // data) if status.dbSizeQuota > 0 else store
@@ -116,7 +116,7 @@ class MemberSpace:
             before = self.free_bytes()
             status = pb.StatusResponse.FromString(ask(endpoint, Method.STATUS, _STATUS))
             low, high = sorted((before, self.free_bytes()))
-            theirs = [one.value for one in status.metrics if one.name in map(_FREE.format, ("data", "wal"))]
+            theirs = [metric.value for metric in status.metrics if metric.name in map(_FREE.format, ("data", "wal"))]
             if any(low - MATCH_BYTES <= free <= high + MATCH_BYTES for free in theirs):
                 return status, True
         return status, False

@@ -141,11 +141,11 @@ def _review_of_undo() -> review.Review:
     if not 0 < revision < 2**63:
         abort(400, "The address names no revision.")
     seconds = run(shared.client, moments.time_of(revision))
-    made = shared.client.plan_undo(
+    undo = shared.client.plan_undo(
         keys.key,
         exact=keys.exact,
         revision=str(reverted) if reverted else None,
         to_revision=None if reverted else revision,
         check_writes=not shared.read_only,
     )
-    return review.Review(made, keys, reverted, seconds)
+    return review.Review(undo, keys, reverted, seconds)

@@ -125,7 +125,7 @@ def _show(make: Callable[[], Review], changed: str = "") -> str:
         raise
     with _lock:
         _reviews[review.id] = review
-        for old in [one for one in _reviews.values() if not one.is_running][:-REVIEWS_MAX]:
+        for old in [kept for kept in _reviews.values() if not kept.is_running][:-REVIEWS_MAX]:
             _reviews.pop(old.id).plan.close()
     return page
 
