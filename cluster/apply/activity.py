@@ -28,18 +28,19 @@ from native.call_tracker import CallTracker, Client
 from storage.keyspace import Result
 
 COUNT_SECONDS, COUNT_SOURCES = 0.5, 1024
-"""The counts are taken from the tracker after this time, or when it has this many sources."""
+"""The interval at which the counts are taken from the tracker, and the number of sources (connections and token slots)
+at which they are taken earlier."""
 CLIENTS_PER_TICK = 500
-"""The time of this many clients is collected in one tick. That of further ones counts later."""
+"""The most clients whose used time is collected in one tick. The others are collected in later ticks."""
 WINDOW_SECONDS = 5.0
-"""A report covers the current window and the one before it."""
+"""The length of a counting window. A report covers the current window and the one before it."""
 REPORTED_MAX = 100
 NAME_CHARS_MAX = 256
 UNKNOWN = "unknown"
 
 
 class _Counts:
-    """By user, or by address."""
+    """The number of calls and the time used in one window, either by user or by address."""
 
     def __init__(self) -> None:
         self.calls = Busiest()
@@ -70,7 +71,10 @@ class Activity:
         calls.clients.on_forget.append(self._collect)
 
     def tick(self, tracker: CallTracker) -> None:
-        """Call between two turns. Within a turn, the tracker has calls whose tokens and addresses are not known yet."""
+        """Log the tracker's slow calls, and move its counts into the current window when that is due.
+
+        Call it between two turns. Within a turn, the tracker has calls whose tokens and addresses are not known yet.
+        """
         calls, omitted = tracker.take_slow()
         for call in calls:
             user = self._user(call.client, call.slot)
@@ -115,7 +119,7 @@ class Activity:
                     window.users.calls.add(user[:NAME_CHARS_MAX], calls)
 
     def _collect_some(self) -> None:
-        """Continue the pass over all clients, or begin one."""
+        """Collect the used time of the next CLIENTS_PER_TICK clients, in a pass over all clients."""
         remaining = self._uncollected or self._clients.all()
         some = list(islice(remaining, CLIENTS_PER_TICK))
         self._uncollected = remaining if len(some) == CLIENTS_PER_TICK else None
@@ -126,7 +130,7 @@ class Activity:
         """Move the time that the client has used into the current window."""
         microseconds = round(client.share.seconds * 1e6)
         client.share.seconds = 0.0
-        if not microseconds or not (client.address or client.connection):  # the second is a process of this node
+        if not microseconds or not (client.address or client.connection):  # neither: a process of this node
             return
         address = client.address or self._origins.last_address(client.identity, client.connection)
         self._current.addresses.microseconds.add(address or UNKNOWN, microseconds)
@@ -134,7 +138,10 @@ class Activity:
             self._current.users.microseconds.add(client.user[:NAME_CHARS_MAX], microseconds)
 
     def _user(self, client: Client, slot: int) -> str | None:
-        """None for a process of a member, and "" if there is no user."""
+        """The user of a token slot or, for slot 0, the user of the client's CURVE key.
+
+        Returns "" if there is no user, and None for a process of a member.
+        """
         user = self._logins.last_user(client.identity, slot) if slot else client.key_user
         return user if user is None or self._logins.on else ""
 

@@ -98,10 +98,13 @@ from storage.log.entry import Entry
 from storage.state.requests import Limits
 
 REPORT_BYTES: Final = 1 << 20
-"""Size of applied entries after which raft gets a report before the next tick."""
+"""The size of applied entries after which raft gets a progress report without waiting for the next tick."""
 APPLY_SECONDS = 0.008
-"""A turn applies entries for about this long, so that reads and events advance beside many writes. It also applies a
-quarter of those that wait, so that the member keeps up with the others."""
+"""The approximate time for which a turn applies entries, so that reads and events advance beside many writes.
+
+A turn always applies a quarter of the waiting entries, however long that takes,
+so that the member keeps up with the others.
+"""
 _FINAL_REFUSALS: Final[dict[str, type[errors.KvorumError]]] = {
     DropReason.NO_SPACE.value: errors.NoSpace,
     DropReason.TOO_MANY_REQUESTS.value: errors.TooManyRequests,
@@ -120,7 +123,7 @@ class Link(Sockets, Protocol):
     def to_watch(self, message: Message) -> None: ...
 
     def share_trouble(self, trouble: int) -> None:
-        """Make it readable for all processes of this node (cluster/ipc/shared_status.py)."""
+        """Publish apply's trouble code to all processes of this node (cluster/ipc/shared_status.py)."""
         ...
 
     def set_visible_revision(self, revision: int) -> None:
@@ -137,9 +140,9 @@ class MemberOptions(NamedTuple):
     strict_reconfig: bool
     learners_max: int
     promotes_itself: bool
-    """As a learner, this member asks to become a voter (--auto-join)."""
+    """Whether this member, as a learner, asks to become a voter (--auto-join)."""
     corruption_check: tuple[int, bool]
-    """The interval in seconds, and whether to check at start-up."""
+    """The interval of the corruption check in seconds, and whether to check at start-up."""
     measure: Callable[[], Sequence[pb.Metric]]
     """Returns the node's metrics for Status."""
 
@@ -156,7 +159,7 @@ class Options(NamedTuple):
 
 
 class Superseded(Exception):
-    """A newer apply process of this node has attached to raft, so this one must end."""
+    """Raised when a newer apply process of this node has attached to raft, so that this one must end."""
 
 
 class Applyd:
@@ -257,7 +260,7 @@ class Applyd:
     # ---- the turn
 
     def turn(self) -> None:
-        """One pass of the loop: apply committed entries, handle new requests, then send the responses."""
+        """Run one pass of the loop: apply committed entries, handle new requests, then send the responses."""
         committed: list[Committed] = []
         frames: list[ClientFrame] = []
         for item in self.link.receive():
@@ -308,8 +311,10 @@ class Applyd:
         self._calls.request_metrics.flush()
 
     def _accept(self, client: ClientFrame) -> None:
-        """Accept a short frame at once, and a long one as a job. A gateway's frames are short: they mix many clients,
-        and the gateway bounds them."""
+        """Accept a short frame of requests at once, and queue a long one as a job that accepts it in slices.
+
+        A gateway's frames always count as short: they mix many clients, and the gateway bounds them.
+        """
         identity = client.identity
         frame = client.frame
         calls = self._calls
@@ -332,8 +337,7 @@ class Applyd:
 
     @property
     def retry(self) -> bool:
-        """Whether the next turn must run soon although no event will trigger it: the lease timer or the sweep is
-        throttled."""
+        """Whether the next turn must run soon even without an event, because lease expiry or the sweep is pausing."""
         return self._lessor.throttled or self.space.sweeper.paused
 
     def _handle(self, item: Tick | Message) -> None:
@@ -398,7 +402,7 @@ class Applyd:
                 raise AssertionError(f"unexpected message for the apply process: {item!r}")
 
     def _attached(self, session: int) -> None:
-        """A new session with raft has begun. Requests of the previous one may be lost, so they are sent again."""
+        """Begin a new session with raft, and send the previous session's requests again, because they may be lost."""
         if self.raft.session:
             return  # a duplicate: its session starts at an older applied index, and raft will fence this process
         self.raft.attached(session)
@@ -406,13 +410,18 @@ class Applyd:
         self._lessor.calls.tick(None)
 
     def _resend(self) -> None:
-        """Repeat what may have been lost with a connection to the leader. Raft repeats the read indexes itself."""
+        """Send again the proposals, lease calls and membership change that may have been lost with a
+        connection to the leader.
+
+        Raft repeats the read indexes itself.
+        """
         self._must_resend = False
         self.raft.proposals.resend_lost(self.raft.ticks)
         self._lessor.calls.tick(self.raft.ticks)
         self._membership.resend()
 
     def _rejected(self, number: int, reason: str) -> None:
+        """Handle raft's rejection of proposal `number`: fail its callers, unless the proposal will be sent again."""
         refusal = _FINAL_REFUSALS.get(reason)
         callers = self.raft.proposals.rejected(number, self.raft.ticks, final=refusal is not None)
         for caller in callers:
@@ -456,7 +465,10 @@ class Applyd:
         return changes
 
     def _is_late(self, entry: Entry) -> bool:
-        """Whether the entry must wait for the next turn. Only the cost of this member's own entries is known."""
+        """Whether the entry must wait for the next turn, because applying it would exceed this turn's time.
+
+        The cost is known in advance only for this member's own entries.
+        """
         if entry.index <= self._apply_through or entry.kind:
             return False
         proposals = self.raft.proposals
@@ -522,8 +534,10 @@ class Applyd:
         self.feed.on_commit(commit, high_water.term)
 
     def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
-        """Respond to the callers of this process's batch `number`, which was applied in whole or in part. That cost
-        `seconds`. `costs`: see WriteTxn."""
+        """Respond to the callers of this process's batch `number`, which was applied in whole or in part.
+
+        `seconds` is the time that applying it took, and `costs` is WriteTxn.costs. Both serve to charge the clients.
+        """
         results = outcome.results
         queue = self._reception.queue
         load = self.raft.proposals.load_of(number)

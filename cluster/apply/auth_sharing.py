@@ -15,7 +15,10 @@ from storage.keyspace import Keyspace
 
 
 class AuthSharing:
-    """`publish_secret` passes the cluster's secret to the processes that serve the health pages."""
+    """Resolves tokens for the watch process, and shares the cluster's secret within the node.
+
+    `publish_secret` passes the secret to the processes that serve the health pages.
+    """
 
     def __init__(
         self,

@@ -1,5 +1,4 @@
-"""Serves Changes and RevisionTime (docs/internals/protocol.md), and delays the sweep for the clients that follow the
-feed.
+"""Serves Changes and RevisionTime (docs/internals/protocol.md), and delays the sweep for the feed's clients.
 
 Both are linearizable reads, so a member that lags or is cut off gives no response, and never an incomplete one.
 
@@ -27,7 +26,7 @@ from storage.mvcc.reads import Steps
 
 HOLD_SECONDS: Final = 5.0
 FOLLOWERS_MAX: Final = 100
-"""The limit for clients that delay the sweep, and for calls that wait for a history to begin."""
+"""The most clients that may delay the sweep, and the most calls that may wait for the feed's history to begin."""
 REQUEST_BYTES_MAX: Final = 128 << 10
 REVISIONS_MAX: Final = 10_000
 SLICE_REVISIONS: Final = 50
@@ -46,7 +45,7 @@ class ChangeFeedCalls:
         self._origins = origins
         self._waiting: list[tuple[Caller, bytes, int]] = []
         self._followers: dict[tuple[bytes, int], tuple[float, int]] = {}  # the last call's time, the next revision
-        self._compactions: deque[tuple[float, int]] = deque()  # the recent ones, with the times they were noticed
+        self._compactions: deque[tuple[float, int]] = deque()  # (time noticed, revision) of recent compactions
         self._overdue = 0  # the newest compaction that can no longer be delayed
 
     def request(self, caller: Caller, payload: bytes) -> None:
@@ -93,7 +92,8 @@ class ChangeFeedCalls:
             self._limit_sweep(self._clock())
 
     def _begin_history(self) -> None:
-        """Serve the waiting calls once there is a history. In a cluster without writes, an empty entry begins it."""
+        """Serve the waiting Changes calls once the journal has begun. In a cluster without writes, propose an empty
+        entry to begin it."""
         raft = self._raft
         waiting = self._waiting
         self._waiting = []
@@ -108,6 +108,7 @@ class ChangeFeedCalls:
             raft.proposals.add([], [], raft.ticks)
 
     def _limit_sweep(self, now: float) -> None:
+        """Stop the sweep before the events that recent clients have not fetched, for at most HOLD_SECONDS."""
         keyspace = self._keyspace
         compactions = self._compactions
         if keyspace.compacted > (compactions[-1][1] if compactions else self._overdue):

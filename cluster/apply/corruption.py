@@ -10,10 +10,9 @@ another hash is corrupt. Without such a majority the correct hash is unknown, an
 
 HashKV covers the history. A report also has checksums of the current keys, the leases, the lease index and the client
 sessions, which are compared in the same way, and a flag that is set if the member's current keys contradict its own
-history or counts.
-These describe the store exactly as of the requesting entry, because apply ends its batch there. Members of older
-releases report only HashKV. Their hash is temporarily wrong while they sweep the revocation of a very large lease, so
-it is ignored around such a sweep.
+history or counts. These describe the store exactly as of the requesting entry, because apply ends its batch there.
+Members of older releases report only HashKV. Their hash is temporarily wrong while they sweep the revocation of a very
+large lease, so it is ignored around such a sweep.
 
 The leader raises a CORRUPT alarm for each corrupt member. The cluster then refuses all changes, and the member refuses
 reads of its data (cluster/apply/reads/reader.py). An operator removes the member, adds it again with an empty disk, and
@@ -43,10 +42,14 @@ from storage.state.alarms import CORRUPT
 from storage.state.hashes import SUM_LEVEL
 
 SWEEP_SECONDS = 600
-"""How much longer than this member another one may take for the same sweep."""
+"""How much longer than this member another member may need to sweep the revocation of a very large lease."""
 _SUMMED = -3
-"""A report with the sum has this minus its compaction revision, which no ordered hash has. Every release compares only
-reports with equal compaction revisions, so a member that has gone back to 0.5.0 raises no alarm."""
+"""The marker of a report whose hash is the order-independent sum, and not the ordered hash.
+
+The `compact_revision` of such a report is this value minus the real compaction revision, which no report of an ordered
+hash has. Every release compares only reports with equal compaction revisions, so a member that has gone back to 0.5.0
+raises no alarm.
+"""
 
 
 class Hash(NamedTuple):
@@ -65,7 +68,10 @@ def corrupt(hashes: Mapping[int, Hash], voters: int, learners: Collection[int] =
 
 
 def corrupt_state(reports: Mapping[int, pb.HashCheck], voters: int, learners: Collection[int] = ()) -> list[int]:
-    """Like `corrupt`, for the current state. A self-contradictory member is corrupt even if it is in the majority."""
+    """The corrupt members, judging by the checksums of their current state, or [0] if they cannot be identified.
+
+    A member that contradicts itself is corrupt even if it is in the majority.
+    """
     wrong = {member for member, report in reports.items() if report.inconsistent}
     if wrong and len(wrong) == len(reports):
         return [0]
@@ -87,9 +93,11 @@ def _outvoted(hashes: Mapping[int, int], voters: int, learners: Collection[int])
 
 
 class CorruptionCheck:
-    """Args:
-    seconds: the interval between the end of the leader's hash and the next check; 0 disables them.
-    initial: start a check when this process has started.
+    """Starts corruption checks, reports this member's hashes, and compares the reports of all members.
+
+    Args:
+      seconds: the interval between the end of the leader's hash and the next check; 0 disables periodic checks.
+      initial: start a check when this process has started.
     """
 
     def __init__(

@@ -49,7 +49,10 @@ class DamagedHistory:
                 self._held[History] = History(session, id, first, first - 1, first + 1, [])
 
     def tick(self, *, replacing: bool) -> None:
-        """`replacing`: a snapshot is being received."""
+        """Respond "compacted" to the held requests once they have waited for WAIT_ELECTIONS election timeouts.
+
+        The time does not count while `replacing`, which means that a snapshot is being received.
+        """
         if not self._held or replacing:
             return
         self._waited += 1

@@ -51,9 +51,9 @@ class ApplyLink:
         self._raft = own.add(sockets.local_dealer(node.ipc("raft")))
         self._watch = own.add(sockets.local_listener(node.ipc("watch")))
         self._watch_identity = b""
-        self._from_watch: list[list[bytes]] = []  # arrived before the last wait
-        self._sent_to_watch = False  # something can be queued
-        self._watch_reads = False  # it has sent a message since it last failed to read
+        self._from_watch: list[list[bytes]] = []  # messages that arrived during _flush_to_watch
+        self._sent_to_watch = False  # messages for the watch process may still be queued
+        self._watch_reads = False  # the watch process has sent a message since it last failed to read
         self._passer = passing.Passer(own.poller, self._clients, node.ipc("passing"))
         self._visible = VisibleRevision(node.run_dir)
         self._shared_status = SharedStatus(node.run_dir)
@@ -71,8 +71,11 @@ class ApplyLink:
         self._sockets.wait(idle=idle and not self._from_watch, ms_max=RETRY_MS if retry else 1 << 30)
 
     def _flush_to_watch(self) -> None:
-        """A socket holds about 200 KiB, and is refilled only between turns. A busy process writes more than that in a
-        turn, so watchers would fall ever further behind. It therefore waits for as long as the watch process reads."""
+        """Block until at most WATCH_BACKLOG_BYTES are queued for the watch process, or it stops reading.
+
+        A socket holds about 200 KiB, and is refilled only between turns. A busy apply process writes more than that in
+        a turn, so without this wait watchers would fall ever further behind.
+        """
         poller = self._sockets.poller
         queued = poller.queued_bytes(self._watch, self._watch_identity)
         self._sent_to_watch = queued > 0
@@ -113,7 +116,10 @@ class ApplyLink:
             yield Tick()
 
     def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
-        """Do what a Hello asks of its connection. Returns False if the process must still respond to the batch."""
+        """Act on a Hello's options: pass the connection to the watch process, or enable chunks for it.
+
+        Returns True if that has dealt with the batch, and False if this process must still respond to it.
+        """
         if passing.asks_for_watches(batch) and self.address(identity):
             if not self._passer.is_ready():
                 self._meter.received(identity, batch, _now())
@@ -148,7 +154,8 @@ class ApplyLink:
         self._visible.set(revision)
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
-        """Returns False if the client's queue is full, None if the client is gone."""
+        """Send a frame to a client. Returns True if it was accepted, False if the client's queue is full, and None if
+        the client is gone."""
         accepted = self._sockets.reply(self._clients, identity, frame)
         if accepted:
             self._meter.sent(identity, frame, _now())

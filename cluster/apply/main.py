@@ -85,7 +85,7 @@ def _audit_log(config: NodeConfig, metrics: ApplyMetrics) -> tuple[AuditFile | N
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    """Run the apply process. `argv` is (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("apply")
     config = NodeConfig.load(argv[0])
     epoch = int(argv[1])

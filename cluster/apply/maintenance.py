@@ -30,15 +30,20 @@ from storage.keyspace import Result
 from storage.mvcc.history import busy_prefixes
 
 CHANGES_MAX = 1000
-"""The most recent changes that Status examines to find the busiest prefixes."""
+"""The maximum number of recent changes that Status examines to find the busiest prefixes."""
 
 
 _VERSION = re.compile(r"\d+\.\d+(\.\d+)?")
 
 
 class Maintenance:
-    """`request_bytes_max` is the limit that Hello reports to clients. `measure` returns this node's metrics.
-    `share_trouble` and `promotes_itself`: see Readiness."""
+    """Serves the calls about this member and its cluster, and publishes the member's name and URLs.
+
+    Args:
+      request_bytes_max: the limit that Hello reports to clients.
+      measure: returns this node's metrics.
+      share_trouble, promotes_itself: passed on to Readiness.
+    """
 
     def __init__(
         self,
@@ -68,7 +73,7 @@ class Maintenance:
         self._moves: list[tuple[Caller, int, int]] = []  # the caller, the new leader, and the tick of the call
         self._published_at = -session.raft.election_ticks
         self._members: list[pb.MemberPublish] = []  # at the last tick
-        self._informed_session = 0  # the session in which raft was sent their priorities
+        self._informed_session = 0  # the session in which raft was sent the members' leader priorities
         self.sizes = space.defragmenter.sizes
         self.is_published = False
         self.readiness = Readiness(
@@ -97,7 +102,7 @@ class Maintenance:
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 
     def status(self, caller: Caller, payload: bytes) -> None:
-        """etcd's Maintenance.Status. It includes metrics on request, for `kvorumctl top`."""
+        """Serve etcd's Maintenance.Status. The response includes metrics on request, for `kvorumctl top`."""
         request = parsed(pb.StatusRequest, payload)
         keyspace = self._keyspace
         node = self._node
@@ -152,7 +157,10 @@ class Maintenance:
         return Result(0, 0, reply.SerializeToString())
 
     def downgrade(self, caller: Caller, payload: bytes) -> None:
-        """etcd's Maintenance.Downgrade. No older release can read this release's data, so no target is valid yet."""
+        """Refuse etcd's Maintenance.Downgrade with the error that fits the request.
+
+        No older release can read this release's data, so no target is valid yet.
+        """
         request = parsed(pb.DowngradeRequest, payload)
         if request.action not in pb.DowngradeRequest.DowngradeAction.values():
             raise errors.Refused("etcdserver: unknown method", errors.Code.UNKNOWN)

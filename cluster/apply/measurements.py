@@ -109,7 +109,10 @@ class Measurements:
                     yield f'{name}{{{labels[0][0]}="{labels[0][1]}"}}' if labels else name, cells[at]
 
     def _from_native_calls(self) -> Iterator[tuple[str, float]]:
-        """Totals over all methods. The duration omits streams, which last as long as their clients want."""
+        """The metrics of native calls, summed over all methods.
+
+        The duration omits streams, which last as long as their clients want.
+        """
         rows = native_calls.read(metrics_directory(self._config.run_dir))
         unary = [row for method, row in enumerate(rows) if method not in (Method.WATCH, Method.RANGE_STREAM)]
         yield "kvorum_native_calls_started_total", sum(row[native_calls.STARTED] for row in rows)
@@ -118,7 +121,7 @@ class Measurements:
         yield "kvorum_native_call_duration_seconds_sum", sum(row[native_calls.SECONDS] for row in unary)
 
     def _pids(self) -> dict[str, int]:
-        """The running processes by name; empty if they are unknown."""
+        """The IDs of the node's running processes, by name; empty if they are unknown."""
         try:
             with open(os.path.join(self._config.data_dir, "pids.json"), encoding="utf-8") as file:
                 return {name: pid for name, pid in json.load(file).items() if isinstance(pid, int) and pid}

@@ -62,7 +62,7 @@ class _InFlight(NamedTuple):
 
 
 class MembershipChanges:
-    """The changes that clients of this member have asked for.
+    """Carries out the membership changes that clients of this member request, one at a time.
 
     Args:
       strict: refuse a change after which too few members would have started (--strict-reconfig-check).
@@ -80,8 +80,8 @@ class MembershipChanges:
         self._own = session.node.publication
         self._number = 0
         self._in_flight: _InFlight | None = None
-        self._sent = 0  # the tick in which it was sent last
-        self._open_attempts = 0  # attempts to send it that have not been refused
+        self._sent = 0  # the tick in which the change in flight was last sent
+        self._open_attempts = 0  # attempts to send that change that have not been refused
         self._waiting: deque[tuple[Caller, bytes, int]] = deque()
 
     def request(self, caller: Caller, payload: bytes) -> None:
@@ -132,7 +132,10 @@ class MembershipChanges:
             self._next()
 
     def on_commit(self, commit: Commit) -> None:
-        """Report a new membership to raft. Any configuration entry of the commit can be the change in flight."""
+        """Report a new membership to raft, and respond to the change in flight if the commit has it; else retry it.
+
+        Any configuration entry of the commit can be the change in flight.
+        """
         if not commit.memberships:
             return
         self._raft.membership_changed()
@@ -185,7 +188,7 @@ class MembershipChanges:
             self._raft.change_members(self._in_flight.number, self._in_flight.request)
 
     def _retry(self) -> None:
-        """Another change was committed first. Check this one against the new membership."""
+        """Check the change in flight against the new membership and send it again, as another was committed first."""
         change = self._in_flight
         assert change is not None
         self._waiting.appendleft((change.caller, change.payload, change.arrived))
@@ -227,7 +230,10 @@ def add(
     strict: bool,
     learners_max: int,
 ) -> Plan:
-    """Raises NotEnoughStarted, PeerURLExists, TooManyLearners or TooManyMembers."""
+    """Plan the addition of a member with a new random ID. `started` has the IDs of the members that have started.
+
+    Raises NotEnoughStarted, PeerURLExists, TooManyLearners or TooManyMembers.
+    """
     voters = [member.ID for member in before.roster.members if not member.isLearner]
     if strict and not request.isLearner:
         count = len(started.intersection(voters))
@@ -251,7 +257,7 @@ def add(
 
 
 def remove(before: Membership, request: pb.MemberRemoveRequest, started: set[int], *, strict: bool) -> Plan:
-    """Raises MemberNotFound or NotEnoughStarted."""
+    """Plan the removal of a member. Raises MemberNotFound or NotEnoughStarted."""
     member = _find(before, request.ID)
     others = [other for other in before.roster.members if other.ID != member.ID]
     voters = [other.ID for other in others if not other.isLearner]
@@ -263,7 +269,7 @@ def remove(before: Membership, request: pb.MemberRemoveRequest, started: set[int
 
 
 def update(before: Membership, request: pb.MemberUpdateRequest) -> Plan:
-    """Raises MemberNotFound or PeerURLExists."""
+    """Plan the change of a member's peer URLs. Raises MemberNotFound or PeerURLExists."""
     member = _find(before, request.ID)
     _check_unused(before, member.ID, request.peerURLs)
     changed = pb.Member(ID=member.ID, peerURLs=sorted(request.peerURLs), isLearner=member.isLearner)
@@ -271,7 +277,7 @@ def update(before: Membership, request: pb.MemberUpdateRequest) -> Plan:
 
 
 def promote(before: Membership, request: pb.MemberPromoteRequest, started: set[int], *, strict: bool) -> Plan:
-    """Raises MemberNotFound, MemberNotLearner or NotEnoughStarted."""
+    """Plan the promotion of a learner to a voter. Raises MemberNotFound, MemberNotLearner or NotEnoughStarted."""
     member = _find(before, request.ID)
     if not member.isLearner:
         raise errors.MemberNotLearner
@@ -283,8 +289,10 @@ def promote(before: Membership, request: pb.MemberPromoteRequest, started: set[i
 
 
 def list_members(membership: Membership, published: Iterable[pb.MemberPublish]) -> list[pb.Member]:
-    """All members by ID, with their published names and client URLs, which are empty for unstarted members. A
-    member's last publication counts."""
+    """All members in the order of their IDs, with their published names and client URLs.
+
+    Both are empty for a member that has not started. If `published` has a member twice, the later item counts.
+    """
     known = {each.member.ID: each.member for each in published}
     return [
         pb.Member(
@@ -314,6 +322,7 @@ def parse(method: int, payload: bytes) -> object:
 
 
 def _check_unused(before: Membership, but: int, urls: Iterable[str]) -> None:
+    """Raise PeerURLExists if a member other than the one with the ID `but` has the address of one of `urls`."""
     taken = {peer_address(url) for member in before.roster.members if but != member.ID for url in member.peerURLs}
     if taken.intersection(map(peer_address, urls)):
         raise errors.PeerURLExists

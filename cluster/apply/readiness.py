@@ -44,16 +44,16 @@ NO_DATA = "it was added to the cluster, and has not received the cluster's data 
 NOT_PROMOTED = "it is a learner, and waits for its promotion (--auto-join)"
 _STEPS_OF_A_START = (NOT_ADMITTED, NO_DATA, CATCHING_UP, NOT_PROMOTED, UNPUBLISHED, CLOSED)
 GRACE_TICKS = 3
-"""Calls wait this long for a member that catches up, before it refuses them."""
+"""How many ticks calls wait for a member that is catching up, before the member refuses them."""
 
 
 class Readiness:
-    """The attributes are those of the last update().
+    """Decides whether this member is ready, and whether it refuses calls. The attributes are as of the last update().
 
     Args:
       is_published: whether the member list has this member's present name and URLs.
-      share_trouble: passes the trouble to the other processes.
-      promotes_itself: as a learner, this member asks to become a voter.
+      share_trouble: passes the trouble code to the other processes.
+      promotes_itself: whether this member, as a learner, asks to become a voter.
     """
 
     def __init__(
@@ -102,7 +102,10 @@ class Readiness:
         return not self._raft.is_admitted or self._raft.lacks_own_addition
 
     def update(self) -> None:
-        """Call it at every tick, and when a read index has been applied."""
+        """Determine the trouble and the readiness again.
+
+        Call it at every tick, and when a read index has been applied.
+        """
         raft = self._raft
         reads = self._reads
         availability = self.availability
@@ -131,7 +134,7 @@ class Readiness:
         self._metrics.waiting.set(self.availability.waits)
 
     def _waiting_trouble(self) -> tuple[int, str]:
-        """The trouble of a member that waits, and what it waits for."""
+        """The trouble code of a member that waits for admission or data, and a text that says what it waits for."""
         raft = self._raft
         if raft.status.admission == AWAITS_NEW_ID:
             return WAITING_LONG, NEEDS_NEW_ID
@@ -145,7 +148,7 @@ class Readiness:
         return WAITING_LONG if is_long else WAITING, reason
 
     def _trouble(self) -> tuple[int, str]:
-        """Apply's trouble, and why the member is not ready."""
+        """The trouble code of the apply process, and why the member is not ready ("" if it is)."""
         status = self._raft.status
         space = self._space
         if space.flushes.is_overdue or (status.trouble == DISK_FULL and space.quota.disk_full):

@@ -90,7 +90,10 @@ class Reporter:
             metrics.keep(self._keyspace.membership.members)
 
     def _count_requests(self, counts: RequestCounts, seconds: float) -> None:
-        """Each request gets an equal share of the batch's time."""
+        """Record how long the requests of a batch took to apply.
+
+        Each request gets an equal share of the batch's time.
+        """
         total = counts.fast_puts + counts.expired
         for count in counts.requests.values():
             total += count
@@ -114,7 +117,10 @@ class Reporter:
             metrics.leases_expired.add(counts.expired)
 
     def _report_keys(self) -> None:
-        """While the keys are being recounted, after a start or a very large deletion, the last value stays."""
+        """Set the gauge of the number of keys.
+
+        While the keys are being recounted, after a start or a very large deletion, the last value stays.
+        """
         counts = self._keyspace.key_counts
         if counts.complete:
             self._metrics.keys.set(counts.total)
@@ -138,8 +144,7 @@ class Reporter:
             metrics.compaction_last.set_to_current_time()
 
     def tick(self) -> None:
-        """Set the gauges. The expensive ones are set every SLOW_TICKS, or when alarms, members or the version
-        change."""
+        """Set the gauges; the expensive ones only every SLOW_TICKS, or when alarms, members or the version change."""
         metrics = self._metrics
         keyspace = self._keyspace
         metrics.proposals_applied.set(keyspace.applied[0])

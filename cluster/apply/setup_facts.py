@@ -22,7 +22,10 @@ from cluster.runtime.loaded_files import Loaded
 
 
 class SetupFacts:
-    """Create it when the process starts, so that it reads the same token keys as the process uses."""
+    """Produces the metrics that describe this member's certificates and settings.
+
+    Create it when the process starts, so that it reads the same token keys as the process uses.
+    """
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
@@ -41,7 +44,10 @@ class SetupFacts:
 
     @cached_property
     def _settings(self) -> list[tuple[str, float]]:
-        """A setting that has no effect is left out, so it is not compared."""
+        """The metrics of the settings that all members should share.
+
+        A setting that has no effect is left out, so that it is not compared.
+        """
         config = self._config
         jwt = self._jwt
         numbers = {

@@ -51,6 +51,7 @@ class Shutdown:
 
     @property
     def finished(self) -> bool:
+        """Whether the process may exit: it is quiet and need not hand over leadership, or has waited long enough."""
         raft = self._raft
         if not self.begun or raft.ticks - self._began >= raft.election_ticks:
             return self.begun

@@ -14,11 +14,11 @@ from kvorum.overview import thresholds
 INTERVAL_SECONDS = 10.0
 INTERVALS_MIN = 3
 MEMORY_SECONDS = 300.0
-"""A finding without new observations ends after this time, the window of the alerts."""
+"""How long a finding lasts without new observations. It equals the time window of the alerts."""
 
 
 class Limit(NamedTuple):
-    """For a quantile of a histogram, or without one for the rate of a counter."""
+    """The highest healthy `value` for a quantile of a histogram or, if `quantile` is None, for a counter's rate."""
 
     metric: str
     quantile: float | None
@@ -49,7 +49,7 @@ class _Excess(NamedTuple):
 
 
 def quantile(share: float, histogram: Counts) -> float | None:
-    """The estimate of Prometheus' histogram_quantile. None without observations."""
+    """Estimate the quantile `share` as Prometheus' histogram_quantile does. Returns None without observations."""
     rank = share * sum(histogram.counts)
     lower = 0.0
     if rank <= 0:
@@ -72,7 +72,7 @@ class Strain:
         return now - self._sampled_at >= INTERVAL_SECONDS
 
     def sample(self, now: float, totals: Mapping[str, Counts]) -> None:
-        """End an interval. `totals` has the metrics of LIMITS by name, as far as they are available."""
+        """End an interval, and note which limits it exceeded. `totals` has the available metrics of LIMITS, by name."""
         for cause, limit in LIMITS.items():
             value = self._measure(limit, now, totals)
             excess = self._excess.pop(cause, _Excess(0, 0.0, now))

@@ -7,8 +7,8 @@ current revision, and the watch process requests the missed changes as history. 
 While there are no watchers there is no session, and writes cost nothing here.
 
 No session starts before a restarted process has recovered (cluster/apply/reads/recovery.py). Until then its store can
-have an older revision and older permissions than the watchers have seen. Nor is there a session while
-the member waits for authentication to be enabled (cluster/apply/auth/root_password.py).
+have an older revision and older permissions than the watchers have seen. Nor is there a session while the member waits
+for authentication to be enabled (cluster/apply/auth/root_password.py).
 
 If auth is enabled, the watch process receives the users and roles as the first message of a session, and again whenever
 they change. These messages are numbered like changes, so a lost one is detected.
@@ -62,12 +62,15 @@ from storage.state import auth
 HOLD_TICKS: Final = 50
 READ_BYTES = 16 << 10
 SELECTED_READS_MAX = 8
-"""The number of unfinished reads of selected history that are kept. Others begin again at their next revision."""
+"""The most unfinished reads of selected history that are kept. A dropped one restarts at its next revision."""
 _READER: Final = "watch"
 
 
 class WatchFeed:
-    """Has at most one session: with the watch process that attached last."""
+    """Sends changes and history to the watch process.
+
+    It has at most one session, with the process that attached last.
+    """
 
     def __init__(self, keyspace: Keyspace, send: Callable[[Message], None], first_session: int) -> None:
         self._keyspace = keyspace
@@ -80,7 +83,7 @@ class WatchFeed:
         self._term = 0  # the highest term sent to the watch process
         self._guarded = False  # the watch process has received users and roles
         self._epoch = 0
-        self._silent_ticks = 0  # for which the sweep has waited without a report from the watch process
+        self._silent_ticks = 0  # how long the sweep has waited without a report from the watch process
         self._sequence = 0
         self._unacknowledged: deque[tuple[int, int]] = deque()  # (sequence, bytes)
         self._unacknowledged_bytes = 0
@@ -134,7 +137,10 @@ class WatchFeed:
         self._send_rules()
 
     def recovered(self, term: int) -> None:
-        """The store is now at least as recent as anything that this node revealed before its restart."""
+        """Allow sessions, and begin the deferred one if there is one.
+
+        Call it when the store is at least as recent as anything that this node revealed before its restart.
+        """
         if self._recovering:
             self._recovering = False
             if self._deferred is not None:
@@ -211,7 +217,10 @@ class WatchFeed:
             self._send(WatchLost(self._session))
 
     def tick(self, term: int) -> None:
-        """Send the state of the store."""
+        """Send the store's revisions and the term to the watch process.
+
+        Stop delaying the sweep for it if it is silent.
+        """
         keyspace = self._keyspace
         if keyspace.sweep_limits.get(_READER, keyspace.compacted) < keyspace.compacted:
             self._silent_ticks += 1
@@ -225,6 +234,7 @@ class WatchFeed:
             self._send(Progress(self._session, self._sequence, keyspace.revision, keyspace.compacted, term, upcoming))
 
     def _history(self, request: HistoryRequest) -> History:
+        """Read the changes from revision `request.first` on, in whole revisions, up to about `request.bytes_max`."""
         keyspace = self._keyspace
         first = request.first
         head = keyspace.revision
@@ -259,6 +269,7 @@ class WatchFeed:
         return History(request.session, request.id, first, covered, keyspace.compacted, changes)
 
     def _part(self, request: RevisionRequest) -> RevisionPart:
+        """Read the next slice of the large revision that the watch process has requested."""
         keyspace = self._keyspace
         if self._revision is None or self._revision[0] != request.id:
             try:

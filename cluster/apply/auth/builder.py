@@ -20,12 +20,12 @@ class AuthOptions(NamedTuple):
     """The token of this node's own processes."""
     token_seconds: int
     jwt: JwtTokens | None
-    """None selects simple tokens."""
+    """The signer and verifier of JWTs, or None for simple tokens."""
     bcrypt_cost: int
     root_password_hash: str
-    """In base64; "" without --root-password-file."""
+    """The bcrypt hash of root's password, in base64; "" without --root-password-file."""
     root_password_file: str
-    """Empty unless the file can be read again."""
+    """The path given by --root-password-file; "" unless that file can be read again."""
     hasher: Worker
     file_checker: Worker
     key_user: Callable[[bytes], str]

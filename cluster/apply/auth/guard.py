@@ -22,21 +22,24 @@ from storage.state.permissions import Ranges, Rights, check
 
 
 class Guard:
-    """Every check raises PermissionDenied, or etcd's error for a missing user."""
+    """Checks the permissions of requests.
+
+    A failed check raises PermissionDenied, or etcd's error for a missing user.
+    """
 
     def __init__(self, keyspace: Keyspace, routes: Routes) -> None:
         self._keyspace = keyspace
         self._routes = routes
 
     def check_call(self, principal: Principal, method: int, payload: bytes) -> None:
-        """Check a request when it arrives."""
+        """Check that the user may make this request, at the time of its arrival."""
         rights = self._rights(principal, DEFINITIONS[method].access)
         check_call = self._routes[method].check_call
         if rights is not None and check_call is not None:
             check_call(rights, payload)
 
     def check_read(self, caller: Caller, payload: bytes) -> None:
-        """Check a read against the current state of the store."""
+        """Check that the user may perform this read, by the current state of the store."""
         access = DEFINITIONS[caller.method].access
         if access is Access.ANYONE or not self._keyspace.auth.on:
             return
@@ -97,7 +100,7 @@ class Guard:
         check(rights, parsed(pb.LeaseKeepAliveRequest, payload), self._keyspace.attached)
 
     def check_lease_keys(self, rights: Rights, payload: bytes) -> None:
-        """LeaseTimeToLive with keys. The lessor puts the lease ID at the start of `payload`."""
+        """Check a LeaseTimeToLive that asks for keys. The lessor puts the lease ID at the start of `payload`."""
         self._check_leases(rights, [int.from_bytes(payload[:8], "little", signed=True)])
 
     def check_all_leases(self, rights: Rights, payload: bytes) -> None:
@@ -105,7 +108,7 @@ class Guard:
             self._check_leases(rights, self._keyspace.leases.granted)
 
     def _check_leases(self, rights: Rights, leases: Iterable[int]) -> None:
-        """The user must be allowed to read every key of these leases."""
+        """Raise PermissionDenied unless the user may read every key of these leases."""
         for lease in leases:
             if not all(map(rights.read.has, self._keyspace.attached(lease))):
                 raise errors.PermissionDenied

@@ -22,7 +22,10 @@ class Claims(NamedTuple):
 
 
 class JwtTokens:
-    """Raises OSError if a key can't be read, and ValueError if it doesn't fit the method."""
+    """Signs and verifies JWTs with the keys of --auth-token.
+
+    The constructor raises OSError if a key cannot be read, and ValueError if it does not fit the signing method.
+    """
 
     def __init__(self, options: Jwt, clock: Callable[[], float] = time.time) -> None:
         import jwt
@@ -67,7 +70,7 @@ class JwtTokens:
         return token.encode()
 
     def read(self, token: bytes) -> Claims | None:
-        """Verify a token. Returns None if it is not signed with our key and method, has expired, or lacks a claim."""
+        """Verify a token and return its claims; None if it has another key or method, has expired, or lacks a claim."""
         if self._public is None:
             return None
         try:
@@ -80,15 +83,18 @@ class JwtTokens:
 
 
 def _hmac_key(secret: bytes, method: str) -> bytes:
-    """etcd accepts any file as the secret, but PyJWT refuses one that looks like PEM. A long key and its hash are
+    """The HMAC key for the contents of a secret file, in a form that PyJWT accepts.
+
+    etcd accepts any file as the secret, but PyJWT refuses one that looks like PEM. A long key and its hash are
     equivalent (RFC 2104, section 2), so a private key is replaced by its hash. A public key is left for PyJWT to
-    refuse, because anyone who has it could forge tokens."""
+    refuse, because anyone who has it could forge tokens.
+    """
     digest = hashlib.new(f"sha{method[2:]}", secret)
     return digest.digest() if b"PRIVATE KEY-----" in secret and len(secret) > digest.block_size else secret
 
 
 def _public_key(pem: bytes) -> Any:
-    """As in etcd, the file can contain a certificate instead of a bare key."""
+    """The public key in a PEM file. As in etcd, the file can contain a certificate instead of a bare key."""
     if b"-----BEGIN CERTIFICATE-----" not in pem:
         return pem
     from cryptography import x509

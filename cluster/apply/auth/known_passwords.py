@@ -24,12 +24,14 @@ from collections import OrderedDict
 from collections.abc import Callable
 
 ENTRIES_MAX = 10_000
-"""The limit for each table."""
+"""The most entries in each of the tables of right passwords, wrong passwords and their hashes."""
 IDLE_SECONDS = 30.0
 """For how long a fingerprint is kept after the last login that had it."""
 FREE_HASHES = 10
-"""How often a wrong password is hashed again before it counts as another guess. Otherwise a client could collect wrong
-passwords, and repeat them in turn to keep the bcrypt thread busy."""
+"""How many times a known wrong password is hashed again before it counts as another guess.
+
+Without this limit a client could collect wrong passwords, and repeat them in turn to keep the bcrypt thread busy.
+"""
 
 
 class _Fingerprints:
@@ -56,9 +58,11 @@ class _Fingerprints:
 
 
 class KnownPasswords:
-    """Args:
-    key: random, and known only to this process.
-    clock: monotonic seconds.
+    """Remembers which recent logins had a right password, and which a wrong one.
+
+    Args:
+      key: the HMAC key of the fingerprints: random, and known only to this process.
+      clock: monotonic seconds.
     """
 
     def __init__(self, key: bytes, clock: Callable[[], float]) -> None:

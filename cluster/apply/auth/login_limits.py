@@ -22,7 +22,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 
 class Rate(NamedTuple):
-    """Allows `burst` guesses at once, and then one every `seconds`."""
+    """A rate limit that allows `burst` password guesses at once, and then one every `seconds`."""
 
     burst: int
     seconds: float
@@ -31,7 +31,7 @@ class Rate(NamedTuple):
 USER_AT_ADDRESS = Rate(10, 6.0)
 USER = Rate(50, 1.25)
 ADDRESS = Rate(20, 1.0)
-"""Its interval is shorter than the 2 s for which etcdctl waits for a login."""
+"""The rate limit for guesses from one address. Its interval is below the 2 s for which etcdctl waits for a login."""
 TRACKED_MAX = 10_000
 """The most buckets for each rate. Beyond it, the one with the oldest last guess is dropped. A hash takes a tenth of a
 second at the default cost, so fewer than 1,000 logins can fail before that bucket is full again anyway."""
@@ -48,12 +48,12 @@ def network(address: str) -> str:
 
 
 def _digest(user: str) -> bytes:
-    """Stands for a name of any length."""
+    """A key of fixed size for a user name, which can have any length."""
     return sha256(user.encode()).digest()
 
 
 class _Buckets:
-    """A token bucket for each key. It is stored as the time at which it is full again."""
+    """A token bucket for each key. Each bucket is stored as the time at which it is full again."""
 
     def __init__(self, rate: Rate) -> None:
         self._rate = rate
@@ -73,10 +73,9 @@ class _Buckets:
 
 
 class LoginLimits:
-    """`client` is the `network` of an address.
+    """Counts wrong password guesses by user, by address and by both, and says which logins are refused or delayed.
 
-    Args:
-      clock: monotonic seconds.
+    The `client` parameter of the methods is the `network` of an address. `clock` returns monotonic seconds.
     """
 
     def __init__(self, clock: Callable[[], float]) -> None:
@@ -135,7 +134,10 @@ class FairQueue(Generic[T]):
         return None
 
     def evict(self) -> T:
-        """Remove and return the last item of the largest branch: among equal ones, of that which changed last."""
+        """Remove and return the last item of the largest branch.
+
+        Among equal branches, take the one that changed last.
+        """
         key = max(reversed(self._sizes), key=self._sizes.__getitem__)
         branch = self._branches[key]
         item = branch.pop() if isinstance(branch, deque) else branch.evict()

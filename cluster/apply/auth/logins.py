@@ -44,11 +44,11 @@ from storage.state.auth import Auth
 
 PURGE_TICKS = 100
 CHECKED_MAX: Final = 16
-"""The limit of JWT checks in a turn. A check takes 0.1 to 0.2 ms, and any client can send forged tokens."""
+"""The most JWT checks in one turn. A check takes 0.1 to 0.2 ms, and any client can send forged tokens."""
 RECHECK_TICKS: Final = 10
-"""An invalid JWT in a slot is checked again at most this often. Other tokens cost only a look-up."""
+"""The minimum number of ticks between two checks of an invalid JWT in a slot. Other tokens cost only a look-up."""
 UNRESOLVED_MAX: Final = 4
-"""The invalid tokens that are kept for a remote connection, the newest ones. A gateway's are all kept."""
+"""How many invalid tokens are kept for a remote connection; the newest stay. A gateway's limit is SLOTS_MAX."""
 NODE = Principal("", 0, node=True)
 
 
@@ -79,14 +79,16 @@ class _Unresolved(NamedTuple):
 
 
 class Logins:
-    """Args:
-    clock: monotonic seconds.
-    ttl_seconds: the time after which an unused token expires.
-    secret: the token of this node's own processes.
-    is_gone: whether a client has disconnected.
-    is_local: whether it is a process of this node.
-    jwt: verifies JWTs; None selects simple tokens.
-    key_user: the user that a client's CURVE key is mapped to, or "".
+    """Keeps the tokens and each connection's token slots, and finds the user of a call.
+
+    Args:
+      clock: monotonic seconds.
+      ttl_seconds: the time after which an unused token expires.
+      secret: the token of this node's own processes.
+      is_gone: whether a client has disconnected.
+      is_local: whether a client is a process of this node.
+      jwt: verifies JWTs; None selects simple tokens.
+      key_user: the user that a client's CURVE key is mapped to, or "".
     """
 
     def __init__(
@@ -120,12 +122,12 @@ class Logins:
 
     @property
     def exhausted(self) -> bool:
-        """Whether further tokens should wait for the next turn."""
+        """Whether this turn has reached its limit of JWT checks, so that further tokens should wait."""
         return self.checked >= CHECKED_MAX
 
     @property
     def on(self) -> bool:
-        """Whether permissions are checked."""
+        """Whether auth is enabled, so that permissions are checked."""
         return self._keyspace.auth.on
 
     def on_commit(self, commit: Commit) -> None:
@@ -162,7 +164,10 @@ class Logins:
             del kept[next(iter(kept))]
 
     def _resolve_again(self, identity: bytes, slot: int) -> _Login | None:
-        """Look up the token that was not valid when it was put into this slot. Returns its login if it is by now."""
+        """Look up again the token that was invalid when it was put into this slot.
+
+        Returns its login if it is valid now.
+        """
         kept = self._unresolved.get(identity)
         unresolved = kept.get(slot) if kept is not None else None
         if unresolved is None or unresolved.due_tick > self._ticks or self.exhausted:
@@ -172,6 +177,7 @@ class Logins:
         return slots.get(slot) if slots is not None else None
 
     def _find(self, token: bytes) -> _Login | None:
+        """The login that a token stands for, or None if the token is unknown or fails its check."""
         for secret in (self._secret, self._keyspace.auth.secret):
             if secret and hmac.compare_digest(secret, token):
                 return self._own
@@ -233,7 +239,7 @@ class Logins:
         return self._principal_of(login)
 
     def try_authenticate(self, identity: bytes, slot: int) -> Principal | None:
-        """Like `authenticate`, but returns None for an unauthenticated client."""
+        """The user of a token slot, or None where `authenticate` would raise an error."""
         try:
             return self.authenticate(identity, slot)
         except errors.KvorumError:
@@ -249,6 +255,7 @@ class Logins:
         return None if login is self._own else login.user
 
     def _principal_of(self, login: _Login) -> Principal:
+        """The principal of a login, which counts as a use of its token. Raises InvalidAuthToken or AuthOldRevision."""
         if login is self._own:
             return NODE
         current = self._keyspace.auth
@@ -276,6 +283,7 @@ class Logins:
         return login.principal
 
     def tick(self) -> None:
+        """Advance the clock of the tokens, and regularly drop expired tokens and the slots of closed connections."""
         self._ticks += 1
         self._now = self._clock()
         if not self.on and self._tokens:

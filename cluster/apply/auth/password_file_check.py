@@ -24,7 +24,7 @@ CHECK_TICKS = 50
 
 
 class PasswordFileCheck:
-    """`path` is "" if there is no file that can be read again."""
+    """Periodically compares the password file with root's password. `path` is "" if no file can be read again."""
 
     def __init__(self, keyspace: Keyspace, path: str, worker: Worker) -> None:
         self._keyspace = keyspace
@@ -41,7 +41,10 @@ class PasswordFileCheck:
         return self._keyspace.auth.on and bool(self._reported[0])
 
     def tick(self) -> None:
-        """Call it once the store is current: an old one can have an old password."""
+        """Report the result of a finished comparison, or start the next one if it is due.
+
+        Call it only once the store is current, because an old store can have an old password.
+        """
         auth = self._keyspace.auth
         if not (self._path and auth.on and ROOT in auth.users):
             return
@@ -68,7 +71,7 @@ class PasswordFileCheck:
 
 
 class _Comparison:
-    """Only the worker uses it."""
+    """Compares the password file with a hash, and caches the result. Only the worker thread uses it."""
 
     def __init__(self, path: str) -> None:
         self._path = path

@@ -52,17 +52,23 @@ from storage.keyspace import Keyspace, Result
 WAITING_MAX = 10_000
 """The limit for requests that wait for a hash."""
 LARGE_BYTES, LARGE_WAITING_MAX = 1024, 100
-"""A larger request is refused if so many requests wait. That bounds the memory which unauthenticated clients hold."""
+"""The size above which a request is large, and the number of waiting requests from which large ones are refused.
+
+This bounds the memory that unauthenticated clients hold.
+"""
 TURN_TASKS = 4
-"""Logins that need no hash end at once, but signing a JWT takes up to a millisecond."""
+"""The most password tasks that one turn completes.
+
+Logins that need no hash end at once, but signing a JWT takes up to a millisecond.
+"""
 PASSWORD_BYTES_MAX = 72
-"""bcrypt ignores further bytes."""
+"""The longest password. bcrypt ignores further bytes."""
 _KNOWN_WRONG = b""
-"""Takes the place of the hash for a password that is known to be wrong."""
+"""The result of a job, instead of a hash, for a password that is known to be wrong."""
 
 Job = Callable[[], bytes]
 Wake = Callable[[int, bool], None]
-"""Adds a file descriptor to those that wake the process, or removes it."""
+"""A callback that adds a file descriptor to those that wake the process (True), or removes it (False)."""
 
 
 class Worker(Protocol):
@@ -70,7 +76,7 @@ class Worker(Protocol):
 
     def begin(self, job: Job) -> None: ...
     def drain(self) -> list[bytes]:
-        """The results since the last call."""
+        """Remove and return the results of the jobs that have finished since the last call."""
         ...
 
 
@@ -131,7 +137,7 @@ def rehashed(password: bytes, hash: bytes) -> bytes:
 
 
 _HASH = re.compile(rb"\$2[aby]\$(0[4-9]|1\d|20)\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
-"""The hashes that bcrypt can verify in less than two minutes."""
+"""Matches the well-formed bcrypt hashes that can be verified in less than two minutes."""
 _DUMMY_HASH = b"$2a$%s$%su3e84K12AUNwuQ0p/Aht6nh9I131Uiyq"
 """A hash for users who don't exist or have no password, so that their logins take as long as others. The cost and
 _SALT_CHARACTERS of the salt are filled in."""
@@ -165,7 +171,10 @@ def _address(caller: Caller) -> str:
 
 
 class _Attempt(NamedTuple):
-    """A login. `hash` is the user's hash or a dummy. `fingerprint` covers the user, the hash and the password."""
+    """A login attempt.
+
+    `hash` is the user's hash or a dummy. `fingerprint` covers the user, the hash and the password.
+    """
 
     user: str
     hash: bytes
@@ -173,7 +182,7 @@ class _Attempt(NamedTuple):
 
 
 class _Task(NamedTuple):
-    """A job for the worker. `attempt` is None for other requests than logins."""
+    """A request that waits for the worker: its job, and the handler of the result. Only a login has an `attempt`."""
 
     caller: Caller
     job: Job
@@ -182,10 +191,12 @@ class _Task(NamedTuple):
 
 
 class Passwords:
-    """Args:
-    cost: bcrypt's cost, from 4 to 31. Each step doubles the time.
-    clock: monotonic seconds.
-    jwt: signs JWTs. If it is None, a log entry creates a simple token.
+    """Serves the requests that carry a password, and queues their bcrypt work for the worker.
+
+    Args:
+      cost: bcrypt's cost, from 4 to 31. Each step doubles the time.
+      clock: monotonic seconds.
+      jwt: signs JWTs. If it is None, a log entry creates a simple token.
     """
 
     def __init__(
@@ -321,7 +332,7 @@ class Passwords:
             self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
     def _refused(self, task: _Task) -> bool:
-        """Refuse a login after too many guesses for its user."""
+        """Refuse a login if there were too many guesses for its user. Returns whether it was refused."""
         attempt = task.attempt
         if attempt is None:
             return False
@@ -343,6 +354,7 @@ class Passwords:
         return task.attempt is not None and bool(_address(task.caller)) and origin is not None and not origin.address
 
     def _add(self, task: _Task, request_bytes: int) -> None:
+        """Queue a task fairly by address, connection and user. If the queue is full, refuse it or evict another."""
         caller = task.caller
         if request_bytes > LARGE_BYTES and len(self._waiting) >= LARGE_WAITING_MAX:
             self._replies.fail(caller, errors.TooManyRequests())

@@ -29,7 +29,10 @@ CLOSED = "authentication is not enabled yet (--root-password-file)"
 
 
 class RootPassword:
-    """`hashed` is the password's bcrypt hash in base64, or "" without the setting."""
+    """Enables authentication with root's password from --root-password-file.
+
+    `hashed` is the password's bcrypt hash in base64, or "" without the setting.
+    """
 
     def __init__(self, session: Session, hashed: str) -> None:
         self._keyspace = session.keyspace
@@ -43,12 +46,15 @@ class RootPassword:
         return self.is_required and not self._keyspace.auth.on
 
     def require_open(self) -> None:
-        """Raise Unavailable if the member is closed."""
+        """Raise Unavailable if the member keeps clients out until authentication is enabled."""
         if self.is_closed:
             raise errors.Unavailable(f"{NOT_READY}{CLOSED}")
 
     def advance(self) -> None:
-        """Call it while `is_required`, if the store has applied a recent read index."""
+        """Clear `is_required` if auth is on. Otherwise propose the entry that enables auth, once per election timeout.
+
+        Call it while `is_required`, if the store has applied a recent read index.
+        """
         raft = self._raft
         if self._keyspace.auth.on:
             self.is_required = False

@@ -21,7 +21,7 @@ from cluster.serving.outbox import Outbox
 class CallOptions(NamedTuple):
     audit: Audit | None
     work_clock: Callable[[], float]
-    """See Scheduler."""
+    """The clock by which the Scheduler measures the work of jobs, in seconds."""
 
 
 class Calls(NamedTuple):

@@ -20,11 +20,14 @@ from kvorum import wire
 from kvorum.wire import Kind
 
 IDLE_TICKS: Final = 20
-"""A client without work is forgotten after one to two such periods."""
+"""The interval of the search for idle clients. A client without work is forgotten after one to two intervals."""
 
 
 class Client:
-    """`connection` is 0 for a native client, and `address` is "" for a process of this node."""
+    """One user on one connection, with its share of time and its connection's account of memory.
+
+    `connection` is 0 for a native client, and `address` is "" for a process of this node.
+    """
 
     def __init__(
         self, identity: bytes, connection: int, user: str, address: str, holder: Holder, scheduler: Scheduler
@@ -40,7 +43,7 @@ class Client:
 
 
 class _Peer:
-    """The clients of one connection. `unread` is what its gateway has reported."""
+    """The clients of one connection. `unread` is the size of its unread responses, as reported by its gateway."""
 
     def __init__(self, address: str, holder: Holder) -> None:
         self.address = address
@@ -49,6 +52,7 @@ class _Peer:
         self.unread = 0
 
     def set_unread(self, report: int) -> None:
+        """Apply a gateway's report: the number of unread bytes, plus WITHHELD if the client withholds flow control."""
         size = report % WITHHELD
         self.holder.withholds = report >= WITHHELD
         self.holder.add_unread(size - self.unread)
@@ -56,7 +60,10 @@ class _Peer:
 
 
 class Clients:
-    """The components that keep something for each client add callbacks to `on_gone` and `on_forget`."""
+    """The table of all clients.
+
+    Components that keep state for each client add callbacks to `on_gone` and `on_forget`.
+    """
 
     def __init__(
         self, scheduler: Scheduler, budget: Budget, connections: Connections, outbox: Outbox, origins: Origins
@@ -70,7 +77,7 @@ class Clients:
         self._last: Client | None = None
         self._ticks = 0
         self.on_gone: list[Callable[[Client], object]] = []
-        """Drop the responses that are being made for the client."""
+        """Callbacks for a client that has disconnected. They drop the responses that are being built for it."""
         self.on_forget: list[Callable[[Client], object]] = []
 
     def of(self, caller: Caller) -> Client:
@@ -126,11 +133,12 @@ class Clients:
         return connection > 0
 
     def _disconnect(self, identity: bytes, connection: int) -> None:
+        """Tell a gateway to disconnect one of its clients, and drop that client's work."""
         self._outbox.put_to(identity, wire.encode(0, Kind.CLIENT, 0, connection << 32, b""))
         self._drop(self._peers[identity][connection])
 
     def disconnected(self, identity: bytes) -> None:
-        """A native client or a gateway has gone."""
+        """Drop the work of all clients on the connection `identity`, whose native client or gateway has gone."""
         for peer in self._peers.get(identity, {}).values():
             self._drop(peer)
 
@@ -161,7 +169,7 @@ class Clients:
                     del self._peers[identity]
 
     def _forget_idle(self, peer: _Peer) -> int:
-        """Returns the number of clients that are left."""
+        """Forget the connection's clients that were idle since the last call. Returns the number that are left."""
         for client in list(peer.users.values()):
             if not (client.is_used or client.share.active):
                 del peer.users[client.user]

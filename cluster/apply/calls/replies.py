@@ -39,9 +39,11 @@ class Audit(Protocol):
 
 
 class Replies:
-    """Args:
-    stream_failed: called for each RangeStream that ends with an error.
-    audit: the audit log, if there is one.
+    """Sends the responses to calls, and records them in the metrics and the audit log.
+
+    Args:
+      stream_failed: called for each RangeStream that ends with an error.
+      audit: the audit log, if there is one.
     """
 
     def __init__(

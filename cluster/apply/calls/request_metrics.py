@@ -41,7 +41,10 @@ def _runs(metrics: ApplyMetrics, succeeded: bool) -> dict[int, _Run]:
 
 
 class RequestMetrics:
-    """`reads` has the operations of read-only transactions (Keyspace.read_operations)."""
+    """Collects the latencies of a turn's requests, and adds them to the metrics at the end of the turn.
+
+    `reads` has the operations of read-only transactions (Keyspace.read_operations).
+    """
 
     def __init__(self, metrics: ApplyMetrics, reads: Operations, clock: Callable[[], float]) -> None:
         self._metrics = metrics
@@ -54,6 +57,7 @@ class RequestMetrics:
         self._fast_seconds = 0.0
 
     def completed(self, caller: Caller, succeeded: bool, error: bytes = b"") -> None:
+        """Count a response for the latency histogram of its request type. Calls without an arrival time are ignored."""
         if caller.arrived < 0:
             return
         run = (self._succeeded if succeeded else self._failed).get(READ_ONLY_TXN if caller.read_only else caller.method)
@@ -79,7 +83,7 @@ class RequestMetrics:
         self._metrics.refused.add()
 
     def read(self, method: int, began: float, succeeded: bool) -> None:
-        """The store has finished a read that began at this time."""
+        """Record the duration of a read that the store has just finished. `began` is the time of its start."""
         seconds = self.clock() - began
         if method == _RANGE:
             self._reads.ranges += 1

@@ -11,14 +11,14 @@ from storage.state.permissions import Rights
 
 CallHandler = Callable[[Caller, bytes], None]
 StreamHandler = Callable[[Caller, int, bytes], None]
-"""The second argument is the kind of the record."""
+"""A handler for each record of a stream. Its arguments are the caller, the kind of the record, and the payload."""
 ReadHandler = Callable[[Caller, bytes], Result | Scan | None]
-"""Returns None if it responds to the caller itself."""
+"""A handler that performs a read, given the caller and the request. It returns None if it responds itself."""
 PermissionCheck = Callable[[Rights, bytes], None]
 
 
 class Route(NamedTuple):
-    """What handles a method. A KvorumError raised by a handler or a check goes to the caller.
+    """The handlers and checks of one method. A KvorumError raised by any of them goes to the caller.
 
     By default, the store handles the method: a write is proposed, and a read goes to Keyspace.read.
     """
@@ -28,23 +28,24 @@ class Route(NamedTuple):
     stream: StreamHandler | None = None
     """Handles every record of a streaming method, instead of `call`."""
     read: ReadHandler | None = None
-    """Replaces Keyspace.read. It runs when the store is recent enough for the request. If it returns a large result
-    or a Scan, it can run again later."""
+    """Performs the read instead of Keyspace.read, once the store is recent enough for the request. If it returns a
+    large result or a Scan, it can run again later."""
     respond: Callable[[Caller, Result], None] | None = None
-    """Receives the result of the read, instead of its caller."""
+    """Receives the result of the read, which is then not sent to the caller directly."""
     prepare: Callable[[bytes], bytes] | None = None
     """Completes a write before it is proposed, so that applying it is deterministic."""
     check_call: PermissionCheck | None = None
     """Checks the request of a user without the root role when it arrives."""
     check_read: PermissionCheck | None = None
-    """Checks the request of such a user when the store is read. Replaces the default check of KEYS and SELF."""
+    """Checks the request of a user without the root role when the store is read. It replaces the default check for
+    Access.KEYS and Access.SELF."""
     reads_data: bool = False
-    """The read is refused while a CORRUPT alarm names this member."""
+    """Whether the method reads the member's data, and is therefore refused while a CORRUPT alarm names this member."""
     needs_current_store: bool = False
-    """`call` is refused while the store is being rebuilt (cluster/apply/reads/recovery.py)."""
+    """Whether `call` is refused while the store is being rebuilt (cluster/apply/reads/recovery.py)."""
     needs_origin: bool = False
-    """The client's address is recorded on arrival, because the client may disconnect before `read` runs."""
+    """Whether the client's address is recorded on arrival, because the client may disconnect before `read` runs."""
 
 
 Routes = dict[int, Route]
-"""By method."""
+"""The method table: the route of each method, by its number."""

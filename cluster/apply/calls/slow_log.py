@@ -18,7 +18,7 @@ from kvorum.wire import METHODS, Method
 from native.call_tracker import SlowCall
 
 LINES_MAX, PERIOD_SECONDS = 10, 10.0
-"""At most so many requests are logged in a period. One more line at its end has the number of the others."""
+"""The most slow requests that are logged in a period, and its length. A line at its end counts the others."""
 KEY_BYTES_MAX = 64
 USER_BYTES_MAX = 64
 _FIXED_TEXTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)
@@ -81,8 +81,11 @@ def _quoted(raw: bytes, limit: int) -> str:
 
 
 def first_key(descriptor: Any, head: bytes) -> tuple[bytes, bool]:
-    """The first key in `head`, the first bytes of an encoded message, and whether all of the key is there. b"" if there
-    is none. Any bytes are safe. protobuf's parser cannot be used, because it rejects a truncated message."""
+    """Find the first key in `head`, the first bytes of an encoded message. Returns the key (b"" if there is none), and
+    whether it is complete.
+
+    `head` may hold arbitrary bytes. protobuf's parser cannot be used, because it rejects a truncated message.
+    """
     at = 0
     while at < len(head):
         tag, at = _varint(head, at)

@@ -38,9 +38,10 @@ _APPLIED = struct.Struct("<Q")
 _RESULT = struct.Struct("<qq")
 WAITING_MAX = 500_000
 RELAYED_MAX = 10_000
-"""A relay remembers so many requests without a response. One more replaces the oldest."""
+"""The most relayed requests without a response that a member remembers. One more replaces the oldest."""
 REPEATED_MAX = 4
-"""If more requests become overdue in one tick, they are repeated as one, under a new number."""
+"""The most requests that are repeated separately when they become overdue in one tick. More than that are merged into
+one request, under a new number."""
 
 
 class Call(NamedTuple):
@@ -59,8 +60,10 @@ class Call(NamedTuple):
 
 
 class LeaseTime(NamedTuple):
-    """The lessor's result for a call: the remaining and the granted seconds. `left` is 0 or -1 if there is no such
-    lease."""
+    """The lessor's result for a call: the remaining and the granted seconds.
+
+    `left` is 0 or -1 if there is no such lease.
+    """
 
     call: Call
     left: int
@@ -114,7 +117,7 @@ class KeepAlives:
         self._reset = reset
         self._send_to_relays = send_to_relays
         self._number = first
-        self._relayed: OrderedDict[int, tuple[int, int]] = OrderedDict()  # the member and its number, by ours
+        self._relayed: OrderedDict[int, tuple[int, int]] = OrderedDict()  # (member, its number), by our number
         self._arrived: list[Call] = []
         self._postponed: list[Call] = []  # until the next tick
         self._in_flight: dict[int, _Request] = {}
@@ -125,10 +128,10 @@ class KeepAlives:
         self._responses: list[tuple[int, list[LeaseTime]]] = []  # those that wait until that index is applied
         self.waiting = 0
         self.renewed = 0
-        """Renewals for the clients of all members, since this was last set to 0."""
+        """The number of renewals for the clients of all members, since the Lessor last reset it to 0."""
 
     def add(self, call: Call) -> bool:
-        """Returns False if too many calls are waiting."""
+        """Queue a client's call. Returns False if too many calls are waiting."""
         if self.waiting >= WAITING_MAX:
             return False
         self.waiting += 1
@@ -136,8 +139,7 @@ class KeepAlives:
         return True
 
     def on_request(self, member: int, number: int, body: bytes) -> None:
-        """Accept a request of another member. A malformed one, or one too many, is dropped: the calls in it time
-        out."""
+        """Queue a request of another member. If it is malformed or the queue is full, drop it: its calls time out."""
         if len(body) % _ITEM.size == 0 and len(self._remote) < 1000:
             self._remote.append(RemoteRequest(member, number, list(_ITEM.iter_unpack(body))))
 
@@ -168,6 +170,7 @@ class KeepAlives:
             self._send_to_relays(number, body)
 
     def _relay(self, remote: RemoteRequest) -> None:
+        """Pass another member's request on to the leader, under a number of this member."""
         if len(self._relayed) == RELAYED_MAX:
             self._relayed.popitem(last=False)
         self._number += 1
@@ -189,7 +192,7 @@ class KeepAlives:
         self._arrived += calls
 
     def extend(self, calls: list[Call], remotes: list[RemoteRequest], arrived: float) -> None:
-        """Count the TTL of these renewals from their arrival, although they cannot be answered yet."""
+        """Extend the leases of these renewals by their TTL from the time `arrived`, without responding yet."""
         for call in calls:
             if call.kind == KEEP_ALIVE:
                 self._timer.extend(call.lease, arrived)
@@ -226,6 +229,10 @@ class KeepAlives:
         self._results.append((index, results))
 
     def _evaluate(self, kind: int, lease: int, now: float, resets: list[int]) -> tuple[int, int] | None:
+        """Renew or look up a lease. Returns (remaining seconds, granted seconds), or None if the call must wait.
+
+        A lease whose checkpoint must be reset first is appended to `resets`.
+        """
         if kind != KEEP_ALIVE:
             return self._timer.time_left(lease, now)
         ttl = self._timer.renew(lease, now)
@@ -269,8 +276,8 @@ class KeepAlives:
     # ---- time
 
     def tick(self, sent_before: int | None) -> None:
-        """Retry the postponed calls, and those sent to the lessor at or before tick `sent_before` (all of them if it is
-        None)."""
+        """Retry the postponed calls, and those sent to the lessor at or before tick `sent_before` (all of them
+        if it is None)."""
         self._arrived += self._postponed
         self._remote += self._remote_postponed
         self._postponed = []

@@ -45,7 +45,7 @@ from typing import NamedTuple
 from storage.state.leases import Changes, Leases, LessorId
 
 SLICE = 20_000
-"""The number of leases that one call takes over or examines."""
+"""The most leases that one call of the timer takes over or examines."""
 EXPIRE_WORK = 500
 """The number of leases and keys that one log entry deletes: 10 to 20 ms of work for every member. A lease with more
 keys gets an entry of its own, because all keys of a lease are deleted at one revision."""
@@ -54,18 +54,25 @@ THROTTLE = 2.0
 less than half of its time on ending leases. A million leases without keys end in 14 s on one node, and in 22 s on three
 nodes that share two cores."""
 STALL_SECONDS = 1.0
-"""A longer gap between two calls means that the process was stalled. No lease expires for this long afterwards."""
+"""The gap between two calls of `advance` above which the process counts as stalled.
+
+No lease expires for this long afterwards.
+"""
 CHECKPOINT_SECONDS = 300.0
 CHECKPOINT_MAX = 1000
-"""As in etcd: every 5 minutes, the remaining time of leases longer than 5 minutes is written to the log, 1000 leases at
-a time."""
+"""The most leases in one checkpoint entry.
+
+As in etcd, the remaining time of each lease longer than CHECKPOINT_SECONDS is written to the log at that interval.
+"""
 
 _MASK = (1 << 64) - 1
 
 
 class _Expiry(NamedTuple):
-    """The decision, made at time `since`, to end a lease. `work` is 1 for the lease and 1 for each key, as far as
-    counted."""
+    """The decision, made at time `since`, to end a lease.
+
+    `work` is 1 for the lease and 1 for each key, as far as counted.
+    """
 
     since: float
     work: int
@@ -129,7 +136,7 @@ class LeaseTimer:
                 self._set(id, now + ttl)  # perhaps earlier than the deadline of a previous lease with this id
 
     def throttle(self, seconds: float, now: float) -> None:
-        """Pause, because a commit that ended leases took this long to apply."""
+        """Pause expiry for THROTTLE times `seconds`, the time that a commit which ended leases took to apply."""
         self._throttled_until = now + THROTTLE * seconds
 
     def _set(self, id: int, deadline: float) -> None:
@@ -139,6 +146,7 @@ class LeaseTimer:
         self._deadlines[id] = ms
 
     def _take_over(self, now: float) -> None:
+        """Give the next SLICE leases their first deadline here: the full TTL, or the time of their checkpoint."""
         granted = self._leases.granted
         remaining = self._leases.remaining
         for _ in range(SLICE):
@@ -151,8 +159,11 @@ class LeaseTimer:
     # ---- clients' calls
 
     def renew(self, id: int, now: float) -> int | None:
-        """Returns the TTL, or 0 if there is no such lease. Returns None if the lease cannot be renewed now: its expiry
-        or a checkpoint is in flight, or a checkpoint must be reset first (`needs_reset`)."""
+        """Restart a lease's TTL. Returns the TTL, or 0 if there is no such lease.
+
+        Returns None if the lease cannot be renewed now: its expiry or a checkpoint is in flight, or a checkpoint must
+        be reset first (`needs_reset`).
+        """
         ttl = self._leases.granted.get(id)
         if ttl is None:
             return 0
@@ -173,7 +184,7 @@ class LeaseTimer:
         return id in self._leases.remaining and id not in self._expiring
 
     def time_left(self, id: int, now: float) -> tuple[int, int]:
-        """(remaining seconds, granted seconds), or (-1, 0) if there is no such lease."""
+        """The remaining and the granted seconds of a lease, or (-1, 0) if there is no such lease."""
         ttl = self._leases.granted.get(id)
         if ttl is None:
             return -1, 0
@@ -196,8 +207,10 @@ class LeaseTimer:
     # ---- time
 
     def advance(self, now: float) -> list[int]:
-        """Return the leases that the next log entry should end (about EXPIRE_WORK of work), and mark them as
-        expiring."""
+        """Mark the leases that the next log entry should end as expiring, and return them.
+
+        Together they amount to about EXPIRE_WORK.
+        """
         if not self.leading:
             return []
         if now - self._last > self._stall_seconds:
@@ -280,7 +293,7 @@ class LeaseTimer:
         return due and self._last >= self._stalled_until and self._work < 2 * EXPIRE_WORK
 
     def checkpoints(self, now: float) -> list[tuple[int, int]]:
-        """(id, remaining seconds) of the long leases that need a checkpoint now, at most CHECKPOINT_MAX."""
+        """The ID and the remaining seconds of each long lease that needs a checkpoint now; at most CHECKPOINT_MAX."""
         if not self.leading:
             return []
         if now >= self._checkpoint_at:
@@ -300,13 +313,16 @@ class LeaseTimer:
         return found
 
     def checkpoints_proposed(self, number: int, ids: Sequence[int], now: float) -> None:
-        """Checkpoints of these leases were proposed `once`, as batch `number` (cluster/apply/proposer/proposals.py)."""
+        """Record that checkpoints of these leases are in flight in batch `number`, which was proposed `once`
+        (cluster/apply/proposer/proposals.py)."""
         self._proposed.append((number, now, ids))
         self._proposed_last.update(dict.fromkeys(ids, number))
 
     def batch_applied(self, number: int) -> None:
-        """Batch `number` of this process was applied. Checkpoints in it or in lower batches are no longer in flight:
-        they were applied, or never will be."""
+        """Forget the checkpoints in flight up to batch `number` of this process, which was applied.
+
+        Those in lower batches were applied before it, or never will be.
+        """
         while self._proposed and self._proposed[0][0] <= number:
             _, _, ids = self._proposed.popleft()
             for id in ids:

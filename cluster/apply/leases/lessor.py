@@ -34,7 +34,10 @@ from storage.keyspace import Result, Scan
 from storage.state.commit import Commit
 
 PATIENCE_SECONDS = 10.0
-"""After this time, a decision that the log has not applied is made again. Proposals are repeated much sooner."""
+"""The time after which an expiry or a checkpoint that the log has not applied is proposed again.
+
+Lost proposals are repeated much sooner.
+"""
 
 _LEASE = struct.Struct("<q")
 
@@ -80,12 +83,16 @@ class Lessor:
         self._extended = 0  # the last confirmation that `_extend_unconfirmed` has seen
         self._lead_proposed = (0, 0)  # term, tick
         self._resetting: dict[int, float] = {}  # the times at which resets of checkpoints were proposed, by lease
-        self._suspended = False  # by the CORRUPT alarm, which might also have refused entries in flight
+        self._suspended = False  # expiry is stopped by a CORRUPT alarm, which may have refused entries in flight
         self._proposed: dict[int, list[int]] = {}  # the leases that are being ended or reset, by number of the batch
 
     # ---- the turn
 
     def turn(self) -> None:
+        """Advance the lease calls: as the lessor, request a confirmation of leadership; else send them to the leader.
+
+        Then respond to the calls whose results are ready.
+        """
         self._update_role()
         raft = self._raft
         if raft.status.term != self._asked[0] or raft.status.leader != self._asked[1]:
@@ -158,7 +165,10 @@ class Lessor:
             self._confirming.clear()
 
     def on_commit(self, commit: Commit, number: int, seconds: float) -> None:
-        """`number`: the last batch of this process in the commit, or 0. `seconds`: the time that applying it took."""
+        """Pass a commit's lease changes to the timer, and settle the expiries and resets that were in flight.
+
+        `number` is this process's last batch in the commit, or 0. `seconds` is the time that applying the commit took.
+        """
         changes = commit.leases
         now = self._clock()
         self._timer.changed(changes, now)
@@ -172,8 +182,10 @@ class Lessor:
             self._timer.throttle(seconds, now)
 
     def batch_refused(self, number: int) -> None:
-        """This batch can no longer take effect. Retry its expiries and checkpoint resets, unless they are done. Such
-        batches are proposed `once`, because a new number would hide their refusal from this method."""
+        """Retry the unfinished expiries and checkpoint resets of batch `number`, which can no longer take effect.
+
+        Such batches are proposed `once`, because a new number would hide their refusal from this method.
+        """
         ids = self._proposed.pop(number, [])
         self._timer.retry_expiries(ids)
         for id in ids:
@@ -194,8 +206,11 @@ class Lessor:
             self._proposed[raft.propose(Method.LEASE_EXPIRE, expire, once=True)] = ended
 
     def _extend_unconfirmed(self) -> None:
-        """A lease whose renewal has arrived in time must not expire because the confirmation is slow. Most renewals
-        are answered before the next decision about expiry, and never get here."""
+        """Extend the leases whose renewals still wait for the confirmation of leadership.
+
+        A lease whose renewal has arrived in time must not expire because the confirmation is slow. Most renewals are
+        answered before the next decision about expiry, and never get here.
+        """
         for number, confirming in self._confirming.items():
             if number > self._extended:
                 self.calls.extend(confirming.calls, confirming.remotes, confirming.arrived)
@@ -252,11 +267,11 @@ class Lessor:
             raise errors.TooManyRequests
 
     def confirmed(self, caller: Confirmation) -> None:
-        """Serve the calls: leadership was confirmed after they arrived, and the read index is applied."""
+        """Serve a group of lease calls: leadership was confirmed after they arrived, and the read index is applied."""
         self._serve(caller, self._keyspace.applied[0], ())
 
     def _confirm_ahead(self) -> None:
-        """Serve the calls whose read index waits only for a disk."""
+        """Serve the lease calls whose read index is confirmed, but not applied yet only because a disk is slow."""
         applied = self._keyspace.applied[0]
         known = self.lookahead.advance(applied)
         if known > applied and self._confirming:
@@ -275,7 +290,10 @@ class Lessor:
         self.calls.renewed = 0
 
     def unconfirmed(self, caller: Confirmation) -> None:
-        """Leadership was not confirmed in time. `tick` fails the calls that have waited too long."""
+        """Queue a group of lease calls again, because leadership was not confirmed in time.
+
+        `tick` fails the calls that have waited too long.
+        """
         if confirming := self._confirming.pop(caller.id, None):
             self.calls.requeue(confirming.calls)
 
@@ -302,8 +320,10 @@ class Lessor:
         return self._keyspace.read_in_slices(self._leases.listed(self._timer.expiry))
 
     def read_keys(self, caller: Caller, payload: bytes) -> Result | Scan:
-        """The response to TimeToLive with keys. `payload` has the lease and the other fields, as `_reply` writes
-        them."""
+        """The response to TimeToLive with keys.
+
+        `payload` is the lease ID and the other response fields, from `_reply`.
+        """
         (lease,) = _LEASE.unpack_from(payload)
         return self._keyspace.keys_of_lease(lease, payload[_LEASE.size :])
 

@@ -1,4 +1,4 @@
-"""Knows which leases the entries change that the lessor cannot apply yet, because a disk is slow.
+"""Tracks the leases that are changed by entries which the lessor cannot apply yet, because a disk is slow.
 
     log   1 ........ applied ........ read index ........ last
                              |-------- announced ---------|
@@ -29,14 +29,18 @@ _REQUESTS: Final[dict[int, Any]] = {
     Method.LEASE_REVOKE: pb.LeaseRevokeRequest,
     Method.LEASE_EXPIRE: pb.LeaseExpire,
 }
-"""The records that begin or end a lease. Checkpoints are the lessor's own, and its timer tracks those in flight."""
+"""The request type of each method that begins or ends a lease.
+
+Checkpoints are left out: they are the lessor's own, and its timer tracks those in flight.
+"""
 
 
 class Lookahead:
     def __init__(self) -> None:
-        self._after = self._last = 0  # the entries after the first of these, up to the second, are known
+        self._after = self._last = 0  # the entries with an index in (_after, _last] are known
         self.unsettled: OrderedDict[int, int] = OrderedDict()
-        """The leases that these entries may change, each with the last such entry, in the order of the entries."""
+        """The leases that announced but unapplied entries may change, each with the index of the last such entry, in
+        the order of those indexes."""
 
     def clear(self) -> None:
         self._after = 0

@@ -16,9 +16,9 @@ from storage.keyspace import Keyspace
 
 class SessionOptions(NamedTuple):
     epoch: int
-    """Increases with every start of the apply process."""
+    """The number of this apply process. It increases with every start."""
     nonce: int
-    """Tells this process from a forgotten one with the same epoch (cluster/datadir/epochs.py)."""
+    """A random number that tells this process from an earlier one with the same epoch (cluster/datadir/epochs.py)."""
     next_epoch: Callable[[int], int]
     """Durably allocates an epoch above the given one."""
     election_ticks: int
@@ -26,15 +26,15 @@ class SessionOptions(NamedTuple):
     """The request timeout."""
     high_water: HighWater
     clock: Callable[[], float]
-    """Monotonic seconds."""
+    """Returns monotonic seconds."""
     cost_clock: Callable[[], float]
-    """Seconds of work so far, without those of waiting for a CPU (cluster/runtime/cost_clock.py)."""
+    """Returns the seconds of work so far, without the time spent waiting for a CPU (cluster/runtime/cost_clock.py)."""
     wall_clock: Callable[[], float]
-    """Unix seconds, by the cluster's clock. It can go back."""
+    """Returns the Unix time in seconds, by the cluster's clock, which can go back."""
     rng: random.Random
     """Generates the IDs of leases and members, and the secret names of client sessions."""
     feature_level: int
-    """The highest level of this member's proposals. --compatible-with lowers it."""
+    """The highest feature level of this member's proposals. --compatible-with lowers it."""
 
 
 class Session(NamedTuple):

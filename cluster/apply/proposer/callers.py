@@ -22,7 +22,7 @@ class Principal(NamedTuple):
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Caller:
-    """The client `identity`, which waits for the response to its record `id`.
+    """A client's call that waits for its response. `identity` names the connection, and `id` the record.
 
     `principal` is None if permissions are not checked. `origin` is set for logins. With an audit log it is set for all
     clients, and `payload` is the request. For the metrics, `arrived` is the monotonic time at which a client request
@@ -66,7 +66,7 @@ class Caller:
 SHORT: Final = 0
 LONG: Final = 1
 RANGED: Final = 2
-"""The lanes of writes (cluster/apply/writes/write_queue.py)."""
+"""The lane of writes that touch a range. SHORT and LONG are the other lanes (cluster/apply/writes/write_queue.py)."""
 
 
 class Write:
@@ -91,7 +91,9 @@ class AfterSweep(Caller):
 
 
 class Confirmation(Caller):
-    """Not a client: a group of lease calls that wait until a read index has confirmed that this member leads. `id` is
-    the number of the group (cluster/apply/leases/lessor.py)."""
+    """A group of lease calls that wait until a read index has confirmed that this member leads.
+
+    It is no client: `id` is the number of the group (cluster/apply/leases/lessor.py).
+    """
 
     __slots__ = ()

@@ -17,18 +17,21 @@ from storage.keyspace import Keyspace
 from storage.state import journal
 
 LIMITS: Final = 1
-"""The level from which members apply storage/mvcc/limits.py."""
+"""The feature level from which members apply the limits of storage/mvcc/limits.py."""
 SESSIONS: Final = 2
-"""The level from which members apply storage/state/client_sessions.py."""
+"""The feature level from which members apply client sessions (storage/state/client_sessions.py)."""
 JOURNAL: Final = journal.LEVEL
-"""The level from which entries have a time, and members keep storage/state/journal.py."""
+"""The feature level from which entries have a time, and members keep the journal (storage/state/journal.py)."""
 NESTED_DELETIONS: Final = 4
-"""The level from which a nested transaction can delete a key that an earlier nested one puts."""
+"""The feature level from which a nested transaction can delete a key that an earlier nested one puts."""
 
 
 class Features:
-    """`level_max` is the level that this member publishes. It applies at once, while the store may still have a
-    higher one from before --compatible-with was set."""
+    """Finds the feature level that all members support, from their publications.
+
+    `level_max` is the level that this member publishes. It applies at once, while the store may still have a higher one
+    from before --compatible-with was set.
+    """
 
     def __init__(self, keyspace: Keyspace, member_id: int, level_max: int) -> None:
         self._level_max = level_max
@@ -40,13 +43,16 @@ class Features:
         self._known = False
 
     def level(self) -> int:
-        """The lowest level of all members. It is 0 until the store has this member's own publication, because a member
-        that is still catching up does not know the others."""
+        """The lowest feature level of all members.
+
+        It is 0 until the store has this member's own publication, because a member that is still catching up does not
+        know the others.
+        """
         self._update()
         return min(self._level, self._level_max)
 
     def known(self) -> bool:
-        """Whether the store has this member's own publication."""
+        """Whether the store has this member's own publication, so that the members' levels are known."""
         self._update()
         return self._known
 

@@ -33,7 +33,7 @@ _ENTRIES: Final = 4
 
 
 class HighWater:
-    """The attributes are read-only for other classes.
+    """The newest entry, revision and term that this member can have revealed. Other classes only read the attributes.
 
     Args:
       memory: 64 bytes that outlive this process. Zeros are an empty mark.
@@ -49,7 +49,7 @@ class HighWater:
         self.revision: int = cells[_REVISION]
         self.term: int = cells[_TERM]
         self.exact: bool = cells[_BOOT] == boot
-        """No response has revealed more than the mark. Otherwise it is only a lower bound."""
+        """Whether it is certain that no response has revealed more than the mark. If not, the mark is a lower bound."""
 
     def advance(self, index: int, entry_term: int, revision: int) -> None:
         """Record that the store has reached this entry and revision. Call it before any response reveals them."""
@@ -86,8 +86,11 @@ class HighWater:
 
 
 def open_high_water(wal_dir: str) -> HighWater:
-    """The mark of the member with this WAL. A member must start on a full disk, so if the file cannot be created, the
-    mark is kept in memory and a warning is logged."""
+    """Open or create the high-water mark of the member with this WAL.
+
+    A member must start on a full disk, so if the file cannot be created,
+    the mark is kept in memory and a warning is logged.
+    """
     path = os.path.join(wal_dir, FILE_NAME)
     boot = _boot()
     try:
@@ -104,7 +107,10 @@ def open_high_water(wal_dir: str) -> HighWater:
 
 
 def _boot() -> int:
-    """Never 0. If the kernel's boot id is hidden, every process counts as the first one after a boot."""
+    """A number that identifies this boot of the machine, never 0.
+
+    If the kernel's boot id is hidden, the number is random, so every process counts as the first one after a boot.
+    """
     try:
         with open(BOOT_ID_PATH, encoding="ascii") as file:
             return int(file.read().replace("-", "")[:15], 16) + 1

@@ -8,10 +8,10 @@
               ├── its only attempt was refused: certainly not applied
               └── timed out: perhaps applied; certainly not if it was never sent
 
-A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process,
-and a number. A batch can be sent again under the same number, because the store applies the numbers of an epoch only in
-ascending order, and so each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied
-after a higher number of the same epoch. Only then does it get a new number.
+A *batch* of writes is one log entry. Its header has the member ID, the epoch of this process, and a number. A batch can
+be sent again under the same number, because the store applies the numbers of an epoch only in ascending order, and so
+each at most once (storage/state/write_txn.py). For the same reason a batch can never be applied after a higher number
+of the same epoch. Only then does it get a new number.
 
 On an old copy of the data directory, a *forgotten* process can have used the same epoch, or a higher one. Its batches
 can be committed at any time, also after this process has caught up. Two rules cover that:
@@ -38,8 +38,10 @@ _TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
 
 
 class Load:
-    """What a batch takes of its lane's window (cluster/apply/writes/write_queue.py). `writes` are by the index of their
-    caller."""
+    """The cost that a batch takes from its lane's window (cluster/apply/writes/write_queue.py), and its writes.
+
+    `writes` is keyed by the position of each write's caller in the batch.
+    """
 
     def __init__(self, cost: int, lane: int, writes: dict[int, Write]) -> None:
         self.cost = cost
@@ -120,7 +122,7 @@ class Proposals:
         self.bytes = 0
         """The size of all pending batches."""
         self.costs, self.counts = [0, 0, 0], [0, 0, 0]
-        """By lane: the cost of the pending batches, and their number."""
+        """The total cost and the number of the pending batches, each by lane."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -137,7 +139,7 @@ class Proposals:
     def add(
         self, batches: Sequence[bytes], callers: list[Caller], now: int, *, once: bool = False, load: Load = _NO_LOAD
     ) -> int:
-        """Propose the batches as one, and return its number.
+        """Propose the encoded records in `batches` as one batch, and return its number.
 
         A batch that is proposed `once` never gets a new number. So when a higher number has been applied, the batch has
         been applied before it, or never will be.
@@ -163,17 +165,20 @@ class Proposals:
         return number if 0 < number <= self._number else 0
 
     def is_overtaken_by(self, epoch: int, in_header: int) -> bool:
-        """Whether this batch of the member is beyond all that this process has proposed."""
+        """Whether a batch of this member with this epoch and header number is beyond all that this process proposed."""
         return epoch > self.epoch or (epoch == self.epoch and in_header > self._nonce + self._number)
 
     def move_to(self, epoch: int, now: int) -> None:
-        """Continue in a higher epoch. All pending batches must be overtaken, or they could be applied twice."""
+        """Propose all pending batches again in a higher epoch.
+
+        They must all be overtaken, or could be applied twice.
+        """
         self.epoch = epoch
         for pending in list(self._pending.values()):
             self._replace_overtaken(pending, now)
 
     def complete(self, number: int, now: int, rest: bytes = b"", applied: int = 0) -> list[Caller]:
-        """Batch `number` was applied. Returns its callers in the order of its records, or none if it has expired.
+        """Remove batch `number`, which was applied. Returns its callers in record order, or none if it has expired.
 
         Pending batches with lower numbers can no longer be applied. They get new numbers, except those that were
         proposed `once`. With a `rest`, only the first `applied` records were applied, and only their callers are
@@ -204,9 +209,11 @@ class Proposals:
         self._pending[number].arrived = earlier.arrived
 
     def rejected(self, number: int, now: int, *, final: bool) -> list[Caller]:
-        """An attempt to propose batch `number` was refused. If it was the only attempt, the batch is certainly not in
-        the log. Then a `final` refusal removes the batch and returns its callers; otherwise it waits for the next
-        leader."""
+        """Handle the refusal of an attempt to propose batch `number`. Returns the callers whose requests have failed.
+
+        If it was the only attempt, the batch is certainly not in the log. Then a `final` refusal removes the batch and
+        returns its callers. After any other refusal the batch waits for the next leader.
+        """
         pending = self._pending.get(number)
         if pending is None or pending.attempts != 1:
             return []
@@ -235,8 +242,11 @@ class Proposals:
             pending.lost = max(0, pending.attempts - 1)
 
     def follow_up(self, now: int) -> None:
-        """Propose an empty batch behind batches whose copies were not sent, unless a later one follows them anyway. If
-        they are only slow, they are applied first. If they are lost, it overtakes them, and they get new numbers."""
+        """Propose an empty batch after raft has withheld the copies of repeated batches, unless a later batch follows.
+
+        If the original batches are only slow, they are applied first. If they are lost, the empty batch overtakes them,
+        and they get new numbers.
+        """
         if self.requests and next(reversed(self._pending.values())).attempts > 1:
             self.add([], [], now)
 

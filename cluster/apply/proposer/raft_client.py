@@ -44,14 +44,15 @@ BACKLOG_ENTRIES_MAX = 5000
 
 
 class RaftClient:
-    """Args:
-    epoch: increases with every start of this process. Its batches can have a higher one (`update_epoch`).
-    nonce, next_epoch: see cluster/datadir/epochs.py.
-    send: sends a message to the raft process.
-    election_ticks: the election timeout. Proposals without a result are sent again after this time.
-    high_water: this member's high-water mark. Response headers take their term from it, because raft's is unknown at
-      the
-        start of a session, and may not be durable yet.
+    """The apply process's side of its session with the raft process.
+
+    Args:
+      epoch: increases with every start of this process. Its batches can have a higher one (`update_epoch`).
+      nonce, next_epoch: see cluster/datadir/epochs.py.
+      send: sends a message to the raft process.
+      election_ticks: the election timeout. Proposals without a result are sent again after this time.
+      high_water: this member's high-water mark. Response headers take their term from it, because raft's is unknown
+        at the start of a session, and may not be durable yet.
     """
 
     def __init__(
@@ -76,7 +77,7 @@ class RaftClient:
         self._next_epoch = next_epoch
         self.ticks = 0
         self.session = 0
-        """0 while this process is not attached."""
+        """The number of the current session with raft; 0 while this process is not attached."""
         # Only an admitted member applies entries. Any other counts as waiting until raft reports.
         has_applied = max(high_water.index, keyspace.applied[0]) > RESTORED[0]
         self.status = Status(0, 0, 0, 0, admission=ADMITTED if has_applied else AWAITS_PEERS)
@@ -112,17 +113,21 @@ class RaftClient:
 
     @property
     def is_learner(self) -> bool | None:
-        """None if that is not known yet. Until the store has the entry that added this member, only raft can know it,
-        from the peers."""
+        """Whether this member is a learner, or None if that is not known yet.
+
+        Until the store has the entry that added this member, only raft can know it, from the peers.
+        """
         if not self.lacks_own_addition:
             return self.member_id in self._keyspace.membership.configuration.learners
         return bool(self.status.is_learner) if self.status.is_voter or self.status.is_learner else None
 
     @property
     def is_single_member(self) -> bool:
-        """Whether this is a single-member cluster whose store has every acknowledged write (see
-        cluster/apply/reads/read_index.py). False while raft is silent: a node that cannot write must not look
-        healthy."""
+        """Whether this is a single-member cluster whose store has every acknowledged write.
+
+        It is False while raft is silent, because a node that cannot write must not look healthy.
+        cluster/apply/reads/read_index.py explains why such a cluster needs no read index.
+        """
         return (
             self._keyspace.applied[0] >= self._alone_since
             and self.ticks - self._last_status_tick <= self.election_ticks
@@ -135,7 +140,7 @@ class RaftClient:
 
     @property
     def overloaded(self) -> bool:
-        """Whether new writes must be refused, because a limit is exceeded."""
+        """Whether new writes must be refused, because too much is proposed or committed but not applied yet."""
         backlog = self.status.commit - self._keyspace.applied[0]
         return self.proposals.bytes > SIZES.proposals or backlog > BACKLOG_ENTRIES_MAX
 
@@ -156,7 +161,10 @@ class RaftClient:
         self.proposals.move_to(epoch, self.ticks)
 
     def attach(self, snapshot: int) -> None:
-        """Request a new session, with all entries that the store has not applied yet. `snapshot`: see Attach."""
+        """Request a new session, with all entries that the store has not applied yet.
+
+        `snapshot` is the last entry of a snapshot that is ready to replace the store, or 0.
+        """
         self.session = 0
         membership = self._keyspace.membership
         self.send(Attach(self.epoch, self._keyspace.applied[0], snapshot, membership.index, membership.data))
@@ -217,8 +225,13 @@ class RaftClient:
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
 
     def upgrade_format(self) -> None:
-        """The store changes its format at the first entry of a level. In a cluster without writes, propose an empty
-        one, so that a defragmentation compresses the values, and the format does not change at a surprising time."""
+        """Propose an empty entry that upgrades the store's format,
+        if all members allow it and no other entry is pending.
+
+        The store changes its format at the first entry of a feature level, which a cluster without writes would never
+        get. The empty entry lets a defragmentation compress the values,
+        and keeps the format from changing at a surprising time.
+        """
         keyspace = self._keyspace
         if keyspace.state.format >= formats.STORE_COMPRESSED or not keyspace.state.size or len(self.proposals):
             return

@@ -18,8 +18,11 @@ DAMAGED = "kvorum: this member's store is damaged"
 
 
 class StoreHealth:
-    """`record` logs and stores a finding, and returns its description (cluster/apply/snapshots/store_repair.py). It is
-    called for the first finding only."""
+    """Records whether the store is damaged, and whether it has stalled.
+
+    `record` logs and stores a finding, and returns its description (cluster/apply/snapshots/store_repair.py). It is
+    called for the first finding only.
+    """
 
     def __init__(self, record: Callable[[StoreDamaged], str]) -> None:
         self._record = record

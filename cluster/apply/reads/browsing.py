@@ -23,7 +23,10 @@ _FIRST_KEY = b"\0"
 
 
 class Browser:
-    """`readable` returns the ranges that a caller may read, or None for all (cluster/apply/auth/guard.py)."""
+    """Serves the pages of KeyHistory, List and Usage.
+
+    `readable` returns the ranges that a caller may read, or None for all (cluster/apply/auth/guard.py).
+    """
 
     def __init__(self, keyspace: Keyspace, readable: Callable[[Caller], Ranges | None]) -> None:
         self._keyspace = keyspace
@@ -87,7 +90,9 @@ class Browser:
 
 
 def _respond(body: bytes) -> Steps[bytes]:
-    """Respond in the next slice. The client's other reads wait until then, so a batch of many pages takes many
-    turns."""
+    """Return `body` only in the next slice.
+
+    The client's other reads wait until then, so a batch of many pages is spread over many turns.
+    """
     yield
     return body

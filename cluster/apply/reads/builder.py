@@ -25,7 +25,7 @@ class Reads(NamedTuple):
 
 
 def build_reads(session: Session, calls: Calls, guard: CallHandler, health: StoreHealth) -> Reads:
-    """`guard` raises an error if the caller may not perform a read."""
+    """Build the components of the read path. `guard` raises an error if the caller may not perform a read."""
     keyspace = session.keyspace
     raft = session.raft
     pending = PendingReads(session.clock)

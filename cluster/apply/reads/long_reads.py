@@ -37,9 +37,9 @@ from storage.keyspace import Result, Scan
 from storage.sizes.memory import SIZES
 
 PART_BYTES = 160 << 10
-"""A part fits into the buffer of the socket, so it needs no copy for a queue."""
+"""The approximate size of a part of a response. It fits into the socket's buffer, so it needs no copy for a queue."""
 SCAN_BYTES = 128 << 10
-"""The memory of a scan's iterators."""
+"""The memory that is charged for the iterators of a scan."""
 _WHOLE: Final = struct.Struct("<I")
 
 
@@ -48,7 +48,11 @@ def size_of(result: Result) -> int:
 
 
 def _response_bytes_max(caller: Caller) -> int:
-    """A gateway holds the response to a JSON call together with its text (cluster/gateway/http/json_output.py)."""
+    """The size limit for the response to this caller.
+
+    It is lower for a JSON call, because the gateway holds the response together with its text
+    (cluster/gateway/http/json_output.py).
+    """
     is_json = caller.id >> 32 != 0 and caller.id & JSON_CALL == JSON_CALL
     return SIZES.response * 2 // 5 if is_json else SIZES.response
 
@@ -63,7 +67,7 @@ class _Group:
 
 
 class _Read:
-    """`payload` is None for the response to a write."""
+    """A long read or a large response in progress, with its job. `payload` is None for the response to a write."""
 
     def __init__(self, owner: LongReads, group: _Group, caller: Caller, payload: bytes | None, began: float) -> None:
         self._owner = owner
@@ -76,12 +80,13 @@ class _Read:
         self.pieces: deque[bytes] | None = None  # the rest of a response that is being sent
         self.building = 0
         self.unread = 0
-        self.size = 0  # the most that the unfinished response has had
+        self.size = 0  # the largest size that the unfinished response has reached
 
     def _step(self) -> bool:
         return self._owner.step(self)
 
     def hold(self, building: int, unread: int) -> None:
+        """Set the bytes that this read charges to its connection, for an unfinished and for a finished response."""
         holder = self.group.holder
         holder.add_building(building - self.building)
         if self.payload is None:
@@ -137,7 +142,7 @@ class LongReads:
             return 0
         dropped = [read for read in group.reads if ids is None or read.caller.id in ids]
         for read in dropped:
-            if read.payload is None and read.pieces is None:  # it was applied, and belongs into the audit log
+            if read.payload is None and read.pieces is None:  # an applied write belongs in the audit log
                 self._replies.record_success(read.caller)
             connection = self._connections.by_identity.get(client.identity)
             if read.pieces is not None and connection is not None and connection.accepts_parts:
@@ -147,7 +152,11 @@ class LongReads:
         return len(dropped)
 
     def _refuse(self, holder: Holder) -> None:
-        """A write has been applied, and the parts of a RangeStream can pass, so neither is refused."""
+        """Fail the parked reads of this holder with "too many requests".
+
+        Responses to writes are exempt, because the writes have been applied. So are the parts of a RangeStream, which
+        are small enough to pass other reads.
+        """
         for read in [read for group in self._groups.values() if group.holder is holder for read in group.reads]:
             if read.payload is not None and read.caller.method != Method.RANGE_STREAM and read.job in holder.parked:
                 self._end(read)
@@ -156,6 +165,7 @@ class LongReads:
     # ---- the job
 
     def step(self, read: _Read) -> bool:
+        """Run one step of a read: build a slice, or send the response or a part of it. Returns whether to continue."""
         work = read.work
         caller = read.caller
         connection = self._connections.get(caller.identity)
@@ -166,7 +176,7 @@ class LongReads:
             return self._outbox.has_space(connection, read.job) and self._send(read, connection, work)
         holder = read.group.holder
         was_passing = read.job is holder.passing
-        if connection.address and not self._outbox.has_space(connection, read.job):  # it could only queue up
+        if connection.address and not self._outbox.has_space(connection, read.job):  # its response would wait
             if not was_passing:
                 self._budget.end_building(holder, read.job)
             return False
@@ -181,7 +191,10 @@ class LongReads:
         return self._continue(read, self._store.start(caller, read.payload or b""))
 
     def _continue(self, read: _Read, work: Result | Scan | None, is_allowed: bool = True) -> bool:
-        """`is_allowed`: the budget was asked for this work. Returns False if the read has ended."""
+        """Keep `work` as the read's next step, and charge its memory. Returns False if the read has ended.
+
+        A response above the size limit fails. `is_allowed` says whether the budget was asked for this work.
+        """
         read.work = work
         if isinstance(work, Result):
             size = size_of(work)

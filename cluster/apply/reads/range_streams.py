@@ -35,11 +35,11 @@ from storage.mvcc.reads import Page
 from storage.state import methods
 
 FIRST_KEYS = 10
-"""Keys in the first part. It is small, as in etcd, so that the client gets it soon."""
+"""The number of keys in the first part. It is small, as in etcd, so that the client gets it soon."""
 PART_BYTES = 512 << 10
 """The approximate size of a part. One KeyValue may be larger."""
 STREAM_BYTES = 1024
-"""What an open stream is charged besides its request (cluster/serving/budget.py)."""
+"""The memory that is charged for an open stream, besides its request (cluster/serving/budget.py)."""
 _PARTS = struct.Struct("<I")
 """The payload of STREAM_RESUME: the number of further parts that the client accepts."""
 
@@ -157,6 +157,7 @@ class RangeStreams:
             self._reader.read(stream.caller, stream.payload)
 
     def read_part(self, caller: Caller, payload: bytes) -> Result | Scan | None:
+        """Read the next part of the caller's stream. Returns None if the stream has ended or is paused."""
         stream = self._find(caller)
         if stream is None:
             return None
@@ -176,6 +177,7 @@ class RangeStreams:
         return self._keyspace.read_page(request, stream.page, keys, PART_BYTES)
 
     def send_part(self, caller: Caller, result: Result) -> None:
+        """Send the part that `read_part` has read, and then read the next one or end the stream."""
         stream = self._find(caller)
         if stream is None:
             return
@@ -194,6 +196,10 @@ class RangeStreams:
             self._part_done(stream, result)
 
     def _part_done(self, stream: _Stream, result: Result) -> None:
+        """Send a page of keys and continue after it.
+
+        At the limit, hold it back until the remaining keys are counted.
+        """
         page = stream.page
         stream.count += page.count
         stream.left -= page.count

@@ -39,10 +39,16 @@ from typing import Final, NamedTuple
 from cluster.apply.proposer.callers import Caller
 
 DISTANT_SECONDS: Final = 0.001
-"""The members are distant if no recent request took less. Unlike the mean, that hardly grows with the load."""
+"""The round trip time from which the members count as distant, if no recent read index request took less.
+
+Unlike the mean, the minimum hardly grows with the load.
+"""
 RECENT_SECONDS: Final = 2.0
 OVERLAP: Final = 32
-"""An overlapping request needs one new read for every so many that wait. This bounds the requests in a round trip."""
+"""The threshold for overlapping read index requests: at least 1 in this many waiting reads must be new.
+
+This bounds the number of requests in a round trip.
+"""
 
 
 class Read(NamedTuple):
@@ -61,7 +67,7 @@ class _Request(NamedTuple):
     sent: int
     sent_at: float = 0.0
     bound: int = 0
-    """If not 0, the leader is confirmed, and the index is at most this."""
+    """An upper bound of the read index, once the leader is confirmed; 0 until then."""
 
 
 class PendingReads:
@@ -69,11 +75,11 @@ class PendingReads:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self.recovering = True
-        """The store can still be older than what this node revealed before its restart."""
+        """Whether the store can still be older than what this node revealed before its restart."""
         self.wants_index = True
-        """A read index is to be requested even if no read waits (cluster/apply/readiness.py)."""
+        """Whether a read index is to be requested even if no read waits (cluster/apply/readiness.py)."""
         self.applied_request_at = -(1 << 30)
-        """The tick in which the latest request was sent whose index is applied."""
+        """The tick at which the latest request with an applied read index was sent."""
         self.waiting = 0
         """The number of waiting reads."""
         self._clock = clock
@@ -105,8 +111,10 @@ class PendingReads:
         return self._context
 
     def confirmed(self, context: int, upto: int) -> None:
-        """The reads of this request, and of the overtaken ones before it, can be served once entry `upto` is
-        applied."""
+        """Record the read index `upto` for request `context` and for the overtaken requests before it.
+
+        Their reads can be served once that entry is applied.
+        """
         while self._overtaken and self._overtaken[0].context <= context:
             self._await_index(self._overtaken.pop(0), upto)
         request = self._in_flight
@@ -125,8 +133,11 @@ class PendingReads:
         self._confirmed.insert(at, (upto, request))
 
     def delayed(self, context: int, bound: int) -> None:
-        """The index of this request, and of the overtaken ones before it, will be at most `bound`. Allows another
-        request, so that later renewals get a bound too."""
+        """Record that the read index of request `context`, and of the overtaken ones before it,
+        will be at most `bound`.
+
+        This allows another request, so that later lease renewals get a bound too.
+        """
         if self._in_flight is not None and self._in_flight.context == context:
             self.retry_request(self._in_flight.sent)
         for at, request in enumerate(self._overtaken):
@@ -134,15 +145,18 @@ class PendingReads:
                 self._overtaken[at] = request._replace(bound=bound)
 
     def failed(self, context: int) -> None:
-        """The reads of this request wait for the next one."""
+        """Handle the failure of request `context`: its reads wait for the next request."""
         request = self._in_flight
         if request is not None and request.context == context:
             self._in_flight = None
             self._arrived[:0] = request.reads
 
     def retry_request(self, sent_before: int | None = None) -> None:
-        """Allow another request: the one in flight is overtaken if it was sent at or before this tick. Without a tick,
-        it has failed."""
+        """Stop waiting for the request in flight, so that another can start.
+
+        With `sent_before`, this happens only if it was sent at or before that tick, and it counts as overtaken.
+        Without, it counts as failed.
+        """
         request = self._in_flight
         if request is None:
             return

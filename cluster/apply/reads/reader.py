@@ -33,12 +33,12 @@ from storage.keyspace import Result
 from storage.state.requests import single_key
 
 STEP_GETS: Final = 32
-"""The number of single keys that one step reads."""
+"""The most reads of single keys that one step of a job serves."""
 _RANGE: Final = int(Method.RANGE)
 
 
 class _Queue:
-    """Reads that can start, each with the time since when."""
+    """A client's reads that can start, each with the time at which it was queued."""
 
     def __init__(self, reader: Reader, client: Client, step_reads: int) -> None:
         self._reader = reader
@@ -94,7 +94,7 @@ class Reader:
             self._pending.add(Read(caller, payload, self._raft.ticks), serializable=serializable)
 
     def hash(self, caller: Caller, payload: bytes) -> None:
-        """Hash or HashKV. The response describes this member's store, so it needs no read index."""
+        """Queue a Hash or HashKV. The response describes this member's store, so it needs no read index."""
         parsed(wire.METHODS[Method(caller.method)].request, payload)
         self.add(caller, payload, serializable=True)
 
@@ -112,17 +112,20 @@ class Reader:
         self._enqueue(queue, caller, payload)
 
     def confirmed(self, read: Read) -> None:
-        """The store is now recent enough for a read that `add` has left to PendingReads."""
+        """Queue a read that has waited in PendingReads, now that the store is recent enough for it."""
         self._enqueue(self._queue(read.caller, read.payload), read.caller, read.payload)
 
     def release(self, read: Read) -> None:
-        """Such a read will not be served."""
+        """Release the memory of a read that has waited in PendingReads and will not be served."""
         if read.caller.method == _RANGE:
             self._metrics.read_delay_seconds.observe(self.now - read.caller.arrived)
         self._queue(read.caller, read.payload).holder.add_requests(-ITEM_BYTES - len(read.payload))
 
     def respond_to_write(self, caller: Caller, result: Result) -> None:
-        """A large response is built in slices, and waits for its client like that to a read."""
+        """Send the result of a write.
+
+        A large response is built in slices, and waits for its client like a long read.
+        """
         if caller.identity and (result.steps is not None or len(result.body) > budget.SMALL_BYTES):
             work = result if result.steps is None else self._keyspace.finish(result)
             self.long.begin(self._clients.of(caller), caller, None, work, self.now)
@@ -147,6 +150,7 @@ class Reader:
     # ---- the job
 
     def step(self, queue: _Queue) -> bool:
+        """Start the next reads of a queue, as far as the client has space. Returns whether the job can continue."""
         reads = queue.reads
         store = self._store
         connection = self._connections.get(queue.client.identity)
@@ -174,7 +178,10 @@ class Reader:
         return bool(reads)
 
     def _measure(self, account: str, caller: Caller, since: float, began: float) -> None:
-        """The delay is the part of the wait that the member causes: for a read index, and for other accounts."""
+        """Record how long a read has waited in its queue, and for a Range its delay.
+
+        The delay is the part of the wait that the member causes: for a read index, and for other accounts.
+        """
         self._metrics.read_queue_seconds.observe(began - since)
         if caller.method == _RANGE:
             next_since = min(max(since, self._started.get(account, since)), began)
@@ -201,7 +208,10 @@ class Reader:
                 self._drop(client, ids)
 
     def _drop(self, client: Client, ids: Container[int] | None) -> None:
-        """Drop the reads that can start or have begun. Clients repeats this for those that wait for a read index."""
+        """Drop the client's queued and running reads that have these IDs, or all if `ids` is None.
+
+        Reads that still wait for a read index are dropped later, when `Clients.tick` causes another call.
+        """
         dropped = self.long.drop(client, ids)
         for queue in (self._gets.get(client), self._others.get(client)):
             if queue is not None and queue.reads:

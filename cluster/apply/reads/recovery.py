@@ -36,15 +36,18 @@ from storage.keyspace import Keyspace
 from storage.log import configuration
 
 RECOVERY_ELECTIONS = 3
-"""Election timeouts after which a restarted process continues without a leader."""
+"""The number of election timeouts after which a restarted process continues without a leader."""
 HELD_BYTES_MAX = 8 << 20
-"""The held requests are accepted when they exceed this size."""
+"""The total size of held requests above which they are accepted without further waiting."""
 _FRAME_OVERHEAD_BYTES: Final = 128
 BEHIND: Final = "kvorum: this member is rebuilding its store"
 
 
 class Recovery:
-    """`wait_ticks`: how long the process waits for a leader, and holds requests."""
+    """Holds requests after a start, and decides when the recovery ends.
+
+    `wait_ticks` is how long the process waits for a leader, and holds requests.
+    """
 
     def __init__(self, keyspace: Keyspace, raft: RaftClient, reads: PendingReads, wait_ticks: int) -> None:
         self._wait_ticks = wait_ticks
@@ -58,7 +61,7 @@ class Recovery:
         self._holding = True
         self._unadmitted_at = 0  # the last tick at which raft reported that this member was not admitted
         self.active = True
-        """False once `accept` would only return its argument."""
+        """Whether frames must still pass through `accept`. Once this is False, it would only return its argument."""
 
     @property
     def busy(self) -> bool:
@@ -67,7 +70,7 @@ class Recovery:
 
     @property
     def behind(self) -> bool:
-        """The store lacks entries that this member has applied before, or the entry that added this member."""
+        """Whether the store lacks entries that this member has applied before, or the entry that added this member."""
         return self.active and not (self._replayed and self._is_member)
 
     def require_current_store(self) -> None:
@@ -107,7 +110,7 @@ class Recovery:
 
     @property
     def _replayed(self) -> bool:
-        """The store has applied every entry that this member is known to have revealed."""
+        """Whether the store has applied every entry that this member is known to have revealed."""
         applied = self._keyspace.applied[0]
         first = self._raft.first_status
         return applied >= self._mark.index and (self._mark.exact or (first is not None and applied >= first.commit))

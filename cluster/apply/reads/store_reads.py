@@ -17,7 +17,8 @@ from storage.state.results import error_result
 
 
 class StoreReads:
-    """`guard` raises an error if the caller may not perform a read (cluster/apply/auth/guard.py)."""
+    """Runs reads against the store. `guard` raises an error if the caller may not read
+    (cluster/apply/auth/guard.py)."""
 
     def __init__(self, session: Session, calls: Calls, guard: CallHandler, health: StoreHealth) -> None:
         self._keyspace = session.keyspace
@@ -30,7 +31,7 @@ class StoreReads:
         self.clock: Callable[[], float] = session.clock
 
     def start(self, caller: Caller, payload: bytes) -> Result | Scan | None:
-        """Run the first slice, on the current state of the store. None: the caller needs no further response."""
+        """Run a read's first slice on the current state of the store. Returns None if no further response is needed."""
         keyspace = self._keyspace
         route = self._routes[caller.method]
         try:
@@ -51,7 +52,10 @@ class StoreReads:
         return None
 
     def is_repeatable(self, caller: Caller) -> bool:
-        """Whether the result of `start` can be dropped. A route's own handler may have recorded that it was sent."""
+        """Whether the result of `start` can be dropped and made again.
+
+        That excludes a route with its own read handler, which may have recorded that the result was sent.
+        """
         return self._routes[caller.method].read is None
 
     def step(self, scan: Scan) -> Result | Scan:

@@ -25,7 +25,7 @@ class SnapshotOptions(NamedTuple):
 def build_snapshots(
     options: SnapshotOptions, session: Session, calls: Calls, flushes: Flushes
 ) -> tuple[Snapshots, CatchUp]:
-    """Returns the sender and the receiver."""
+    """Build the sender and the receiver of snapshots."""
     raft = session.raft
     sender = Snapshots(
         lambda order: TimedExport(options.export(order), session.metrics, session.clock),

@@ -25,11 +25,17 @@ from storage.state.membership import Contents, unpack
 
 REPEAT_TICKS = 10
 UNNEEDED_TICKS = 10 * REPEAT_TICKS
-"""A leader repeats every REPEAT_TICKS that a member needs a snapshot. After this many ticks without that message, the
-member is catching up from a log, so the files of an interrupted transfer are removed."""
+"""The number of ticks without a Fetch message after which the files of an interrupted transfer are removed.
+
+A leader repeats every REPEAT_TICKS that a member needs a snapshot. Without that message,
+the member is catching up from a log.
+"""
 PAUSE_TICKS_MAX, STALLED_PAUSE_TICKS_MAX = 30 * REPEAT_TICKS, 3 * REPEAT_TICKS
-"""When all sources fail to repair a damaged store, they may be damaged too, and every attempt costs each of them a
-process and the transfer of a file. So the pause before the same sources are tried again doubles, up to this limit."""
+"""The longest pause before the same sources are asked again to repair a damaged store, and a stalled one.
+
+When all sources fail, they may be damaged too, and every attempt costs each of them a process and the transfer of a
+file. So the pause doubles with each round, up to this limit.
+"""
 
 
 class Progress(NamedTuple):
@@ -51,7 +57,7 @@ class Fetcher(Protocol):
     def running(self) -> bool: ...
 
     def ready(self) -> Contents | None:
-        """The snapshot that is complete, on disk and beside the store."""
+        """The contents of the complete snapshot that is on disk beside the store, or None if there is none."""
         ...
 
     def discard(self) -> None:
@@ -64,11 +70,14 @@ class Fetcher(Protocol):
 
 
 class Replaced(Exception):
-    """A snapshot must replace the store: this process must close the store, install the snapshot and exit."""
+    """Raised when a snapshot must replace the store. This process must close the store, install it, and exit."""
 
 
 class Replayed(Exception):
-    """The whole log replaces the damaged store: this process must close the store, set it aside and exit."""
+    """Raised when replaying the whole log must replace a damaged store.
+
+    This process must close the store, set it aside, and exit.
+    """
 
 
 class CatchUp:
@@ -112,7 +121,7 @@ class CatchUp:
 
     @property
     def ready(self) -> int:
-        """The last entry of the snapshot that is ready beside the store; 0 for none."""
+        """The index of the last entry in the snapshot that is ready beside the store; 0 if there is none."""
         return 0 if self._ready is None else self._ready.index
 
     @property
@@ -153,6 +162,10 @@ class CatchUp:
         self._start()
 
     def _start(self) -> None:
+        """Fetch from the next untried source.
+
+        If none is left for a damaged store, pause before they are tried again.
+        """
         if self._sources:
             self._fetching = True
             self._fetcher.start(self._sources.pop(0), self._index)

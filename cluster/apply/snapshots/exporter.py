@@ -43,16 +43,16 @@ from storage.snapshot.checkpoint import Checkpoint, remove_copies
 
 NICE = 10
 PIPE_BYTES = 1 << 20
-"""How far the export can be ahead of its reader. Linux allows this size to every user."""
+"""The size of the pipe, and so how far the export can be ahead of its reader. Linux allows it to every user."""
 
 _F_SETPIPE_SZ = 1031  # portable builds of Python may lack fcntl.F_SETPIPE_SZ
 
 WRITE_BYTES = 64 << 10
 _LABEL = re.compile(r"[0-9]{1,20}\.(sst|blob)\.[0-9a-f]{16}")
-"""storage.snapshot.checkpoint.File.label of a table or a blob file."""
+"""Matches the label of a table or a blob file (storage.snapshot.checkpoint.File.label)."""
 
 Wake = Callable[[int, bool], None]
-"""(descriptor, wanted): start or stop waking this process when the descriptor is readable."""
+"""A callback (descriptor, wanted) that starts or stops waking this process when the descriptor is readable."""
 
 
 class Exporter:
@@ -62,7 +62,7 @@ class Exporter:
         self._store_dir = store_dir
         self._wake = wake
         self.children: list[subprocess.Popen[bytes]] = []
-        """The exports that run, and those that have ended since the last `reap`."""
+        """The export processes that run, and those that have ended since the last `reap`."""
 
     def start(self, order: ExportOptions) -> RunningExport:
         """Start an export. Raises OSError if no process can be started."""
@@ -131,9 +131,9 @@ class RunningExport:
 
 
 def main(argv: Sequence[str]) -> int:
-    """`python -m cluster.apply.snapshots.exporter STORE_DIR MARK FD MEMBER HAVE...`, started by the apply process.
+    """Run the export process, which the apply process starts. Returns the exit code.
 
-    Returns the exit code.
+    Usage: `python -m cluster.apply.snapshots.exporter STORE_DIR MARK FD MEMBER HAVE...`
     """
     die_with_parent()
     memory_limit.fit()
@@ -160,8 +160,10 @@ def main(argv: Sequence[str]) -> int:
 
 
 def _export(store: Path, mark: int, have: Sequence[str] | None, out: BinaryIO) -> int:
-    """Write a database, or the files that a member does not `have`. Returns the exit code. Raises StoreDamaged, or
-    BrokenPipeError."""
+    """Write the store to `out`: as a database if `have` is None, else as the files that are not in `have`.
+
+    Returns the exit code. Raises StoreDamaged or BrokenPipeError.
+    """
     has_begun = False
     try:
         hit("export.begin")

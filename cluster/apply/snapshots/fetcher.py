@@ -45,18 +45,25 @@ from storage.snapshot.store_dir import auxiliary
 from storage.state.membership import Contents
 
 SILENCE_SECONDS = 10.0
-"""The timeout of a request is this plus an election timeout. The source responds within an election timeout, if only
-with an empty piece."""
+"""The timeout of a request to the source, to which an election timeout is added.
+
+The source responds within an election timeout, if only with an empty piece.
+"""
 READY_SECONDS = 120.0
 """The time that the source is given to flush its store and link the files."""
 VERIFIED_BYTES_PER_SECOND = 20 << 20
-"""A source of an earlier release holds back the end of a snapshot until it has read all its rows, also those of the
-files that it does not send. It is given the time for that at this rate."""
+"""The rate at which a source is assumed to verify its store. It extends the deadline for a piece.
+
+A source of an earlier release holds back the end of a snapshot until it has read all its rows, also those of the files
+that it does not send.
+"""
 
 
 class FetcherProcess:
-    """Implements cluster.apply.snapshots.catch_up.Fetcher. Use it from one thread only: the children die with their
-    thread."""
+    """Starts and observes the process that fetches a snapshot (cluster.apply.snapshots.catch_up.Fetcher).
+
+    Use it from one thread only: the children die with their thread.
+    """
 
     def __init__(self, config: NodeConfig, transfers: Transfers) -> None:
         self._config = config
@@ -110,14 +117,20 @@ class FetcherProcess:
         return replacement.ready(self._store)
 
     def discard(self) -> None:
-        """The files are removed in a thread, because that takes long for large ones. A damaged store still needs a
-        snapshot: the log has overtaken this one, so the next transfer must be shorter."""
+        """Remove the ready snapshot. Its files are deleted in a thread, because that takes long for large ones.
+
+        A damaged store still needs a snapshot. The log has overtaken this one,
+        so its files are kept to shorten the next transfer.
+        """
         replacement.discard(self._store, reuse=bool(damage.reported(self._store)))
         threading.Thread(target=replacement.remove_old, args=(self._store,), daemon=True).start()
 
     def abandon(self) -> None:
-        """The directory is first renamed to a checkpoint copy, so a new transfer cannot race with the thread that
-        removes it. After a crash, `replacement.recover` removes all copies."""
+        """Remove the files of an interrupted transfer, if there are any.
+
+        Their directory is first renamed to a checkpoint copy, so a new transfer cannot race with the thread that
+        removes it. After a crash, `replacement.recover` removes all copies.
+        """
         suffix = f"abandoned{time.monotonic_ns()}"
         try:
             auxiliary(self._store, "next").rename(copy_path(self._store, suffix))
@@ -131,7 +144,7 @@ class FetcherProcess:
 
 
 class PeerLink:
-    """Implements cluster.apply.snapshots.pieces.Link, with a connection to the source's peer port."""
+    """A connection to the source's peer port. It implements cluster.apply.snapshots.pieces.Link."""
 
     def __init__(self, config: NodeConfig, source: Source) -> None:
         self._poller = Poller()
@@ -179,8 +192,7 @@ class Reader:
         self._began = time.monotonic()
 
     def read(self, size_max: int) -> bytes:
-        """Up to `size_max` bytes. The data and the checksum that cluster.apply.snapshots.sender sends are read as one
-        stream."""
+        """Read up to `size_max` bytes. The source's data and its final checksum form one stream."""
         if not self._held:
             self._held = self._next()
         data = self._held[:size_max]
@@ -244,8 +256,10 @@ def fetch(config: NodeConfig, source: Source, index: int, report: ProgressReport
 
 
 def main(argv: Sequence[str]) -> int:
-    """`python -m cluster.apply.snapshots.fetcher NODE_JSON MEMBER URL INDEX FD`, started by the apply process. Returns
-    the exit code."""
+    """Run the fetcher process, which the apply process starts. Returns the exit code.
+
+    Usage: `python -m cluster.apply.snapshots.fetcher NODE_JSON MEMBER URL INDEX FD`
+    """
     die_with_parent()
     memory_limit.fit()
     signal.signal(signal.SIGINT, signal.SIG_IGN)

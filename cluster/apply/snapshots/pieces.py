@@ -19,13 +19,16 @@ from kvorum._shared.window import HOLD_SECONDS, Window
 from storage.sizes.memory import SIZES
 
 FIRST_CALL_BYTES_MAX = 4096
-"""A source of commit 89e0005 drops a larger call unless an earlier one has authenticated the connection."""
+"""The size limit for the first call on a connection.
+
+A source of release 89e0005 drops a larger call unless an earlier one has authenticated the connection.
+"""
 _NO_SNAPSHOT = (1 << 64) - 1
 """An id that no snapshot has."""
 
 
 class SourceFailed(Exception):
-    """The source can't send the snapshot, or no longer responds."""
+    """Raised when the source cannot send the snapshot, or no longer responds."""
 
 
 class Link(Protocol):
@@ -42,7 +45,10 @@ class _Request(NamedTuple):
 
 
 class Pieces:
-    """Begins a snapshot with `request`. Raises SourceFailed, also if a response takes `silence_seconds`."""
+    """Requests the pieces of one snapshot, which the constructor begins with `request`.
+
+    The constructor and `next` raise SourceFailed if the source fails, or if a response takes `silence_seconds`.
+    """
 
     def __init__(
         self, link: Link, clock: Callable[[], float], silence_seconds: float, request: pb.SnapshotRequest
@@ -92,7 +98,10 @@ class Pieces:
         self._sent_at = self._clock()
 
     def _receive(self) -> tuple[_Request, wire.Record]:
-        """The oldest request and its response. Responses can overtake each other, as BUSY does."""
+        """Wait for the response to the oldest request, and return both.
+
+        Later responses, such as BUSY, can overtake it.
+        """
         request = self._in_flight.popleft()
         deadline = self._clock() + self._silence_seconds
         while request.call not in self._responses:

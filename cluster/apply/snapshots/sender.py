@@ -42,18 +42,20 @@ PIECE_BYTES = 256 << 10
 MEMBER_SNAPSHOTS_MAX = 2
 """The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
 WINDOW_MAX = 128
-"""The requests for pieces that a member may have in flight. Their 32 MiB can wait in this node's memory, and allow
+"""The most requests for pieces that a member may have in flight. Their 32 MiB can wait in this node's memory, and allow
 670 MB/s at a round trip of 50 ms."""
 HAVE_MAX = 20_000
 """The number of files that a member can list as already present: 1 TB of tables, or 300 GB of blob files. Further ones
 are sent although the member has them."""
 WAIT_ELECTIONS = 1
-"""Election timeouts after which a request without data gets an empty piece, so that it does not time out."""
+"""The number of election timeouts after which a request without data gets an empty piece, to avoid a timeout."""
 SILENCE_ELECTIONS = 30
-"""Election timeouts after which a silent client counts as gone, and a flush as failed."""
+"""The number of election timeouts after which a silent client counts as gone, and a flush as failed."""
 SIZE_BYTES = 8
-"""An export begins with the size of the database, little-endian, without the checksum. NO_SIZE is followed by the
-reason for the failure."""
+"""The length of the little-endian number that begins an export: the size of the database, without the checksum.
+
+If the number is NO_SIZE, the export has failed, and the reason follows.
+"""
 NO_SIZE = (1 << 64) - 1
 _REASON_BYTES = 4096
 
@@ -82,7 +84,7 @@ class ExportOptions(NamedTuple):
 
     mark: int
     member: int = 0
-    """The member of the cluster that gets the store's files; 0: a client gets a database."""
+    """The ID of the member that gets the store's files, or 0 for a client, which gets a database."""
     have: tuple[str, ...] = ()
     """The files that the member has already (storage/snapshot/checkpoint.py)."""
 
@@ -95,10 +97,10 @@ class Transfers(Protocol):
 
 
 def window_for(member: int) -> int:
-    """The requests for pieces that this member, or a client (0), may have in flight.
+    """The most requests for pieces that this member, or a client (0), may have in flight.
 
-    The pieces of all clients take at most half of the room for unread responses, and those of one stay within the share
-    of a connection (cluster/serving/budget.py).
+    The pieces of all clients take at most half of the memory for unread responses, and those of one client stay within
+    the share of a connection (cluster/serving/budget.py).
     """
     if member:
         return WINDOW_MAX
@@ -206,7 +208,7 @@ class Snapshots:
         self._reply(caller, pb.SnapshotResponse(snapshot=self._last_id, window=window, version=version.ETCD))
 
     def request(self, caller: Caller, request: pb.SnapshotRequest) -> None:
-        """Get the next piece of a snapshot, or keep it alive, or cancel it."""
+        """Handle a request for a running snapshot: send its next piece, keep it alive, or cancel it."""
         snapshot = self._snapshots.get(request.snapshot)
         if snapshot is None or snapshot.owner != caller.identity:
             raise UNKNOWN
@@ -255,7 +257,10 @@ class Snapshots:
                 self._end(id)
 
     def _end_earlier(self, member: int) -> None:
-        """A member fetches one snapshot at a time. The connection of an earlier one may be stuck and look open."""
+        """End the snapshots that this member began earlier.
+
+        A member fetches one snapshot at a time, but the connection of an earlier one may be stuck and look open.
+        """
         for id, snapshot in list(self._snapshots.items()):
             if snapshot.order.member == member:
                 self._end(id)
@@ -276,6 +281,7 @@ class Snapshots:
     # ---- pieces
 
     def _advance(self, id: int, snapshot: _Snapshot) -> None:
+        """Send the pieces that are ready to the waiting callers. End the snapshot after its checksum or a failure."""
         self._read(snapshot)
         while snapshot.callers:
             if snapshot.failure is not None:

@@ -47,7 +47,7 @@ RELAPSE_SECONDS = 10.0
 
 
 class Stranded(Exception):
-    """The store cannot apply entries, and the cluster has no other member."""
+    """Raised when the store cannot apply entries, and the cluster has no other member that could replace it."""
 
 
 class StoreRepair:
@@ -64,10 +64,13 @@ class StoreRepair:
         self._has_stalled = False
         self.health = StoreHealth(self._record)
         self.may_compact = True
-        """False if a table is damaged: a compaction that reads it would stop all writes."""
+        """Whether RocksDB may compact.
+
+        False if a table is damaged: a compaction that reads it would stop all writes.
+        """
 
     def open(self) -> tuple[RocksEngine, Keyspace]:
-        """Open the store, or the stand-in. Raises Stranded, UnknownFormat, or OSError."""
+        """Open the store or, if it is too damaged, an empty stand-in. Raises Stranded, UnknownFormat or OSError."""
         store = self._store
         health = self.health
         replacement.recover(store)
@@ -112,7 +115,10 @@ class StoreRepair:
         return engine, keyspace
 
     def _open_stand_in(self) -> tuple[RocksEngine, Keyspace]:
-        """It never holds data, and `replacement.recover` removes it like any temporary copy."""
+        """Open an empty stand-in for a store that does not open.
+
+        The stand-in never holds data, and `replacement.recover` removes it like any temporary copy.
+        """
         members = first_members(self._config)
         self._stall(self._note.other_members if self._note else self._other_members(members))
         self._has_stand_in = True
@@ -121,7 +127,10 @@ class StoreRepair:
         return engine, Keyspace(engine, members)
 
     def check(self, keyspace: Keyspace, flushed: int) -> None:
-        """Call this regularly. It adopts the report of an export. Raises Stranded."""
+        """Adopt damage that an export has reported, delete a damaged store once it is rebuilt, and update the note.
+
+        The note records the `flushed` index and the number of other members. Call this regularly. Raises Stranded.
+        """
         if self._has_stand_in:
             return
         health = self.health
@@ -168,6 +177,7 @@ class StoreRepair:
         return str(found)
 
     def _stall(self, other_members: int) -> None:
+        """Log that the store cannot apply entries. Raises Stranded if no other member could replace it."""
         self._has_stalled = True
         what = f"the damaged store in {self._store} cannot apply entries"
         remedy = damage.remedy(self._config.data_dir, self._config.wal_dir)

@@ -70,7 +70,7 @@ class Transfers:
             metrics.snapshot_sends_failed[member].add()
 
     def fetching(self, source: int) -> None:
-        """A transfer from `source` has begun. Only one runs at a time."""
+        """Record that a transfer from `source` has begun. Only one runs at a time."""
         self._began = self._clock()
         if self._is_member(source):
             self._metrics.snapshots_receiving[source].set(1)

@@ -42,7 +42,7 @@ class Periodic:
         self._requested = 0
 
     def sample(self, revision: int, compacted: int) -> int:
-        """Called every `seconds`. Returns the revision to compact to, 0 for none."""
+        """Record the current revision, and return the revision to compact to, or 0. Call it every `seconds`."""
         self._revisions.append(revision)
         self._wait -= 1
         if 0 < self._requested <= compacted:
@@ -67,7 +67,7 @@ class ByRevision:
         self._retention = retention
 
     def sample(self, revision: int, compacted: int) -> int:
-        """Called every `seconds`. Returns the revision to compact to, 0 for none."""
+        """The revision to compact to, or 0 for none. Call it every `seconds`."""
         target = revision - self._retention
         return target if target > max(compacted, 1) else 0
 

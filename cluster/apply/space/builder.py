@@ -20,11 +20,11 @@ from storage.sizes.disk import DiskSizes
 class SpaceOptions(NamedTuple):
     quota_bytes: int
     flush_entries: int
-    """--snapshot-count"""
+    """The number of applied entries after which the store is flushed (--snapshot-count); 0 for the default."""
     auto_compaction: tuple[str, int]
-    """Mode and retention."""
+    """The values of --auto-compaction-mode and --auto-compaction-retention."""
     reclaim_min_age: float | None
-    """--auto-reclaim-min-age in seconds, or None without --auto-reclaim."""
+    """The minimum age in seconds of history that --auto-reclaim may compact, or None without --auto-reclaim."""
     disk_free_bytes: Callable[[], int]
     rewriting_bytes: Callable[[], int]
     """Returns the disk space of RocksDB's unfinished and obsolete tables."""

@@ -32,15 +32,17 @@ from storage.sizes.disk import REWRITE_BYTES_MAX
 CALLERS_MAX = 1000
 """The limit for callers that wait for a defragmentation."""
 GARBAGE_BYTES_MIN = 4 << 20
-"""The minimum of deleted data for an automatic defragmentation."""
+"""The least amount of deleted data for which a defragmentation starts automatically."""
 
 
 def _saved_bytes(engine: Engine) -> int:
+    """The bytes that compression has saved in blob files."""
     return engine.uncompressed_blob_bytes().total - engine.blob_bytes().total
 
 
 class Reserve(Protocol):
-    """`file_bytes` of disk space that are kept from other programs (cluster/apply/space/reserve_file.py)."""
+    """A reserve of `file_bytes` of disk space that is kept from other programs
+    (cluster/apply/space/reserve_file.py)."""
 
     held: bool
     is_lent: bool
@@ -80,14 +82,14 @@ class Defragmenter:
         # The most data that the files can hold.
         engine = keyspace.engine
         self._peak_bytes = (engine.size_bytes() + engine.saved_table_bytes() + engine.blob_bytes().total) // 2
-        # That figure until the first defragmentation. What compression has saved in blob files is known later.
+        # The initial peak, or 0 after the first defragmentation. The blob files' savings are known only later.
         self._opened_bytes = self._peak_bytes
         self._compacted = keyspace.compacted  # when the store was opened
         self._bytes_at_loan = engine.size_bytes()  # when the reserve file was lent, or this process started
         if reserve is not None and reserve.is_lent:  # by the previous process
             quota.lent_bytes = reserve.file_bytes
         self.needs_reopen = False
-        """A defragmentation ran out of space, so the next one can succeed only after this process has restarted."""
+        """Whether this process must restart: after a defragmentation has run out of space, none succeeds until then."""
 
     def defragment(self, caller: Caller, payload: bytes) -> None:
         parsed(pb.DefragmentRequest, payload)
@@ -96,7 +98,10 @@ class Defragmenter:
         self._waiting.append(caller)
 
     def tick(self) -> None:
-        """Raises StoreDamaged, or the OSError that has stopped the store."""
+        """Finish the running defragmentation, begin one if it is wanted, and let the engine collect blob garbage.
+
+        Raises StoreDamaged, or the OSError that has stopped the store.
+        """
         if self._running is not None:
             self._finish(self._running)
         if self._health.damage:

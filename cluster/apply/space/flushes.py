@@ -21,7 +21,10 @@ FLUSH_TICKS = 300
 
 
 class Flushes:
-    """`quota` knows the store's disk. `entries_max`: --snapshot-count, or 0 for FLUSH_ENTRIES."""
+    """Schedules the flushes of the store.
+
+    `quota` knows the free space of the store's disk. `entries_max` is --snapshot-count, or 0 for FLUSH_ENTRIES.
+    """
 
     def __init__(self, keyspace: Keyspace, quota: Quota, entries_max: int) -> None:
         self._keyspace = keyspace
@@ -31,12 +34,15 @@ class Flushes:
         self._flushed = self._opened_at  # the applied index of the last flush that has begun
         self._flushed_at = 0
         self._now = 0
-        self._bytes = 0  # of the entries since then
+        self._bytes = 0  # of the entries applied since the last flush began
         self._flushed_format = keyspace.state.format
 
     @property
     def durable(self) -> int:
-        """The store on disk has applied at least all entries up to this one. Raises OSError if a flush has failed."""
+        """The index up to which the store on disk has certainly applied the log.
+
+        Raises OSError if a flush has failed.
+        """
         return max(self._opened_at, self._keyspace.engine.flushed())
 
     @property
@@ -51,7 +57,7 @@ class Flushes:
         return 4 * self._bytes >= min(SIZES.memtable, self._quota.disk.memtable_bytes_max) and not self.possible
 
     def applied(self, size: int) -> None:
-        """Entries with `size` bytes of data were applied."""
+        """Count `size` bytes of applied entries towards the next flush."""
         self._bytes += size
 
     def tick(self, tick: int) -> None:

@@ -8,11 +8,10 @@
 
 While the others serve, refusing a write would save no space, because their writes reach this disk too.
 
-A member whose disk is full lists a NOSPACE alarm of its own (Alarms.local), so that /health and its status
-show the reason, and it logs a warning. So does a member whose proposals the leader
-refuses because the disk of the leader's log is full. The alarm is not in the log: one full disk must not stop a cluster
-that works without it. A member whose own log is full could not even respond: the others commit a write without it, and
-it can't apply what its log doesn't have.
+A member whose disk is full lists a NOSPACE alarm of its own (Alarms.local), so that /health and its status show the
+reason, and it logs a warning. So does a member whose proposals the leader refuses because the disk of the leader's log
+is full. The alarm is not in the log: one full disk must not stop a cluster that works without it. A member whose own
+log is full could not even respond: the others commit a write without it, and it can't apply what its log doesn't have.
 
 Writes must leave space to rewrite the store (storage/sizes/disk.py). What a running rewrite uses counts towards it.
 
@@ -57,7 +56,10 @@ from storage.state.costs import newest_size
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
 HEADROOM_PER_BYTE_MAX: Final = 10
-"""The headroom that a byte of a long key on a lease uses up: four copies, and the space to rewrite them."""
+"""The most disk headroom that one byte of data can use up.
+
+The worst case is a long key on a lease: four copies, and the space to rewrite them.
+"""
 
 
 def operators_alarm(payload: bytes) -> bytes:
@@ -109,6 +111,7 @@ class Quota:
         self._waiting: list[tuple[Caller, int]] = []
 
     def _reserved_bytes(self) -> int:
+        """The free disk space that writes must leave: the reserve, a lent reserve file, and space for a rewrite."""
         reserve = self.disk.reserve_bytes + self.lent_bytes
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return reserve + REWRITE_BYTES_MAX
@@ -140,8 +143,10 @@ class Quota:
         return newest_size(self._keyspace.engine, key)
 
     def accepts(self, caller: Caller, growth: int) -> bool:
-        """Whether a request that adds this many bytes can be proposed. If not, its caller gets the error now or
-        later."""
+        """Whether a request that adds `growth` bytes can be proposed.
+
+        If not, its caller gets the error, now or later.
+        """
         if growth <= self.headroom():
             return True
         lacks_disk = growth > self._disk_headroom
@@ -177,7 +182,7 @@ class Quota:
             self._raise_alarm(0)
 
     def refused_by_leader(self) -> None:
-        """The leader has refused a proposal because the disk of its WAL is full."""
+        """List a local NOSPACE alarm for the leader, which has refused a proposal because its WAL's disk is full."""
         self._leader_full = (self._raft.status.leader, self._raft.ticks)
         self._update_disk_alarms(self._disk_full)
 

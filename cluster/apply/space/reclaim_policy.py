@@ -21,22 +21,31 @@ from typing import Final, NamedTuple
 GOAL: Final = 0.5
 START: Final = 0.7
 FOLLOWER_START: Final = 0.75
-"""Followers wait longer, so that with equal settings only the leader acts."""
+"""The share of the quota above which a follower compacts.
+
+It exceeds START, so that with equal settings only the leader acts.
+"""
 RESUME: Final = 0.98
 FIRST_AID: Final = 0.9
-"""While writes are refused, a compaction that reaches this share of the resume size does not wait for more counting."""
+"""The share of the resume size at which a compaction is good enough while writes are refused.
+
+A compaction that shrinks the store this far is proposed without waiting for more savings to be counted.
+"""
 GAIN_MIN: Final = 0.01
 """The share of the quota that a compaction must free if it neither reaches the goal nor ends an alarm."""
 AGE_SECONDS_MIN: Final = 0.1
-"""The lowest minimum age. It lets events reach the watchers that are current."""
+"""The lower bound for --auto-reclaim-min-age. It gives events the time to reach the watchers that keep up."""
 SAMPLES: Final = 200
-"""The resolution of ages, as a fraction of the minimum age."""
+"""The number of samples that are kept for the minimum age, and for GROWTH_SECONDS. It sets their resolution."""
 KEEP_SECONDS: Final = 24 * 3600.0
 GROWTH_SECONDS: Final = 5.0
-"""Growth is measured over this time. It is below the default minimum age, so a burst that ends with a mistake is
-forgotten before that mistake may be compacted."""
+"""The interval over which the store's growth is measured.
+
+It is below the default minimum age, so a burst that ends with a mistake is forgotten before that
+mistake may be compacted.
+"""
 RESERVE_SECONDS: Final = 30.0
-"""The free quota must last this long at the present growth. Counting, proposing and sweeping take far less."""
+"""How long the free quota must last at the present growth. Counting, proposing and sweeping take far less."""
 
 
 class Growth:
@@ -48,7 +57,10 @@ class Growth:
         self._sum = 0
 
     def sample(self, now: float, size: int, *, counts: bool = True) -> int:
-        """Record the current size, and return the growth. Unless it `counts`, the gain since the last is ignored."""
+        """Record the current size, and return the growth.
+
+        If `counts` is false, the gain since the last sample is ignored.
+        """
         gains = self._gains
         gain = size - self._size if counts and self._size >= 0 else 0
         self._size = size
@@ -64,13 +76,16 @@ class Growth:
 
 
 def reserve(quota: int, growth: int) -> float:
-    """The share of the quota that must be free."""
+    """The share of the quota that must be free for a store that has gained `growth` bytes in GROWTH_SECONDS."""
     return min(1 - RESUME + growth * RESERVE_SECONDS / GROWTH_SECONDS / quota, 1 - START)
 
 
 def young_goal(size: int, quota: int, resume: int | None, reserved: float, start: float) -> int | None:
-    """The size to reach by compacting young history, or None if that is not necessary. `reserved` is the `reserve`, and
-    `start` is START or FOLLOWER_START."""
+    """The size to reach by compacting history younger than KEEP_SECONDS, or None if that is not necessary.
+
+    `reserved` is the result of `reserve`, and `start` is START or FOLLOWER_START. `resume` is the `resume_size` while
+    the quota's alarm is active.
+    """
     if resume is None and size <= quota * (1 - reserved * (1 - start) / (1 - START)):
         return None
     return int(max((quota if resume is None else resume) - 2 * reserved * quota, GOAL * quota))
@@ -80,8 +95,8 @@ class Ages:
     """Finds the revision that was current at least `seconds` ago.
 
     It uses only this process's monotonic clock. A revision is committed before it is applied here, so it is at least as
-    old as its first sample, whatever the wall clocks, the leader or this member's lag do. At startup all history counts
-    as new.
+    old as its first sample, whatever the wall clocks, the leader or this member's lag do.
+    At startup all history counts as new.
     """
 
     def __init__(self, seconds: float) -> None:
@@ -104,7 +119,7 @@ class Savings:
 
     def __init__(self) -> None:
         self.counted = 0
-        """All revisions up to this one have been added."""
+        """The revision up to which the savings have been counted."""
         self._firsts: list[int] = []  # the first and the last revision of each merged run
         self._revisions: list[int] = []
         self._sums: list[int] = []  # up to and including each run
@@ -124,7 +139,10 @@ class Savings:
         self.counted = revision
 
     def forget(self, compacted: int) -> None:
-        """The history was compacted to this revision. A run that contains it is dropped as a whole."""
+        """Drop the savings up to the revision to which the history was compacted.
+
+        A run of merged revisions that contains it is dropped as a whole.
+        """
         runs = bisect_right(self._firsts, compacted)
         if runs:
             self._base = self._sums[runs - 1]
@@ -132,13 +150,16 @@ class Savings:
         self.counted = max(self.counted, compacted)
 
     def upto(self, limit: int) -> int:
-        """What a compaction to this revision frees."""
+        """The bytes that a compaction to revision `limit` frees."""
         runs = bisect_right(self._revisions, limit)
         return self._sums[runs - 1] - self._base if runs else 0
 
     def oldest(self, needed: int, limit: int) -> tuple[int, int]:
-        """The oldest revision up to `limit` that frees `needed` bytes, or else the one that frees the most, and what it
-        frees. (0, 0) if none frees anything."""
+        """Find the oldest revision up to `limit` whose compaction frees `needed` bytes,
+        or else the one that frees most.
+
+        Returns that revision and the bytes that it frees, or (0, 0) if no revision frees anything.
+        """
         at = min(bisect_left(self._sums, self._base + needed), bisect_right(self._revisions, limit) - 1)
         return (self._revisions[at], self._sums[at] - self._base) if at >= 0 else (0, 0)
 
@@ -149,9 +170,9 @@ class Action(Enum):
     """Count the savings up to the decision's revision, or a part of them, and decide again."""
     COMPACT = 2
     TOO_YOUNG = 3
-    """Writes are refused until enough history has reached the minimum age."""
+    """Do nothing: writes stay refused until enough history has reached the minimum age."""
     LIVE_DATA = 4
-    """Writes are refused, and no compaction can change that."""
+    """Do nothing: writes stay refused, because live data fills the quota and no compaction can change that."""
 
 
 class Decision(NamedTuple):
@@ -161,13 +182,18 @@ class Decision(NamedTuple):
 
 
 def resume_size(quota: int, refused: int) -> int:
-    """The size at which there is space again after the quota has refused a write of `refused` bytes. An alarm that
-    ended sooner would return with the client's next attempt. One oversized write cannot keep it active for good."""
+    """The size of the data at which the alarm ends after the quota has refused a write of `refused` bytes.
+
+    An alarm that ended sooner would return with the client's next attempt.
+    One oversized write cannot keep it active for good.
+    """
     return min(int(RESUME * quota), quota - min(refused + 1, quota // 2))
 
 
 def decide(size: int, goal: int, quota: int, resume: int | None, savings: Savings, old: int, newest: int) -> Decision:
-    """Decide for a store that is above its start size, or has an alarm. Its last compaction must be swept.
+    """Decide whether to compact, to count more savings, or to wait.
+
+    The store must be above its start size or have an alarm, and its last compaction must be swept.
 
     Args:
       goal: the size to reach.

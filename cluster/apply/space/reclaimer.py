@@ -30,14 +30,17 @@ from storage.mvcc.obsolete import obsolete
 from storage.state.alarms import NOSPACE
 
 STEP_CHANGES: Final = 500
-"""The changes that one turn counts."""
+"""The number of changes whose savings one turn counts."""
 RESOLUTION: Final = 1000
-"""Savings are counted in this many parts of the store's size."""
+"""The precision of the savings: revisions are merged until they free the store's size divided by this."""
 URGENT: Final = 0.8
-"""Above this share of the quota, the sweep does not pause, unless twice the reserve is free."""
+"""The share of the quota above which the sweep does not pause, unless twice the reserve is free."""
 STATUS_PREFIX: Final = "kvorum: no space: "
-"""kvorum/overview/diagnosis.py takes the cause from the gauges kvorum_reclaim_blocked_by_*. Earlier releases of
-kvorumctl show the text instead, and split it at its first semicolon."""
+"""The start of the message in Status.errors that says why a NOSPACE alarm stays active.
+
+kvorum/overview/diagnosis.py takes the cause from the gauges kvorum_reclaim_blocked_by_*. Earlier releases of kvorumctl
+show the text instead, and split it at its first semicolon.
+"""
 
 _LIVE_DATA: Final = (
     "live data alone fills the quota, so compaction cannot help; find the largest keys with `kvorumctl du` and delete "
@@ -54,7 +57,7 @@ _NOT_OURS: Final = (
 
 
 class Reclaimer:
-    """`min_age` is in seconds. None turns it off."""
+    """Carries out --auto-reclaim. `min_age` is --auto-reclaim-min-age in seconds, or None to turn it off."""
 
     def __init__(
         self, session: Session, quota: Quota, sweeper: Sweeper, health: StoreHealth, min_age: float | None
@@ -68,7 +71,7 @@ class Reclaimer:
         self._sweeper = sweeper
         self.enabled = min_age is not None
         self.busy = False
-        """Whether the next turn has more to count."""
+        """Whether the next turn has more savings to count."""
         self._ages = Ages(min_age or 0.0)
         self._savings = Savings()
         self._kept_ages = Ages(max(min_age or 0.0, policy.KEEP_SECONDS))
@@ -85,7 +88,7 @@ class Reclaimer:
         self._warnings = log.RateLimited(clock=session.clock)
 
     def status(self) -> list[str]:
-        """For Status.errors: why a NOSPACE alarm stays active."""
+        """The messages for Status.errors that say why a NOSPACE alarm stays active."""
         return [STATUS_PREFIX + self._obstacle] if self._obstacle else []
 
     def tick(self) -> None:
@@ -96,7 +99,10 @@ class Reclaimer:
             self._metrics.reclaimable_bytes.set(self._savings.upto(self._ages.sample(now, newest)))
 
     def turn(self, *, recovering: bool) -> None:
-        """Call it only if `enabled`. `recovering`: the log is being replayed, so the store is out of date."""
+        """Clear the alarms for which there is space and, near the quota, count savings or propose a compaction.
+
+        Call it only if `enabled`. `recovering` means that the log is being replayed, so the store is out of date.
+        """
         keyspace = self._keyspace
         raft = self._raft
         self._follow_compactions()
@@ -124,7 +130,10 @@ class Reclaimer:
             self._explain(action)
 
     def _measure_growth(self, size: int, *, is_leader: bool, is_in_touch: bool) -> int:
-        """A follower that was cut off or paused applies a long time's writes at once, which is not fast growth."""
+        """Sample the store's size, and return its recent growth in bytes.
+
+        A follower that was cut off or paused applies a long time's writes at once. That is not counted as growth.
+        """
         now = self._clock()
         if not is_in_touch or now - self._turned_at > policy.GROWTH_SECONDS:
             self._current_at = now + policy.GROWTH_SECONDS
@@ -132,7 +141,8 @@ class Reclaimer:
         return self._growth.sample(now, size, counts=is_leader or now >= self._current_at)
 
     def _limits(self) -> tuple[int, int | None]:
-        """The lowest quota that matters now (0 for none), and the size at which all of the quota's alarms end."""
+        """The lowest quota of this member and of those with an alarm (0 for none), and the size at which all of the
+        quota's alarms end (None if there is no such alarm)."""
         quota = self._quota.quota_bytes
         resume: int | None = None
         for member, excess in self._keyspace.alarms.by_quota.items():
@@ -172,6 +182,7 @@ class Reclaimer:
         return not is_pending and not self._keyspace.sweeping
 
     def _decide(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Decision:
+        """Choose the next action. Without a `young_goal`, only history older than KEEP_SECONDS may be compacted."""
         now = self._clock()
         newest = self._keyspace.revision
         savings = self._savings
@@ -185,6 +196,7 @@ class Reclaimer:
         return decision
 
     def _act(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Action:
+        """Decide, and then count a slice of the savings or propose a compaction. Returns the chosen action."""
         decision = self._decide(size, quota, resume, young_goal)
         if decision.action is Action.COUNT:
             if self._counting is None:

@@ -17,14 +17,14 @@ from storage.keyspace import Keyspace
 
 
 class DbSizes(NamedTuple):
-    """dbSize and dbSizeInUse. They are never 0, because etcdctl divides by them."""
+    """The dbSize and the dbSizeInUse of Status. They are never 0, because etcdctl divides by them."""
 
     total: int
     in_use: int
 
 
 class ReportedSizes:
-    """`quota_bytes` is 0 if there is no quota."""
+    """Computes dbSize and dbSizeInUse. `quota_bytes` is 0 if there is no quota."""
 
     def __init__(self, keyspace: Keyspace, quota_bytes: int) -> None:
         self._keyspace = keyspace
@@ -41,7 +41,10 @@ class ReportedSizes:
         return DbSizes(in_use + garbage, in_use)
 
     def on_defragmented(self) -> None:
-        """The remaining excess is the error of the estimate. Reporting it would make tools defragment forever."""
+        """Stop counting the excess that remains after a defragmentation as garbage.
+
+        That excess is the error of the estimate. Reporting it would make tools defragment forever.
+        """
         self._unreclaimable_bytes = self._excess_bytes()
 
     def _excess_bytes(self) -> int:
@@ -50,7 +53,7 @@ class ReportedSizes:
 
 
 class Required(NamedTuple):
-    """The size of the files that hold some data."""
+    """The bytes of table files and of blob files that the store's data requires."""
 
     tables: int
     blobs: int
@@ -61,8 +64,10 @@ class Required(NamedTuple):
 
 
 def required_bytes(keyspace: Keyspace) -> Required:
-    """An estimate of the files without garbage. A large value is stored once, and a small one twice. Each is taken to
-    compress like the others of its kind."""
+    """Estimate the size that the store's files would have without garbage.
+
+    A large value is stored once, and a small one twice. Each is assumed to compress like the others of its kind.
+    """
     engine = keyspace.engine
     blobs = engine.blob_bytes()
     uncompressed = engine.uncompressed_blob_bytes().live

@@ -35,7 +35,7 @@ class ReserveFile:
             self._path.unlink(missing_ok=True)
 
     def hold(self) -> None:
-        """Call it whenever the disk has space for the file, until it is `held`."""
+        """Try to allocate the reserve file. Call it whenever the disk has space for the file, until it is `held`."""
         if self._awaits_wal:
             self._awaits_wal = not self._is_wal_allocated()
             return  # the caller may have measured the space before the WAL took it

@@ -29,14 +29,17 @@ from storage.state.commit import Commit
 PAUSE = 3
 """The length of a pause, as a multiple of the duration of the preceding step."""
 CHANGES_MAX = STEP_CHANGES // 2
-"""A pause ends early after this many changes."""
+"""The number of newly applied changes at which a pause ends early."""
 STEP_SECONDS = 0.004
 SHARE_MIN = 1 / 32
 
 
 class Sweeper:
-    """`on_step` is called with the times at which a step began and ended. Steps are sized by `cost_clock`, so that
-    waiting for a CPU does not shrink them."""
+    """Runs the steps of the sweep, with pauses between them.
+
+    `on_step` is called with the times at which a step began and ended. Steps are sized by `cost_clock`, so that waiting
+    for a CPU does not shrink them.
+    """
 
     def __init__(
         self,
@@ -55,10 +58,10 @@ class Sweeper:
         self._on_step = on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
-        """Writes are about to be refused for lack of space, so there are no pauses, and no reader delays the sweep."""
+        """Whether writes are about to be refused for lack of space. Then neither pauses nor readers delay the sweep."""
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
-        self._share = 1.0  # of a whole step, which fits into STEP_SECONDS
+        self._share = 1.0  # the fraction of a whole step that fits into STEP_SECONDS
         self._changes = 0  # applied since the last step
         self._physical: list[tuple[Caller, int]] = []
 
@@ -84,8 +87,10 @@ class Sweeper:
         self._physical.append((caller, revision))
 
     def turn(self, *, served: bool) -> bool:
-        """Run the steps that are due. `served`: this turn had requests or entries. Returns whether any responses were
-        sent."""
+        """Run the sweep steps that are due, and return whether any responses were sent.
+
+        `served` says whether this turn had requests or entries.
+        """
         self._served = self._served or served
         if not self.busy:
             self._changes = min(self._changes, CHANGES_MAX)  # catching up on a long wait at once would stall clients
@@ -103,6 +108,7 @@ class Sweeper:
         return True
 
     def _step(self) -> None:
+        """Run one step of the sweep, and derive the size of the next step and the pause before it from its duration."""
         hit("applyBeforeSweep")
         if self.urgent:
             self._keyspace.sweep_limits.clear()

@@ -32,7 +32,7 @@ WAITING_MAX: Final = 10_000
 
 
 class ClientSessions:
-    """`propose` is Reception.propose."""
+    """Opens and closes client sessions, and advances their time. `propose` is Reception.propose."""
 
     def __init__(self, session: Session, replies: Replies, propose: Callable[[Caller, bytes, int], None]) -> None:
         self._keyspace = session.keyspace
@@ -64,6 +64,7 @@ class ClientSessions:
 
     @property
     def cut_off(self) -> bool:
+        """Whether this member refuses calls or has long had no leader, so that clients should resend to another."""
         return self._is_refusing or (self._patience <= 0 and not self._raft.status.leader)
 
     # ---- calls
@@ -101,7 +102,7 @@ class ClientSessions:
         return len(name) == NAME_BYTES and self._supported() is True and not self.cut_off
 
     def check(self, name: bytes) -> None:
-        """Raise the client's error unless `accepts` is true."""
+        """Raise SessionNotFound or NoLeader unless records of the session `name` can be proposed now."""
         if not self.accepts(name):
             impossible = len(name) != NAME_BYTES or self._supported() is False
             raise errors.SessionNotFound if impossible else errors.NoLeader
@@ -114,7 +115,10 @@ class ClientSessions:
     # ---- time
 
     def tick(self, is_refusing: bool) -> None:
-        """`is_refusing`: see cluster/apply/readiness.py."""
+        """Retry the waiting SessionOpen calls, fail resendable writes while `cut_off`, and advance the sessions' time.
+
+        `is_refusing` says whether this member refuses calls (cluster/apply/readiness.py).
+        """
         raft = self._raft
         self._is_refusing = is_refusing
         self._supported_ticks = self._supported_ticks + 1 if raft.features.level() >= SESSIONS else 0

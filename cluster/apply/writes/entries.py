@@ -1,5 +1,4 @@
-"""Collects the writes of a turn into log entries, and says whether their lane has room
-(cluster/apply/writes/write_queue.py).
+"""Collects the writes of a turn into log entries, and says whether they fit into their lane (write_queue.py).
 
 An entry is applied at once, so it is ended at ENTRY_COST or ENTRY_BYTES. If auth is enabled, an ActFor record precedes
 each user's writes. A client's session record becomes an InSession record, whose effect must not reach the next client's
@@ -20,11 +19,11 @@ from storage.state.session_writes import NO_SESSION, in_session
 
 COST_SECONDS: Final = 0.000_01
 COST_BYTES: Final = 2048
-"""The unit of cost is this much time, one operation, or this many bytes of a request."""
+"""The bytes of a request that count as one unit of cost. One operation or COST_SECONDS of time is also a unit."""
 WINDOW = 4096
-"""The cost of each lane's writes in flight."""
+"""The limit for the total cost of each lane's writes in flight."""
 RANGED_ENTRIES = 4
-"""The entries in flight whose cost is unknown until they are applied."""
+"""The most entries in flight in the ranged lane, whose cost is unknown until they are applied."""
 ENTRY_COST = 512
 ENTRY_BYTES = 1 << 20
 _CALL: Final = int(Kind.CALL)
@@ -41,8 +40,11 @@ def _in_session(caller: Caller) -> bool:
 
 
 class Entries:
-    """Holds the entry that is being filled. It belongs to the highest lane of its writes. In the ranged lane it has
-    only Write objects, so that what the store does not apply of it can return to the queue."""
+    """Fills one log entry at a time with writes, and proposes it.
+
+    An entry belongs to the highest lane of its writes. In the ranged lane it has only Write objects and no encoded
+    batches, so that the writes which the store does not apply can return to the queue.
+    """
 
     def __init__(self, raft: RaftClient) -> None:
         self._raft = raft
@@ -61,7 +63,7 @@ class Entries:
         return cost < WINDOW and (lane != RANGED or self._proposals.counts[lane] < RANGED_ENTRIES)
 
     def add_batch(self, batch: bytes, callers: list[Caller]) -> None:
-        """Add encoded writes, which begin with their user and session."""
+        """Add a batch of encoded writes, which already begins with the records for their user and session."""
         self._extend(len(batch), len(callers) + len(batch) // COST_BYTES, alone=self._lane == RANGED)
         if self._callers and _in_session(self._callers[-1]) and not _in_session(callers[0]):
             self._records.append(NO_SESSION)
@@ -91,13 +93,14 @@ class Entries:
         self._lane = max(self._lane, write.lane)
 
     def _extend(self, size: int, cost: int, *, alone: bool) -> None:
+        """Count a write's size and cost. First propose the current entry if the write does not fit or is `alone`."""
         if alone or self._size + size > ENTRY_BYTES or self._cost + cost > ENTRY_COST:
             self.propose()
         self._size += size
         self._cost += cost
 
     def propose(self) -> None:
-        """End the entry, if it has a write."""
+        """Propose the entry that is being filled, if it has a write, and begin a new one."""
         if self._callers:
             load = Load(self._cost, self._lane, self._writes)
             self._proposals.add(self._records, self._callers, self._raft.ticks, load=load)

@@ -12,7 +12,7 @@ from storage.requests.ops import Delete, Get, Op, Txn
 SHORT_OPERATIONS = 16
 _REVOKE: Final = int(Method.LEASE_REVOKE)
 _COMPARES, _DELETES, _COUNTS, _PAGES, _LISTS, _SORTS, _REVOKES = 2, 4, 8, 16, 32, 64, 128
-"""The bits of a ranged write's shape. That of another write is its lane."""
+"""The bits of a ranged write's shape: what it does with ranges. The shape of any other write is its lane."""
 
 
 def classified(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
@@ -32,7 +32,7 @@ def classified(caller: Caller, payload: bytes, session: wire.Record | None, requ
 
 
 def _operations(op: Op) -> int:
-    """Of the longer branch."""
+    """The number of operations in `op`, at least 1. A transaction counts its comparisons and its longer branch."""
     if not isinstance(op, Txn):
         return 1
     success = sum([_operations(each) for each in op.success])
@@ -41,7 +41,7 @@ def _operations(op: Op) -> int:
 
 
 def _shape(op: Op) -> int:
-    """What either branch does with ranges."""
+    """The shape bits for what `op` does with ranges, in either branch of a transaction; 0 if it has no range."""
     if isinstance(op, Txn):
         shape = _COMPARES if any(compare.range_end for compare in op.compare) else 0
         for each in op.success + op.failure:

@@ -55,18 +55,18 @@ _PUT: Final = int(Method.PUT)
 _TXN: Final = int(Method.TXN)
 _COMPACT: Final = int(Method.COMPACT)
 _SESSION_HEAD: Final = wire.encode(0, Kind.SESSION, 0, 0, bytes(NAME_BYTES))[:8]
-"""How a valid session record begins. Its ID and the name follow."""
+"""The first bytes of every valid session record. The record's ID and the session's name follow."""
 _NAME_START: Final = wire.HEADER.size
 _NAME_END: Final = _NAME_START + NAME_BYTES
 
 
 DEFER_SECONDS = 5.0
 DEFERRED_BYTES_MAX = 16 << 20
-"""The time limit and the size limit for deferred frames. Beyond them, the tokens are treated as invalid."""
+"""The size limit for all deferred frames. Beyond it, or after DEFER_SECONDS, their tokens count as invalid."""
 DEFERRED_RECORDS = 64
-"""Deferred records are split into frames of this many, because a frame is copied each time it is deferred."""
+"""The most records in a deferred frame. Frames are kept small, because they are copied each time they are deferred."""
 _PUBLICATION: Final = -1
-"""Stands for the unknown index of the entry that publishes this member."""
+"""The value of _Deferred.index that stands for the entry which publishes this member, whose index is unknown."""
 
 
 class _Deferred(NamedTuple):
@@ -79,7 +79,10 @@ class _Deferred(NamedTuple):
 
 
 class Reception:
-    """`audited` is true if there is an audit log, which needs the origin and payload of every request."""
+    """Checks the requests in clients' frames, and passes each to its handler, the reader or the write queue.
+
+    `audited` is true if there is an audit log, which needs the origin and payload of every request.
+    """
 
     def __init__(
         self,
@@ -207,7 +210,11 @@ class Reception:
         return True
 
     def _accept_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
-        """Accept the records one by one. If `may_wait` is false, nothing up to the first token defers again."""
+        """Accept a frame's records one by one.
+
+        If `may_wait` is false, the frame was deferred before,
+        and is not deferred again up to and including its first token.
+        """
         identity = client.identity
         frame = client.frame
         try:
@@ -335,8 +342,10 @@ class Reception:
         raise errors.NoLeader  # by this text, clients know that the write had no effect
 
     def _accept_only_members(self, caller: Caller, record: wire.Record) -> None:
-        """Raise Unavailable for a client's call. Hello is exempt, and so is Authenticate: it waits for a read index,
-        and auth may be on by then."""
+        """Raise Unavailable unless the call comes from a member's own process, while auth is not enabled yet.
+
+        Hello is exempt, and so is Authenticate: it waits for a read index, and auth may be on by then.
+        """
         if record.kind in (Kind.CALL, Kind.STREAM_OPEN):
             principal = self._logins.try_authenticate(caller.identity, record.status)
             if principal is not None and principal.node:

@@ -48,12 +48,16 @@ class Transactions:
         self.queues: dict[Holder, _Queue] = {}
 
     def must_wait(self, caller: Caller, turn_began: float) -> bool:
+        """Whether a transaction must be queued: the turn's time is used up, or its connection has a queue."""
         is_late = self._clock() >= turn_began + scheduler.TURN_SECONDS
         return is_late or (bool(self.queues) and self._clients.of(caller).holder in self.queues)
 
     def add(self, caller: Caller, payload: bytes, accept: Callable[[bool], None]) -> None:
-        """Call `accept` later with whether the call was cancelled, and send its error to the caller. Raises
-        TooManyRequests."""
+        """Queue a transaction for its connection's job. Raises TooManyRequests.
+
+        The job calls `accept` with whether the call was cancelled meanwhile,
+        and sends any error of `accept` to the caller.
+        """
         client = self._clients.of(caller)
         size = ITEM_BYTES + len(payload)
         if not self._budget.accepts_request(client.holder):
@@ -67,7 +71,7 @@ class Transactions:
         queue.holder.add_requests(size)
 
     def cancel(self, caller: Caller) -> None:
-        """If the call waits here and turns out to be a read, it is dropped."""
+        """Mark a call that waits here as cancelled. It is dropped if it turns out to be a read."""
         if not self.queues:
             return
         for client in self._clients.at(caller.identity, caller.id):

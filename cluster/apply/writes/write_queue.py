@@ -43,7 +43,7 @@ class _Queue(Share):
         self.client = client
         self.lane = lane
         self.writes: deque[Write] = deque()
-        self.operation_cost = 0.0  # of the last ones that were applied
+        self.operation_cost = 0.0  # the expected cost of one operation, from the last applied writes
         self.is_measured = False
         self.has_proposed = False
 
@@ -61,7 +61,7 @@ class WriteQueue:
         self._entries = Entries(session.raft)
         self._orders = [Scheduler(session.clock) for _ in (SHORT, LONG, RANGED)]
         self._queues: dict[Client, dict[int, _Queue]] = {}  # by shape
-        self._first_cost = 0.0  # of the last ranged writes that were the first of their queues; 0 if it is unknown
+        self._first_cost = 0.0  # the recent cost of a queue's first ranged write; 0 if it is unknown
         self.waiting = 0
         calls.clients.on_forget.append(self._forget)
 
@@ -73,7 +73,7 @@ class WriteQueue:
         return not self._orders[SHORT].busy and self._entries.has_room(SHORT)
 
     def add_batch(self, batch: bytes, callers: list[Caller]) -> None:
-        """Propose encoded writes that do not wait."""
+        """Add encoded writes to the next entry directly, without queueing them."""
         self._entries.add_batch(batch, callers)
 
     def add(self, write: Write) -> None:
@@ -113,7 +113,7 @@ class WriteQueue:
     # ---- proposing
 
     def propose(self) -> None:
-        """Propose the writes of this turn, and the waiting ones that have room."""
+        """Propose the writes of this turn, and the waiting ones that fit into their lane's window."""
         if self.waiting:
             arrived = min([self._release(lane) for lane in (SHORT, LONG, RANGED)])
             if arrived < float("inf"):
@@ -121,7 +121,11 @@ class WriteQueue:
         self._entries.propose()
 
     def _release(self, lane: int) -> float:
-        """Returns when the oldest of the released writes arrived. A client that does not read waits for a tick."""
+        """Move a lane's waiting writes into entries while they fit.
+        Returns when the oldest of them arrived, or infinity.
+
+        A client that does not read its responses is skipped until the next tick.
+        """
         order = self._orders[lane]
         arrived = float("inf")
         while order.busy and self._entries.has_room(lane):
@@ -138,7 +142,7 @@ class WriteQueue:
         return arrived
 
     def _propose(self, queue: _Queue, write: Write) -> int:
-        """Returns its cost."""
+        """Add a write to the next entry, and return its expected cost."""
         if self._keyspace.auth.on and write.caller.principal is None:  # auth was enabled while it waited
             self._replies.fail(write.caller, errors.UserEmpty())
             return 0
@@ -154,8 +158,11 @@ class WriteQueue:
     # ---- after an entry was applied
 
     def charge(self, callers: list[Caller], writes: dict[int, Write], seconds: float, costs: dict[int, int]) -> None:
-        """Divide the time that these callers' records took, by their operations and by the store's `costs`. Like
-        `writes`, those are by the index of the caller."""
+        """Charge the `seconds` that an entry took to apply to its callers' clients, and update their expected costs.
+
+        The time is divided by each write's operations and by the store's `costs`. Both `writes` and `costs` are keyed
+        by the position in `callers`.
+        """
         weight = limits.KEY_BYTES * (len(callers) - len(writes)) + sum(costs.values())
         for index, known_write in writes.items():
             operations = known_write.operations if index < len(callers) else 1
@@ -175,7 +182,10 @@ class WriteQueue:
                 self._learn(write, max(1.0, write_seconds / COST_SECONDS, cost_min))
 
     def _learn(self, write: Write, cost: float) -> None:
-        """An expected cost rises at once, and falls by half with each write."""
+        """Update the expected cost of writes like this one from its measured `cost`.
+
+        The expectation rises at once to a higher cost, and falls halfway to a lower one.
+        """
         queue = self._queue(write)
         if write.lane == RANGED and not queue.is_measured:
             self._first_cost = max(cost, (self._first_cost + cost) / 2)
@@ -184,7 +194,7 @@ class WriteQueue:
         queue.is_measured = True
 
     def put_back(self, writes: list[Write]) -> None:
-        """Their entry has ended before them."""
+        """Return writes to the front of their queues, because the store ended their entry before it reached them."""
         for write in reversed(writes):
             queue = self._queue(write)
             queue.writes.appendleft(write)
