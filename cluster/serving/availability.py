@@ -30,17 +30,20 @@ from typing import Final
 from cluster.ipc.message_types import DISK_FULL, NEVER_IN_TOUCH, WAITING, WAITING_LONG, Status
 
 CUT_OFF_ELECTIONS: Final = 3
-"""Election timeouts without a leader, after which a member expects none soon. etcd takes three to five."""
+"""The number of election timeouts without a leader after which a member expects none soon. etcd takes 3 to 5."""
 
 
 def out_of_touch_ticks(election_ticks: int) -> int:
-    """An election without a split vote is over within two timeouts. The rest of the three that W10 promises is left for
-    the client to resume."""
+    """The number of ticks without contact after which a member counts as out of touch.
+
+    An election without a split vote is over within two timeouts. Guarantee W10 (docs/reference/guarantees.md) moves
+    watches within three, and the rest of that time is left for the client to resume.
+    """
     return 2 * election_ticks + election_ticks // 4
 
 
 class Availability:
-    """The attributes are those of the last update()."""
+    """Decides whether this member serves, redirects or has left. The attributes are as of the last update()."""
 
     def __init__(self, election_ticks: int) -> None:
         self._election_ticks = election_ticks
@@ -50,7 +53,7 @@ class Availability:
         self._in_touch_at = 0
         self._stayed_at = 0  # the last tick without a certain reason to leave
         self.others_serve: bool | None = None
-        """None until raft has had the time to find out."""
+        """Whether the other members can serve clients without this one; None until raft has had time to find out."""
         self._had_contact = self._is_leaderless = False  # according to the last report
         self.is_raft_silent = False
         self.waits = False
@@ -58,14 +61,20 @@ class Availability:
         self.has_left = False
         self.is_disk_full = False
         self.is_cut_off = False
-        """It has no contact with a leader that has a majority. Not while it is about to leave: applications take the
-        error "no leader" as final, but resume after a member has stopped."""
+        """Whether this member has no contact with a leader that has a majority.
+
+        It is False while the member is about to leave, because applications take the error "no leader" as final, but
+        resume after a member has stopped.
+        """
         self.is_out_of_touch = False
-        """It may be missing commits, for any reason. This is true earlier than `is_cut_off`, and is for native streams,
-        which resume without an error for the application."""
+        """Whether this member may be missing commits, for any reason.
+
+        This becomes true earlier than `is_cut_off`. It is for native streams,
+        which resume without an error for the application.
+        """
 
     def update(self, now: int, status: Status, apply_trouble: int) -> None:
-        """Call it at least once in each tick.
+        """Compute the attributes from the latest reports of raft and apply. Call it at least once in each tick.
 
         Args:
           now: the tick of this process.
@@ -96,7 +105,10 @@ class Availability:
         self.is_cut_off = self._is_leaderless and not must_leave
 
     def _on_status(self, now: int, status: Status) -> None:
-        """A restarted raft process knows nothing of earlier contacts, so what was known before still counts."""
+        """Record a new report of raft.
+
+        A restarted raft process knows nothing of earlier contacts, so what was known before still counts.
+        """
         self._status = status
         self._status_at = now
         self._leader_at = max(self._leader_at, now - status.leaderless)

@@ -45,7 +45,7 @@ from cluster.scheduler import Scheduler, Share
 from storage.sizes.memory import SIZES
 
 SMALL_BYTES = 64 << 10
-"""A connection always has room for this much of each kind."""
+"""The memory of each kind (requests, building, unread) that a connection may always hold."""
 PATIENCE_TICKS = 20
 WITHHELD_TICKS = 50
 ITEM_BYTES: Final = 256
@@ -53,12 +53,12 @@ ITEM_BYTES: Final = 256
 
 
 def short_bytes() -> int:
-    """The size up to which an unfinished response can pass larger ones: 1 MiB, which is a slice of a read."""
+    """The size up to which an unfinished response may overtake larger ones that wait: 1 MiB, one slice of a read."""
     return 16 * SMALL_BYTES
 
 
 class Usage:
-    """The bytes of a connection, of an address, or of the whole process."""
+    """The bytes that a connection, an address or the whole process holds, by kind."""
 
     def __init__(self) -> None:
         self.requests = 0
@@ -91,7 +91,7 @@ class Holder(Usage):
         self.parked_short: dict[Share, None] = {}  # those of them that can pass
         self.passing: Share | None = None
         self.withholds = False  # the client reads its connection, but accepts no more of its unread responses
-        self.withheld_ticks = 0  # for which it has waited at the limit
+        self.withheld_ticks = 0  # how long it has withheld while no spare memory was left
         self._granted = 0
         self._owed = 0
 
@@ -114,13 +114,15 @@ class Holder(Usage):
             self._count_ungranted()
 
     def add_owed(self, size: int) -> None:
-        """So much of `building` is for the responses to writes, which have begun without a grant."""
+        """Count `size` more bytes of `building` as responses to writes, which begin without a grant."""
         self._owed += size
         self._count_ungranted()
 
     def grant(self, size: int) -> None:
-        """Expect a response of this size, and end the grants for what has been read. `add_unread` cannot end them,
-        because a response is briefly uncounted on its way to a socket or a gateway."""
+        """Grant memory to a response of this size, and end the grants of responses that the client has read.
+
+        `add_unread` cannot end them, because a response is briefly uncounted on its way to a socket or a gateway.
+        """
         self._granted = min(self._granted, self.unread) + size
         self._count_ungranted()
 
@@ -136,11 +138,15 @@ class Holder(Usage):
 
 
 def _fits(own: int, address: int, free: int) -> bool:
+    """Whether a connection with `own` bytes may hold more, if its address holds `address` and `free` are left."""
     return own < SMALL_BYTES or 4 * own + address < free
 
 
 class Budget:
-    """`on_disconnect` is called for each client that is disconnected for its memory."""
+    """Shares a process's memory among its connections.
+
+    `on_disconnect` is called for each client that is disconnected because of the memory that it holds.
+    """
 
     def __init__(self, scheduler: Scheduler, on_disconnect: Callable[[], object]) -> None:
         self._scheduler = scheduler
@@ -156,11 +162,13 @@ class Budget:
         self._stuck_bytes = 0
         self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
         self.on_refuse: list[Callable[[Holder], object]] = []
-        """Fail the connection's parked reads."""
+        """Callbacks that fail a connection's parked reads, after its client has withheld flow control for too long."""
 
     def open(self, address: str, disconnect: Callable[[], None] | None) -> Holder:
-        """The holder of a new connection. `disconnect` ends it and releases its responses; a process of this node has
-        none."""
+        """Create the holder of a new connection.
+
+        `disconnect` ends the connection and releases its responses. It is None for a process of this node.
+        """
         usage = self._addresses.get(address)
         if usage is None:
             usage = self._addresses[address] = _Address(address)
@@ -170,7 +178,7 @@ class Budget:
         return holder
 
     def close(self, holder: Holder) -> None:
-        """The connection has ended. What it still holds can be released later."""
+        """Forget a connection that has ended. The memory that it still holds can be released later."""
         del self._holders[holder]
         holder.disconnect = None
         holder.address.connections -= 1
@@ -191,7 +199,7 @@ class Budget:
         return _fits(holder.building, holder.address.building, SIZES.building - self.total.building)
 
     def has_room_for_copy(self, holder: Holder, size: int) -> bool:
-        """Whether the connection may have its own copy of `size` bytes, whose cost it shares with others so far."""
+        """Whether the connection may have its own copy of `size` bytes that it has so far shared with others."""
         return self.has_room(holder) and _fits(size, holder.address.building, SIZES.building - self.total.building)
 
     def keeps_up(self, holder: Holder) -> bool:
@@ -199,17 +207,24 @@ class Budget:
         return holder.ungranted < SMALL_BYTES or self._fits_ungranted(holder, 1)
 
     def _fits_ungranted(self, holder: Holder, weight: int) -> bool:
+        """Whether the connection's ungranted bytes are within its share of 1/`weight` of the memory for unread ones."""
         free = min(SIZES.unread // weight - self.total.ungranted, SIZES.unread_max - self.total.unread)
         return _fits(holder.ungranted, holder.address.ungranted, free)
 
     def _may_grow(self, holder: Holder) -> bool:
-        """A step adds far more than the SMALL_BYTES for which every connection has room."""
+        """Whether a job of this connection may take another step in building a large response.
+
+        The total is checked too, because a step adds far more than the SMALL_BYTES that every
+        connection may always hold.
+        """
         return self.total.building <= SIZES.building and self.has_room(holder)
 
     def _may_pass(self, holder: Holder) -> bool:
+        """Whether the connection holds so few ungranted bytes that a short response may overtake the waiting ones."""
         return self._fits_ungranted(holder, 4)
 
     def _has_slot(self) -> bool:
+        """Whether one more connection may have a response that overtakes others in this tick."""
         return 2 * short_bytes() * len(self._passers) <= SIZES.unread
 
     def _set_passing(self, holder: Holder, job: Share | None) -> None:
@@ -220,15 +235,20 @@ class Budget:
             self._passers.add(holder)
 
     def may_respond(self, holder: Holder, job: Share) -> bool:
-        """Like `keeps_up`. Otherwise the job is woken when it may."""
+        """Whether the client has read enough for the job to start another call.
+
+        If not, the job is woken when it has.
+        """
         if self.keeps_up(holder):
             return True
         holder.responding[job] = self._waiting[holder] = None
         return False
 
     def may_build(self, holder: Holder, job: Share, size: int) -> bool:
-        """Whether the job may add to its response, which has reached this size. Otherwise it is woken when it may. Call
-        `finish` or `end_building` at last."""
+        """Whether the job may add to its response, which has reached this size. If not, it is woken when it may.
+
+        The job must call `finish` or `end_building` in the end.
+        """
         was_passing = job is holder.passing
         if was_passing:
             self._set_passing(holder, None)
@@ -243,14 +263,17 @@ class Budget:
         return False
 
     def finish(self, holder: Holder, job: Share, size: int) -> None:
-        """The step that `may_build` allowed has finished the response. Call it before the response is charged."""
+        """Record that a step which `may_build` allowed has finished the response, and grant it its `size`.
+
+        A response that has passed others gets no grant. Call this before the response is charged.
+        """
         if job is not holder.passing:
             holder.grant(size)
             self._granted[holder] = None
         self.end_building(holder, job)
 
     def end_building(self, holder: Holder, job: Share) -> None:
-        """The job's response is dropped, or waits for something else."""
+        """Take the job out of the queues for memory, because its response is dropped or waits for something else."""
         holder.parked.pop(job, None)
         holder.parked_short.pop(job, None)
         if job is holder.passing:
@@ -291,7 +314,7 @@ class Budget:
         return job
 
     def _starved(self) -> list[Holder]:
-        """The connections that wait, and cannot get room by reading."""
+        """The connections with parked jobs that cannot free memory by reading their own responses."""
         spare = self._has_spare()
         return [one for one in self._waiting if one.parked and (one.unread < SMALL_BYTES or (one.withholds and spare))]
 
@@ -310,6 +333,7 @@ class Budget:
         self._disconnect_stuck()
 
     def _refuse_withheld(self) -> None:
+        """Fail the parked reads of clients that have withheld flow control for WITHHELD_TICKS while memory is short."""
         for holder in list(self._waiting):
             holder.withheld_ticks = holder.withheld_ticks + 1 if holder.withholds and not self._has_spare() else 0
             if holder.withheld_ticks > WITHHELD_TICKS:
@@ -318,6 +342,7 @@ class Budget:
                     callback(holder)
 
     def _disconnect_stuck(self) -> None:
+        """Disconnect the largest holders if unread responses have starved other connections for PATIENCE_TICKS."""
         unread = self.total.unread
         if unread < SIZES.unread or not self._starved():
             self._stuck_ticks = 0
@@ -333,8 +358,11 @@ class Budget:
             self._disconnect_largest(SIZES.unread // 2, self._stuck)
 
     def _disconnect_largest(self, goal: int, before: dict[Holder, int]) -> None:
-        """Begin with those that have read nothing of what they had `before`, at the address that holds the most.
-        What ended connections still hold is about to be released, and must not cost others theirs."""
+        """Disconnect clients until at most `goal` bytes are unread.
+
+        The first are those that have read nothing of what they had `before`, at the address that holds the most. Ended
+        connections are not counted: their memory is about to be released, so no other client should be dropped for it.
+        """
         unread = sum([holder.unread for holder in self._holders])
         holders = [holder for holder in self._holders if holder.disconnect and holder.unread >= SMALL_BYTES]
         holders.sort(key=lambda one: (0 < before.get(one, 0) <= one.unread, one.address.unread, one.unread))

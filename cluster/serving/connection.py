@@ -10,16 +10,18 @@ from cluster.scheduler import Share
 from cluster.serving.budget import Budget, Holder
 
 CHECK_TICKS = 20
-"""The socket reports an end only when something is sent, so each connection is checked at this interval."""
+"""The interval at which each connection is checked for its end, which the socket reports only on a send."""
 _GONE: Final = "gone"
 
 
 class Sockets(Protocol):
-    """The port of a process."""
+    """The operations on the client connections of a process's port."""
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
-        """Returns False if the connection's queue is full, None if the connection has ended. A queue that has refused a
-        frame wakes the process when it is empty again."""
+        """Queue a frame. Returns True if it was accepted, False if the queue is full, None if the connection has ended.
+
+        A queue that has refused a frame wakes the process when it is empty again.
+        """
         ...
 
     def queued_bytes(self, identity: bytes) -> int:
@@ -46,7 +48,10 @@ class OpenRecord:
 
 
 class Connection:
-    """`address` is "" for a process of this node. The attributes from `records` on are those of the Outbox."""
+    """The state of one connection: its memory, and its unsent output.
+
+    `address` is "" for a process of this node. The Outbox manages the attributes from `records` on.
+    """
 
     def __init__(self, identity: bytes, address: str, holder: Holder) -> None:
         self.identity = identity
@@ -57,7 +62,7 @@ class Connection:
         self.in_parts: set[int] = set()  # the IDs of its replies of which only some parts are sent
         self.check_at = 0  # its index in Connections._checks
         self.records: list[bytes | OpenRecord] = []  # not yet in a frame
-        self.frames: deque[bytes] = deque()  # that its queue has refused
+        self.frames: deque[bytes] = deque()  # frames that the socket's queue has refused
         self.new_bytes = self.unsent_bytes = 0  # of `records`; of `frames`
         self.queued_bytes = 0  # in its queue when that was last measured, and sent since
         self.backlog = 0  # what `holder` is charged for its frames and its queue
@@ -70,9 +75,11 @@ class Connection:
 
 
 class Connections:
-    """Args:
-    new: makes a Connection, or an object of a subclass.
-    on_gone: called once for each connection that has ended.
+    """The table of a port's connections. It notices those that have ended.
+
+    Args:
+      new: makes a Connection, or an object of a subclass.
+      on_gone: called once for each connection that has ended.
     """
 
     def __init__(
@@ -92,7 +99,10 @@ class Connections:
         self._opened = 0
 
     def get(self, identity: bytes) -> Connection:
-        """A connection that has ended unnoticed is returned too, because its requests are still served."""
+        """The connection with this identity, which is added to the table if it is new.
+
+        A connection that has ended unnoticed is returned too, because its requests are still served.
+        """
         connection = self.by_identity.get(identity)
         return self._open(identity) if connection is None else connection
 

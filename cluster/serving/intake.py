@@ -25,13 +25,15 @@ _SESSION: Final = int(Kind.SESSION)
 
 
 def is_long(frame: bytes) -> bool:
-    """Whether it can have more than one slice."""
+    """Whether the frame is large enough to have more than one slice of SLICE_RECORDS records."""
     return len(frame) > SLICE_RECORDS * _HEADER_BYTES
 
 
 def slices(frame: bytes) -> list[bytes]:
-    """Cut a batch into batches that mean the same: each repeats the session record that is in effect. A malformed batch
-    stays whole, so that it is refused as a whole."""
+    """Cut a batch into batches of SLICE_RECORDS records. Each repeats the session record that is in effect.
+
+    A malformed batch stays whole, so that it is refused as a whole.
+    """
     found: list[bytes] = []
     at = 0
     begin = 0
@@ -72,7 +74,10 @@ class Intake:
         self._sockets = sockets
         self._scheduler = scheduler
         self.inputs: dict[bytes, _Input] = {}
-        """By identity: the connections whose frames wait. Their later frames must be added too."""
+        """The waiting frames of each connection, by identity.
+
+        Its later frames must be added too, to keep their order.
+        """
 
     def add(self, connection: Connection, share: Share, frames: list[bytes], handle: Callable[[bytes], None]) -> None:
         """Call `handle` for each of the `slices` of a frame, in a job below `share`."""
@@ -88,7 +93,7 @@ class Intake:
             self._sockets.pause_input(connection.identity, True)
 
     def step(self, waiting: _Input) -> bool:
-        """Handle a slice, or as many short frames as cannot have more records."""
+        """Handle one slice, or several short frames that together are no larger. Returns whether more frames wait."""
         frames = waiting.frames
         room = SLICE_RECORDS * _HEADER_BYTES
         while frames:

@@ -25,10 +25,12 @@ from storage.sizes.memory import SIZES
 
 FRAME_BYTES = 128 << 10
 BUFFERED_BYTES = 16 << 10
-"""A socket's buffer takes this much at once, so a queue is measured only after more."""
+"""The amount that a socket's buffer takes at once. A connection's queue is measured only after more was sent."""
 PACED_BYTES = 512 << 10
-"""A native client gets a further part when it has less than this to read up to the end of the last one. So parts and
-other responses do not hold each other up."""
+"""The backlog, up to the end of the last part, below which a native client gets the next part of a response.
+
+So parts and other responses do not hold each other up.
+"""
 RETRIES = 32
 """The number of backlogs that a turn or a step retries, and of jobs that a turn wakes for each connection."""
 RECENT_TICKS: Final = 2
@@ -66,7 +68,10 @@ class Outbox:
         return not connection.full
 
     def has_space_for_part(self, connection: Connection, job: Share) -> bool:
-        """Like `has_space`. A gateway takes parts at once, and interleaves them itself."""
+        """Whether the job can send the next part of a response. If not, it is woken when it can.
+
+        Only a native client's parts are paced. A gateway takes parts at once, and interleaves them itself.
+        """
         if connection.address and connection.backlog - connection.since_part >= PACED_BYTES:
             connection.paced[job] = None
             return False
@@ -91,12 +96,15 @@ class Outbox:
             self._send(connection)
 
     def put_to(self, identity: bytes, record: bytes) -> None:
-        """The process's own calls have no identity, and get no response."""
+        """Queue a record for the connection `identity`.
+
+        The process's own calls have no identity, and get no response.
+        """
         if identity:
             self.put(self._connections.get(identity), record)
 
     def count(self, connection: Connection, size: int) -> None:
-        """The connection's `records` have grown by so much."""
+        """Record that the connection's `records` have grown by `size` bytes, and send them if they fill a frame."""
         connection.new_bytes += size
         self._new[connection] = None
         if connection.full:
@@ -125,6 +133,7 @@ class Outbox:
                 self._wake(connection)
 
     def _send(self, connection: Connection) -> None:
+        """Put the connection's records into frames, and send as many frames as its queue accepts."""
         if connection.records:
             self._frame_records(connection)
         frames = connection.frames
@@ -173,6 +182,10 @@ class Outbox:
             connection.paced.clear()
 
     def _settle(self, connection: Connection) -> None:
+        """Remove a connection that has ended, and disconnect one that has queued too much while it was full.
+
+        A connection without a backlog is no longer retried.
+        """
         if connection.gone:
             self._connections.remove(connection)
         elif connection.overdraft and connection.overdraft > SIZES.unread // 4:

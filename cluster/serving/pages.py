@@ -37,38 +37,40 @@ TEXT = "text/plain; charset=utf-8"
 JSON = "application/json"
 
 Page = tuple[int, str, bytes]
-"""Status, content type, body."""
+"""An HTTP response: its status, content type and body."""
 
 
 class ReadQuery(NamedTuple):
-    """Read a key. The result is the error text, or "" on success."""
+    """A query that reads a key. The result is the error text, or "" on success."""
 
     serializable: bool
 
 
 class StatusQuery(NamedTuple):
-    """Get the member's status. The result is the error text ("" on success) and the StatusResponse."""
+    """A query for the member's status. The result is the error text ("" on success) and the StatusResponse."""
 
 
 class LeaderQuery(NamedTuple):
-    """The result is whether this member has a leader."""
+    """A query for whether this member has a leader."""
 
 
 class UnreadyQuery(NamedTuple):
-    """The result is whether the node is still not ready (cluster/runtime/health_checks.py), after waiting for up to
-    READINESS_SECONDS. A new member serves its first requests a few ticks earlier."""
+    """A query for whether the node is still not ready (cluster/runtime/health_checks.py).
+
+    It waits for up to READINESS_SECONDS, because a new member serves its first requests a few ticks before it is ready.
+    """
 
 
 class VersionQuery(NamedTuple):
-    """The result is the cluster version, or "" while it is unknown."""
+    """A query for the cluster version. The result is "" while that is unknown."""
 
 
 class CrashLoopQuery(NamedTuple):
-    """The result is the names of the node's processes that are in a crash loop."""
+    """A query for the names of the node's processes that are in a crash loop."""
 
 
 class MetricsQuery(NamedTuple):
-    """The result is the metrics page."""
+    """A query for the metrics page."""
 
 
 T = TypeVar("T")
@@ -128,7 +130,7 @@ def headers_of(page: Page) -> list[tuple[str, str]]:
 
 
 def _health(exclude: Sequence[str], results: HealthChecks, *, serializable: bool) -> Steps[Page]:
-    """Check in etcd's order: alarms, the leader, then a read."""
+    """Build the /health page. The checks are in etcd's order: alarms, the leader, then a read."""
     failure, status = yield StatusQuery()
     active = [alarm for alarm in _alarms_in(status) if alarm not in exclude]
     reason = ""
@@ -178,7 +180,7 @@ def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose:
 
 
 def _run_check(check: str, results: HealthChecks) -> Steps[str]:
-    """Returns the reason that the check failed, or "" if it passed."""
+    """Run one check of a probe. Returns the reason that it failed, or "" if it passed."""
     if check == "data_corruption":
         failure, status = yield StatusQuery()
         return failure or ("alarm activated: CORRUPT" if "CORRUPT" in _alarms_in(status) else "")
@@ -191,7 +193,7 @@ def _run_check(check: str, results: HealthChecks) -> Steps[str]:
     if check == "linearizable_read" and not (yield LeaderQuery()):
         return "etcdserver: no leader"  # the read would block until its timeout
     if results.is_waiting() and (reason := (yield from _check_readiness(results))):
-        return reason  # likewise
+        return reason  # this read would block too
     failure = yield ReadQuery(check == "serializable_read")
     return failure or ("" if check == "serializable_read" else (yield from _check_readiness(results)))
 

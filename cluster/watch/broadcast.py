@@ -50,20 +50,23 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.protobuf import DELETE, varint
 
 HEAD = struct.Struct("<16sQQ")
-"""topic | first | last; then a WatchResponse without watch_id, or nothing."""
+"""The head of a publication: topic, `first`, `last`. A WatchResponse without watch_id follows, or nothing."""
 TOPIC_BYTES = 16
 ENDED = (1 << 64) - 1
-"""`first` and `last` of a topic's last publication. No client has reached this revision, so all see a gap."""
+"""The value of `first` and `last` in a topic's final publication. No client has reached it, so all see a gap."""
 GROUPS_MAX = 10_000
-"""Each group costs a publication every few seconds. Further watchers stay on their streams."""
+"""The most groups, because each costs a publication every few seconds. Further watchers stay on their streams."""
 PUBLICATION_BYTES_MAX = 1 << 20
-"""libzmq limits the queue of a subscriber only in messages, so this limits the memory that a stopped one holds."""
+"""The most bytes of events in one publication.
+
+libzmq limits the queue of a subscriber only in messages, so this limits the memory that a stopped subscriber holds.
+"""
 GRACE_TICKS = 100
 GAP_TICKS = 20
 IDLE_TICKS = 10
-"""A group gets an empty publication when it is behind `head` and has published nothing for this many ticks."""
+"""The number of ticks without a publication after which a group that is behind `head` gets an empty one."""
 HEARTBEAT_TICKS = 30
-"""An idle group gets an empty publication at this interval. Both conditions are checked every IDLE_TICKS."""
+"""The interval at which an idle group gets an empty publication. Groups are checked every IDLE_TICKS."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
@@ -85,8 +88,10 @@ class ParsedChange:
 
 
 class WatchSpec(NamedTuple):
-    """What a watcher asks for. `end` is None for a single key, b"" for an open range. `filters`: event types to
-    omit."""
+    """The keys and events that a watcher asks for.
+
+    `end` is None for a single key, and b"" for an open range. `filters` has the event types to omit.
+    """
 
     key: bytes
     end: bytes | None
@@ -95,7 +100,7 @@ class WatchSpec(NamedTuple):
 
     @property
     def stop(self) -> bytes | None:
-        """The range is [key, stop). None: no end."""
+        """The exclusive end of the watched range, or None if it has no end."""
         return self.key + b"\0" if self.end is None else self.end or None
 
     def overlaps(self, start: bytes, end: bytes | None) -> bool:
@@ -106,7 +111,10 @@ class WatchSpec(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """Events from revision `first` on were not published. The group had none from `quiet_since` up to there."""
+    """A run of a group's events, from revision `first` on, that was not published.
+
+    The group had no events from revision `quiet_since` up to `first`. `tick` is when the gap arose.
+    """
 
     quiet_since: int
     first: int
@@ -136,6 +144,7 @@ class Group:
         self.published_at = now
 
     def publication(self, last: int, payload: bytes, now: int) -> bytes:
+        """Encode the next publication, which covers the revisions up to `last`, and record that it was published."""
         frame = HEAD.pack(self.topic, self.last_event + 1, last) + payload
         self.covered = last
         self.published_at = now
@@ -167,7 +176,10 @@ class Groups:
         return any(group.subscribed for group in self._by_topic.values())
 
     def join(self, spec: WatchSpec, head: int, now: int, *, create: bool) -> Group | None:
-        """The group of `spec`. None: there is none, and `create` is false or GROUPS_MAX is reached."""
+        """Find or create the group of `spec`.
+
+        Returns None if there is no such group, and `create` is false or GROUPS_MAX is reached.
+        """
         group = self._by_spec.get(spec)
         if group is None:
             if not create or len(self._by_spec) >= GROUPS_MAX:
@@ -210,12 +222,12 @@ class Groups:
         return [HEAD.pack(topic, ENDED, ENDED)] if had_subscribers else []
 
     def restart(self, first: int, head: int) -> None:
-        """This process has missed the changes from `first` to `head`: subscribers must see a gap there."""
+        """Make all subscribers see a gap from revision `first` to `head`, whose changes this process has missed."""
         for group in self._by_topic.values():
             self._omit(group, first, head)
 
     def _omit(self, group: Group, first: int, last: int) -> None:
-        """The group's events from revision `first` to `last` are not published."""
+        """Record that the group's events from revision `first` to `last` are not published."""
         if group.subscribed:
             group.gaps.append(Gap(group.last_event + 1, first, self._now))
             self._gaps.append((group.gaps[-1], group))
@@ -226,8 +238,11 @@ class Groups:
         return [gap.first for gap, _ in self._gaps]
 
     def repair_from(self, spec: WatchSpec, revision: int) -> int:
-        """Where a subscriber must continue who has everything before `revision` and has just seen a gap. 0 if this
-        process has left no such gap."""
+        """The revision from which a subscriber must fetch events,
+        if it has all before `revision` and has just seen a gap.
+
+        Returns 0 if this process has left no such gap.
+        """
         group = self._by_spec.get(spec)
         if group is None:
             return 0
@@ -245,7 +260,7 @@ class Groups:
         return group.publication(head, b"", now)
 
     def unsubscribe(self, topic: bytes, now: int) -> None:
-        """The last subscriber of a topic has left."""
+        """Record that the last subscriber of a topic has left."""
         group = self._by_topic.get(topic)
         if group is not None:
             group.subscribed = False
@@ -289,7 +304,7 @@ class Groups:
             group.last_event = events[-1].revision
 
     def tick(self, head: int, now: int) -> list[bytes]:
-        """Returns the empty publications that are due, and forgets groups that have been unused for GRACE_TICKS."""
+        """Return the empty publications that are due, and forget the groups that have been unused for GRACE_TICKS."""
         self._now = now
         while self._gaps and now - self._gaps[0][0].tick > GAP_TICKS:
             self._gaps.popleft()[1].gaps.popleft()
@@ -321,7 +336,7 @@ class Groups:
 
 
 def event_field(change: ParsedChange, prev_kv: bool) -> bytes:
-    """Field 11 of a WatchResponse; with the key's previous state, if `prev_kv` is set and there was one."""
+    """Encode a change as the `events` field of a WatchResponse, with the key's previous state if `prev_kv` is set."""
     event = change.event
     if prev_kv and change.prev:
         event += tags.EVENT_PREV_KV + varint(len(change.prev)) + change.prev

@@ -40,26 +40,41 @@ from storage.mvcc.selected_history import Selected, pack
 from storage.protobuf import DELETE, PUT
 
 SLICE_BYTES, SLICE_BYTES_MAX = 256 << 10, 16 << 20
-"""The size of a slice without writes, which takes about as long as a turn, and its limit. See HistoryRequest."""
+"""The size of a slice of changes while nothing is written, and the largest size (HistoryRequest.bytes_max).
+
+A slice of the smaller size takes about as long as a turn.
+"""
 SPEED = 3
-"""The multiple. It allows for slices that are read in vain, because a client was not ready."""
+"""The factor by which catching up must outpace the writes: a slice grows by this multiple of the bytes written.
+
+It allows for slices that are read in vain, because a client was not ready.
+"""
 STEP_WATCHERS = 64
 NEAR_REVISIONS = 64
-"""The first lane is for distances below twice this. Each further lane reaches four times as far."""
+"""The unit of a watcher's distance from `head`, by which its lane is chosen.
+
+The first lane is for distances below twice this. Each further lane reaches four times as far.
+"""
 SELECTING_WATCHERS, SELECTED_SPECS, SELECTION_BYTES = 256, 32, 64 << 10
-"""A pass that exceeds one of these limits reads all changes. They bound the work of selecting, for each slice."""
+"""The most watchers, WatchSpecs and bytes of keys for which a pass asks apply only for the watched changes.
+
+A pass that exceeds one of these limits reads all changes. The limits bound the work of selecting, for each slice.
+"""
 
 Waiting = list[tuple[int, int, Watcher]]
-"""A heap by `next`, then by arrival."""
+"""A heap of watchers, ordered by their `next` revision and then by arrival."""
 
 
 def slice_bytes(written: int) -> int:
-    """The size of a slice, if Ring.added has grown by `written` since the last one."""
+    """The size of the next slice, if `written` bytes of changes (Ring.added) have arrived since the last one."""
     return min(SLICE_BYTES + SPEED * written, SLICE_BYTES_MAX)
 
 
 class Slice(NamedTuple):
-    """All changes after a scan's position up to `covered`. With `compacted`, the first of them no longer exists."""
+    """All changes after a scan's position, up to revision `covered`.
+
+    If `compacted` is not 0, it is the compaction revision, and the first of these changes no longer exists.
+    """
 
     changes: Sequence[ParsedChange]
     tombstones: Sequence[RangeTombstone]
@@ -68,21 +83,23 @@ class Slice(NamedTuple):
 
 
 class Pass:
+    """One run of a scan from an old revision up to `head`, with the watchers that wait to join it."""
+
     def __init__(self, lane: int, scan: Scan, waiting: Waiting, job: Share, written: int) -> None:
         self.lane = lane
         self.scan = scan
         self.job = job
         self.written = written  # Ring.added at the last slice
-        self.waiting = waiting  # to join the scan
-        self.late: Waiting = []  # for the next pass
+        self.waiting = waiting  # the watchers that wait to join the scan
+        self.late: Waiting = []  # the watchers that wait for the next pass
         self.reached = scan.position  # a watcher can join if its `next` is greater
         self.slice: Slice | None = None  # taken, and not yet matched
-        self.selected: set[WatchSpec] | None = None  # those that the requested slice is for; None for all
-        self.unselected: Waiting = []  # have arrived since that request, with another spec
+        self.selected: set[WatchSpec] | None = None  # the specs that the requested slice is for; None for all
+        self.unselected: Waiting = []  # the watchers of other specs that have arrived since that request
 
 
 class CatchUp:
-    """Places watchers into scans."""
+    """Runs the passes that bring watchers which are behind up to `head`."""
 
     def __init__(self, delivery: Delivery) -> None:
         self._delivery = delivery
@@ -95,6 +112,7 @@ class CatchUp:
         delivery.fall_behind = self._add
 
     def _add(self, watcher: Watcher) -> None:
+        """Let a watcher that is behind wait for a pass, in the lane for its distance from `head`."""
         magnitude = ((self._delivery.head - watcher.next) // NEAR_REVISIONS).bit_length() // 2
         lane = 2 * magnitude
         if watcher.written != NEVER:  # it has left a pass
@@ -120,7 +138,7 @@ class CatchUp:
         return begun
 
     def adopt(self, scan: Scan) -> None:
-        """Continue the scan of an earlier session with apply, in a pass without a lane."""
+        """Let the synced scan of an earlier session with apply catch up, in a pass without a lane."""
         self._begin(-1, scan, [])
 
     def oldest_needed(self) -> int:
@@ -142,11 +160,14 @@ class CatchUp:
         return self._fetching[0].scan.position + 1 if self._fetching else 0
 
     def wanted_bytes(self) -> int:
-        """The size for a request of the `wanted` revision."""
+        """The size of the slice to request from apply.
+
+        Each call restarts the count of writes that enlarge the slice.
+        """
         return self._slice_bytes(self._fetching[0])
 
     def select(self) -> bytes:
-        """The selection for a request of the `wanted` revision."""
+        """Choose and encode the WatchSpecs whose changes the next history request asks for; b"" for all changes."""
         current = self._fetching[0]
         _end_selection(current)  # an earlier request was lost
         if len(current.scan.bundles) + len(current.waiting) > SELECTING_WATCHERS:
@@ -173,6 +194,10 @@ class CatchUp:
     # ---- the steps of a pass
 
     def _step(self, current: Pass) -> bool:
+        """Run one step of a pass: get its next slice, admit waiting watchers, and match the slice with the scan.
+
+        Returns False if the pass has ended, or waits for history from apply.
+        """
         delivery = self._delivery
         scan = current.scan
         if current.slice is None:
@@ -221,7 +246,7 @@ class CatchUp:
         _end_selection(current)
 
     def _leave_lane(self, current: Pass) -> None:
-        """The pass takes no more watchers. Begin the next one."""
+        """Close the pass to new watchers, and begin the lane's next pass if watchers were late for this one."""
         if self._lanes.get(current.lane) is current:
             del self._lanes[current.lane]
             if current.late:
@@ -229,7 +254,10 @@ class CatchUp:
                 current.late = []
 
     def _admit(self, current: Pass, covered: int) -> bool:
-        """Add some of the waiting watchers whose `next` is at most `covered`. Returns whether none is left."""
+        """Add some of the waiting watchers whose `next` is at most `covered` to the scan.
+
+        Returns whether all have joined.
+        """
         waiting = current.waiting
         for _ in range(STEP_WATCHERS):
             if not waiting or waiting[0][0] > covered:
@@ -243,7 +271,10 @@ class CatchUp:
         return False
 
     def _abandon(self, current: Pass, compacted: int) -> bool:
-        """The sweep has taken the next revision of the scan: empty the scan."""
+        """Take some bundles out of a scan whose next revision the sweep has deleted.
+
+        Returns True, so the job continues.
+        """
         for bundle in list(islice(current.scan.bundles.values(), STEP_WATCHERS)):
             self._delivery.leave_swept(bundle, compacted)
         if not current.scan.bundles:
@@ -256,6 +287,7 @@ def _selected(spec: WatchSpec) -> Selected:
 
 
 def _end_selection(current: Pass) -> None:
+    """Move the watchers that a selective request did not cover into this pass, or the next one if they are late."""
     for one in current.unselected:
         heappush(current.waiting if one[0] > current.reached else current.late, one)
     current.selected = None

@@ -11,11 +11,9 @@ takes a copy for each stream, so the client must have shown that it reads, and t
 gateway's connection that has room again shows nothing about any of its clients. So until a client has shown it, its
 watchers that catch up wait for a full gateway as long as it takes, with the parcels that they share.
 
-A client that is still connected is always notified that a stream was closed. Otherwise it would wait for events
-forever.
+A connected client is always notified that a stream was closed. Otherwise it would wait for events forever.
 
-cluster/watch/delivery.py decides what a watcher is sent, which determines its state. `set_state` makes every
-transition.
+cluster/watch/delivery.py decides what a watcher is sent, and so its state. `set_state` makes every transition.
 """
 
 from __future__ import annotations
@@ -53,11 +51,11 @@ from kvorum.wire import Kind
 STREAMS_MAX = 1_000_000
 STEP_WORK = 32
 WORK_BYTES: Final = 8 << 10
-"""Sending this many bytes counts as much as handling one watcher."""
+"""The number of bytes sent that count as much work as handling one watcher."""
 WAIT_TICKS = 2
-"""How long the tasks of a client wait for it to read."""
+"""How many ticks a client's tasks wait for the client to read, before the watcher is stalled."""
 PATIENCE_TICKS = 20
-"""A watcher that falls behind counts as current until it has waited for its client for this many ticks in total."""
+"""For how many ticks in total a watcher that is behind may wait for its client, and still count as current."""
 
 
 def _unset(stream: Stream) -> bool:
@@ -82,22 +80,25 @@ class WatchClients:
         self.outbox = Outbox(self.connections, scheduler, budget)
         self._sender = Sender(self.outbox, budget)
         self.serve_request: Callable[[Stream], bool] = _unset
-        """Serves the stream's first request. Returns False if the stream must wait."""
+        """A callback that serves a stream's first request. It returns False if the stream must wait."""
         self.resume: Callable[[Watcher], None] = self.remove
-        """Called for each stalled watcher when its stream can take responses again."""
+        """A callback that continues a stalled watcher when its stream can take responses again."""
         self.all: dict[Client, None] = {}
         self.streams: dict[Stream, None] = {}
         self.requiring_leader: OrderedDict[Stream, int] = OrderedDict()
-        """With the tick at which each was opened, the oldest first (cluster/watch/dismissal.py)."""
+        """The streams that require a leader, each with the tick at which it was opened, the oldest first
+        (cluster/watch/dismissal.py)."""
         self.without_requirement: OrderedDict[Stream, int] = OrderedDict()
-        """The same for the other streams, except those of a gateway's clients."""
+        """The native streams that require no leader, each with the tick at which it was opened, the oldest first."""
         self.waiting: dict[Stream, None] = {}
         """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
         self.quiet: OrderedDict[Watcher, int] = OrderedDict()
-        """The watchers with progress_notify, by the tick of their last response, the oldest first."""
+        """The watchers with progress_notify, each with the tick of its last response, the oldest first."""
         self.current: dict[Watcher, int] = {}
-        """The watchers that have fallen behind, each with the value of `waited` at which its patience ends. Until then
-        the sweep of a compaction waits for it."""
+        """The watchers that are behind but still count as current, so that the sweep of a compaction waits for them.
+
+        Each has the value of `waited` at which that ends.
+        """
         self.with_tasks: dict[Client, None] = {}
         self.watcher_count = 0
         self.behind_count = 0
@@ -106,8 +107,9 @@ class WatchClients:
         """Counts the watchers, requests and WORK_BYTES that jobs have handled."""
         self.ticks = 0
         self.now = self.oldest_task = 0.0
-        """In seconds: when this turn began, and when the oldest task was queued that has begun since the last reset."""
-        self._blocked: dict[Client, None] = {}  # whose tasks wait
+        """The time at which this turn began, and the earliest time at which a task that began in
+        this turn was queued."""
+        self._blocked: dict[Client, None] = {}  # the clients whose tasks wait
         self._count_by_spec: dict[WatchSpec, int] = {}
 
     # ---- connections and clients
@@ -121,7 +123,7 @@ class WatchClients:
         return connection
 
     def _close_connection(self, connection: Connection) -> None:
-        """A job closes its streams."""
+        """Handle the end of a connection: start a job that closes its streams."""
         assert isinstance(connection, WatchConnection)
         streams = connection.streams
 
@@ -137,7 +139,7 @@ class WatchClients:
         self._on_gone(connection.identity)
 
     def _acquire(self, connection: WatchConnection, id: int, login: Login | None) -> Client:
-        """The client of a new stream."""
+        """Find or create the client of a new stream, and count the stream for it."""
         origin = self._origins.of(connection.identity, id)
         address = "" if origin is None else origin.address
         account = f"user {login.user}" if login is not None and login.user else address
@@ -235,7 +237,10 @@ class WatchClients:
         self.outbox.put(connection, wire.encode(method, Kind.STREAM_CLOSE, error.code, id, error.text.encode()))
 
     def _serve(self, stream: Stream) -> bool:
-        """The step of a stream's job."""
+        """Run one step of a stream's job: send unsent responses, resume stalled watchers, then serve requests.
+
+        For a closed stream, it removes the watchers instead. Returns whether the job can continue.
+        """
         limit = self.work + STEP_WORK
         job = stream.job
         while self.work < limit and stream.job is job:
@@ -318,23 +323,26 @@ class WatchClients:
                 self.current[watcher] = self.waited(watcher.stream) + PATIENCE_TICKS
 
     def waited(self, stream: Stream) -> int:
-        """The ticks for which responses have waited for this stream to be read."""
+        """The total number of ticks for which responses have waited for this stream to be read."""
         return stream.client.waited + stream.waited + (self.ticks - stream.stalled_at if stream.stalled else 0)
 
     def _count_stall(self, stream: Stream) -> None:
-        """Call it after a watcher was taken from `stalled`."""
+        """Add the time since `stalled_at` to the stream's total wait.
+
+        Call it after a watcher was taken from `stalled`.
+        """
         stream.waited += self.ticks - stream.stalled_at
         stream.stalled_at = self.ticks
 
     def note_response(self, watcher: Watcher) -> None:
-        """A watcher with progress_notify begins a new period."""
+        """Restart the interval after which a watcher with progress_notify is sent a progress notification."""
         self.quiet[watcher] = self.ticks
         self.quiet.move_to_end(watcher)
 
     # ---- tasks
 
     def add_task(self, client: Client, task: Task, size: int = 0, held: int = 0) -> None:
-        """Queue a task. `size`, `held`: see `charge`."""
+        """Queue a task with `size` bytes of changes, of which `held` are charged to the client."""
         task.queued_at = self.now
         bundle = task.bundle
         if bundle is not None and bundle.scan is not None and not bundle.queued_bytes:
@@ -352,7 +360,7 @@ class WatchClients:
             self.scheduler.wake(client.job)
 
     def charge(self, client: Client, task: Task, size: int, held: int) -> None:
-        """A task has grown by `size` bytes, of which its client pays for `held`."""
+        """Record that a task has grown by `size` bytes, and charge `held` of them to its client."""
         task.size += size
         task.held += held
         client.holder.add_building(held)
@@ -360,7 +368,7 @@ class WatchClients:
             task.bundle.queued_bytes += size
 
     def _run_tasks(self, client: Client) -> bool:
-        """The step of a client's job."""
+        """Run one step of a client's job: its next tasks, in order. Returns whether the job can continue."""
         limit = self.work + STEP_WORK
         tasks = client.tasks
         if self._blocked:
@@ -401,7 +409,7 @@ class WatchClients:
             self.scheduler.wake(client.job)
 
     def unblock_all(self) -> None:
-        """Repeat the actions that have returned False."""
+        """Wake all clients whose tasks wait, so that they repeat the action that has returned False."""
         for client in self._blocked:
             self.scheduler.wake(client.job)
 
@@ -422,9 +430,10 @@ class WatchClients:
             self._sender.put_bookmark(watcher, [])
 
     def send(self, watcher: Watcher, responses: list[Response], resumes_at: int) -> bool:
-        """Send `responses` in order. Returns False if the stream is not ready. `resumes_at`: see `move_resumption`.
+        """Send `responses` in order, after which the client would resume at `resumes_at`.
 
-        Once the first has been sent the others count as sent. The stream's job sends them from `unsent`.
+        Returns False if the stream is not ready. Once the first response has been sent, the others count as sent. The
+        stream's job sends them from `unsent`.
         """
         stream = watcher.stream
         if not self.is_ready(stream, _size(responses[0])):
@@ -437,7 +446,7 @@ class WatchClients:
         return True
 
     def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Like `send`, for a whole parcel in one response."""
+        """Send a whole parcel in one response, shared if possible. Returns False if the stream is not ready."""
         stream = watcher.stream
         resumes_at = parcel.changes[-1].revision + 1
         if not stream.accepts_shared:
@@ -456,7 +465,10 @@ class WatchClients:
         self._put(watcher.stream, notification)
 
     def send_bookmark(self, watcher: Watcher, notification: Response) -> bool:
-        """Give the gateway the watcher's bookmark. Returns the result for a task's action."""
+        """Give the gateway the watcher's bookmark.
+
+        Returns False if the connection is full, so the task must try again.
+        """
         stream = watcher.stream
         if not self._sender.accepts(stream.client, _size(notification)):
             self._sender.wait(stream.connection, stream.client.job)
@@ -480,14 +492,17 @@ class WatchClients:
         self._sender.put(stream, response)
 
     def defer(self, stream: Stream, response: Response) -> None:
-        """The response counts as sent. The stream's job sends it from `unsent`."""
+        """Queue a response in the stream's `unsent`, from which its job sends it. The response counts as sent."""
         stream.unsent.append(response)
         stream.client.holder.add_building(_size(response))
         self.unsent_events += count_events(response)
         self.scheduler.wake(stream.job)
 
     def wait_or_stall(self, watcher: Watcher, *, may_wait: bool = True) -> bool:
-        """Handle a response that the watcher's stream has refused. Returns the result for the task's action."""
+        """Handle a response that the watcher's stream has refused: let the client's tasks wait, or stall the watcher.
+
+        Returns False if the task must try again later, and True if the watcher was stalled.
+        """
         stream = watcher.stream
         client = stream.client
         is_held = stream.paused or bool(stream.unsent)

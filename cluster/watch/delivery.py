@@ -43,11 +43,14 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.sizes.memory import SIZES
 
 BUNDLE_BYTES = 1 << 20
-"""A bundle with more queued bytes has no room."""
+"""The queued bytes above which a bundle takes no further parcel, and leaves its scan."""
 DIRECT_WORK = 1024
-"""A response counts 1 if it can be shared and otherwise 4, and 1 more for each WORK_BYTES."""
+"""The limit for the work of sending responses directly, without tasks, in one turn.
+
+A response counts 1 if it can be shared and otherwise 4, and 1 more for each WORK_BYTES.
+"""
 JOINED_BYTES = 64 << 10
-"""Parcels that wait for the same bundle are joined up to this size. So a busy process sends fewer, larger responses."""
+"""The size up to which a bundle's waiting parcels are joined, so that a busy process sends fewer responses."""
 
 
 class Delivery:
@@ -79,10 +82,10 @@ class Delivery:
         self.ring = Ring(SIZES.event_ring)
         self.large = LargeRevisions()
         self.direct_work = 0  # in this turn
-        self.fan_out = 0  # by how much the last delivery matched more bundles than changes
+        self.fan_out = 0  # the bundles that the last delivery matched, minus its changes
         self.events = 0  # sent since the last reset
         self.fall_behind: Callable[[Watcher], None] = clients.remove
-        """Takes a watcher that must catch up. CatchUp sets it."""
+        """A callback that takes over a watcher which must catch up. CatchUp sets it."""
         clients.resume = lambda watcher: self.place(watcher)
 
     def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> Scan | None:
@@ -104,7 +107,7 @@ class Delivery:
     # ---- the positions of watchers
 
     def place(self, watcher: Watcher) -> None:
-        """Put the watcher where it gets the changes from its `next` on."""
+        """Put the watcher into the synced scan, or let it catch up if its `next` revision is not beyond `head`."""
         if watcher.next > self.head:
             bundle = self.synced.bundle(watcher.stream.client, watcher.spec)
             self.clients.set_state(watcher, WatcherState.SYNCED, bundle)
@@ -113,7 +116,10 @@ class Delivery:
             self.fall_behind(watcher)
 
     def move_to_head(self, bundle: Bundle) -> None:
-        """The bundle's scan has reached `head`. Its watchers join the synced bundle before that one's next task."""
+        """Move the watchers of a bundle whose scan has reached `head` into the synced scan.
+
+        They join the synced bundle before its next task runs.
+        """
         target = self.synced.bundle(bundle.client, bundle.spec)
         target.expected += 1
 
@@ -124,8 +130,11 @@ class Delivery:
         self._leave(bundle, lambda watcher: self.clients.set_state(watcher, WatcherState.SYNCED, target), done)
 
     def leave_swept(self, bundle: Bundle, compacted: int) -> None:
-        """The revision after the position of the bundle's scan no longer exists. Cancel the watchers that need it, and
-        those that need another compacted one unless they are current."""
+        """Take a bundle out of a scan whose next revision the sweep has deleted.
+
+        The watchers that need this revision are cancelled. So are those that need another compacted one, unless they
+        are current. The others are placed again.
+        """
         assert bundle.scan is not None
         swept = bundle.scan.position + 1
 
@@ -155,7 +164,7 @@ class Delivery:
         scan.remove(bundle)
 
     def _is_patient(self, watcher: Watcher) -> bool:
-        """Whether the watcher's client keeps up."""
+        """Whether the watcher counts as current: it is synced, or has not waited PATIENCE_TICKS for its client yet."""
         until = self.clients.current.get(watcher, 0)
         return watcher.state is WatcherState.SYNCED or self.clients.waited(watcher.stream) < until
 
@@ -226,7 +235,7 @@ class Delivery:
         return matched
 
     def _send_directly(self, bundle: Bundle, parcel: Parcel, is_idle: bool) -> bool:
-        """Returns False if the parcel must be queued."""
+        """Try to send the parcel to the bundle's only watcher without a task. Returns False if it must be queued."""
         if parcel.size < WORK_BYTES:
             limit = DIRECT_WORK
         elif is_idle:
@@ -244,7 +253,11 @@ class Delivery:
     def _queue(
         self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
     ) -> None:
-        """`joined`: for earlier parcels, what they have become by joining this one."""
+        """Queue a parcel for a bundle, joined to its last task if possible. A bundle without memory leaves its scan.
+
+        `sharers` is the number of bundles that share the parcel's memory. `joined` caches the result of joining each
+        earlier parcel with this one.
+        """
         client = bundle.client
         held_bytes = parcel.size // sharers
         if client.parcels and (bundle.queued_bytes > BUNDLE_BYTES or not self.clients.budget.has_room(client.holder)):
@@ -270,9 +283,10 @@ class Delivery:
         return lambda watcher: self.send(watcher, parcel)
 
     def without_compacted_prev(self, changes: Sequence[ParsedChange]) -> Sequence[ParsedChange]:
-        """The changes, without previous states that are compacted. As in etcd, a change at or before the compacted
-        revision has none. Otherwise a response would depend on whether this process happened to fetch the state for
-        another watcher."""
+        """The changes, with the previous states removed from those at or before the compaction revision, as in etcd.
+
+        Otherwise a response would depend on whether this process happened to fetch the state for another watcher.
+        """
         if not changes or changes[0].revision > self.compacted:
             return changes
         return [replace(change, prev=b"") if change.revision <= self.compacted else change for change in changes]
@@ -280,8 +294,10 @@ class Delivery:
     # ---- sending
 
     def send(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Send the watcher the events of the parcel that it lacks, as the action of a task. Stop before a large
-        revision."""
+        """Send the watcher the events of the parcel that it lacks, and stop before a large revision.
+
+        This is the action of a task, so it returns False if it must be repeated later.
+        """
         if watcher.next > parcel.covered:
             return True
         watcher.next = max(watcher.next, parcel.first)
@@ -303,8 +319,8 @@ class Delivery:
         return True
 
     def _lacking(self, watcher: Watcher, parcel: Parcel) -> tuple[list[ParsedChange], int, int]:
-        """The parcel's changes that the watcher gets next, the revision that they cover, and the large revision that
-        follows them, or 0."""
+        """The parcel's changes that the watcher gets next, the last revision that they cover, and the large revision
+        that follows them (or 0)."""
         large = min([revision for revision in parcel.large if revision >= watcher.next], default=0)
         covered = large - 1 if large else parcel.covered
         self.clients.work += len(parcel.changes) // 16
@@ -312,6 +328,10 @@ class Delivery:
         return lacking, covered, large
 
     def _send_in_parts(self, watcher: Watcher, parcel: Parcel) -> bool:
+        """Send what the watcher lacks of a parcel in several responses, then let it wait for a large revision, if any.
+
+        Returns False if the task must try again later.
+        """
         matching, covered, large = self._lacking(watcher, parcel)
         if matching and not self.clients.is_ready(watcher.stream):
             return self._on_parcel_refused(watcher, parcel)
@@ -332,8 +352,12 @@ class Delivery:
         return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
 
     def _on_parcel_refused(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Like `_on_refused`. If a watcher that catches up lost the rest of its slice at each stall, it would advance
-        by one response for each pass, however fast its client reads."""
+        """Handle a parcel that the watcher's stream has refused. Returns False to try again, or True if it has stalled.
+
+        A watcher that stalls while it catches up keeps the rest of the parcel as unsent responses, if its client reads
+        and has the memory. If it lost the rest of its slice at each stall, it would advance by only one response for
+        each pass, however fast its client reads.
+        """
         clients = self.clients
         stream = watcher.stream
         is_behind = watcher.state is WatcherState.CATCHING_UP
@@ -368,7 +392,10 @@ class Delivery:
         self.cancel(watcher, pb.WatchResponse(header=self.header(0), compact_revision=max(compacted, self.compacted)))
 
     def cancel(self, watcher: Watcher, response: pb.WatchResponse) -> None:
-        """Does nothing if the watcher has ended meanwhile: its id might have been reused."""
+        """Remove the watcher, and send `response` as its cancellation.
+
+        Does nothing if the watcher has ended meanwhile, because its id might have been reused.
+        """
         if watcher.state is not WatcherState.CLOSED:
             self.clients.remove(watcher)
             response.watch_id = watcher.id
@@ -419,8 +446,10 @@ class Delivery:
     # ---- progress
 
     def is_at(self, watcher: Watcher, revision: int) -> bool:
-        """Whether the watcher can be sent a progress notification for `revision`. The caller is a task that was queued
-        when that was `head`, or the watcher's bundle has no tasks."""
+        """Whether the watcher can be sent a progress notification for `revision`.
+
+        The caller must be a task that was queued when `revision` was `head`, unless the watcher's bundle has no tasks.
+        """
         bundle = watcher.bundle
         return bundle is not None and bundle.scan is self.synced and watcher.next <= revision + 1
 

@@ -36,7 +36,7 @@ from kvorum import errors
 from kvorum.wire import Method
 
 STEP_CLOSES = 64
-"""The limit for streams and their watchers together. A stream is always closed in one step."""
+"""The number of streams plus watchers that one step closes. A stream is never split between steps."""
 
 
 class Dismissal:
@@ -70,7 +70,10 @@ class Dismissal:
         self._clients.add_task(stream.client, Task({}, lambda watcher: True, None, lambda: self.end(stream, error)))
 
     def end(self, stream: Stream, error: errors.KvorumError) -> None:
-        """Send the final notifications and the error, also if the stream is paused. Does nothing if it has ended."""
+        """End a stream with its final notifications and the error, even if it is paused.
+
+        Does nothing if it has ended.
+        """
         if stream.closed:
             return
         clients = self._clients
@@ -133,7 +136,7 @@ class Dismissal:
             self._clients.add_task(client, client.bookmarking)
 
     def _bookmark(self, watcher: Watcher) -> bool:
-        """Give the gateway the watcher's bookmark, if it needs one. This is the action of a task."""
+        """Give the gateway the watcher's bookmark, if it needs one. Returns False if its task must try again later."""
         stream = watcher.stream
         revision = self._delivery.sent_up_to(watcher)
         if not stream.accepts_shared or stream.unsent or not self._rescues(watcher, revision):

@@ -51,7 +51,10 @@ def parse_changes(changes: Sequence[Change], tombstones: list[RangeTombstone] | 
 def encode_responses(
     watcher: Watcher, changes: Sequence[ParsedChange], covered: int, header: bytes, bytes_max: int
 ) -> Iterator[tuple[list[Response], int]]:
-    """Split into messages of bounded size, between revisions. Yields (messages to send together, last revision)."""
+    """Encode the changes as responses of about `bytes_max`, split between revisions.
+
+    Yields pairs of the responses that must be sent together, and the last revision that they cover.
+    """
     events: list[bytes] = []
     size = 0
     i = 0
@@ -77,7 +80,7 @@ def encode_responses(
 
 
 def _fragments(watcher: Watcher, events: list[bytes], header: bytes, bytes_max: int) -> list[Response]:
-    """One revision in several messages, all but the last marked as fragments. Send all of them or none."""
+    """Split one revision into several responses, all but the last marked as fragments. Send all of them or none."""
     cut: list[list[bytes]] = [[]]
     size = 0
     for event in events:
@@ -95,7 +98,7 @@ def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra
 
 
 def count_events(response: Response) -> int:
-    """The number of events. It is too low for a large revision, where one part holds several events."""
+    """The number of events in a response. It is too low for a large revision, where one part holds several events."""
     return max(len(response) - 3, 0)
 
 

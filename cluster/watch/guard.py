@@ -27,7 +27,7 @@ from storage.state.permissions import Permissions
 TOKEN_CACHE_TICKS = 10
 """How long a token lookup is cached for new requests."""
 LOOKUP_RETRY_TICKS = 50
-"""A token lookup without a response is repeated after this time."""
+"""The number of ticks after which a token lookup without a response is repeated."""
 _CODES = {
     errors.Code.INVALID_ARGUMENT: "InvalidArgument",
     errors.Code.PERMISSION_DENIED: "PermissionDenied",
@@ -40,7 +40,10 @@ def _reason(error: errors.KvorumError) -> str:
 
 
 def _access(rules: Auth, name: str) -> object:
-    """Everything that decides what a user may read."""
+    """Everything that decides what a user may read, for comparing two versions of the rules.
+
+    None for an unknown user.
+    """
     user = rules.users.get(name)
     return None if user is None else (rules.added.get(name), {role: rules.roles.get(role) for role in user.roles})
 
@@ -95,7 +98,10 @@ class Guard:
         return self._auth is None or self._auth.on
 
     def begin(self, *, guarded: bool) -> None:
-        """A session with apply has begun. `guarded`: its first message has the rules."""
+        """Reset the rules and the token lookups for a new session with apply.
+
+        If the session is `guarded`, its first message has the rules, and requests wait for it.
+        """
         self._auth = None if guarded else Auth()
         for login in self._lookups.values():
             login.retry_at = 0
@@ -134,8 +140,8 @@ class Guard:
     def must_wait(self, login: Login | None, now: int) -> bool:
         """Whether requests of a stream must wait: for the rules, or for the user of its token. `now` counts ticks.
 
-        While auth is off, no watch waits. The token is still resolved, so that watches can continue when auth is
-        enabled.
+        While auth is off, no watch waits. The token is still resolved,
+        so that watches can continue when auth is enabled.
         """
         if self._auth is None:
             return True
@@ -164,14 +170,19 @@ class Guard:
     # ---- resuming
 
     def allow_resuming(self, identity: bytes, login: Login | None, spec: WatchSpec, first: int) -> None:
-        """A native connection has created an authorized watch that starts at the revision `first`."""
+        """Remember a native connection's authorized watch, so that it can resume after its token has ended.
+
+        `first` is the revision at which the watch starts.
+        """
         owner = self.owner(login)
         if login is not None and owner is not None and login.token and identity in self._slots:
             self._resumptions.add(identity, spec, Resumption(owner, login.token, first))
 
     def resuming_login(self, identity: bytes, login: Login, spec: WatchSpec, start_revision: int) -> Login:
-        """For a request with an invalid token: the credentials of the watch that it resumes, or else `login`. The token
-        must be the watch's own, or one that has been valid for its owner."""
+        """The credentials for a request with an invalid token: those of the watch that it resumes, or else `login`.
+
+        The token must be the watch's own, or one that has been valid for its owner.
+        """
         entry = self._resumptions.get(identity, spec)
         if entry is None or start_revision < entry.first:
             return login
@@ -181,8 +192,8 @@ class Guard:
     # ---- checks
 
     def refusal(self, login: Login | None, start: bytes, end: bytes | None) -> str:
-        """etcd's error text if the client is not authorized to watch [start, end), else "". `end` None means
-        unbounded."""
+        """etcd's error text if the client is not authorized to watch [start, end), else "".
+        `end` None means unbounded."""
         if not self.on:
             return ""
         if login is None:
@@ -200,7 +211,7 @@ class Guard:
         return Owner(login.user, self._auth.revision)
 
     def owner_refusal(self, owner: Owner, start: bytes, end: bytes | None) -> str:
-        """Like `refusal`, for a running watch."""
+        """etcd's error text if the owner of a running watch may no longer read [start, end), else ""."""
         if not self.on or self._may_read(owner, start, end):
             return ""
         return _reason(errors.PermissionDenied())

@@ -37,7 +37,7 @@ class FetchedRevision(NamedTuple):
     parts: Sequence[bytes]
 
     def responses(self, header: bytes, bytes_max: int) -> list[Response]:
-        """One response, or its fragments if the watcher has asked for them. Empty if it has no event."""
+        """The response with these events, or its fragments if the watcher has asked for them. Empty without events."""
         if not self.events:
             return []
         if not self.watcher.fragment:
@@ -59,9 +59,12 @@ class LargeRevisions:
 
     def __init__(self) -> None:
         self.waiting: dict[Watcher, int] = {}
-        """The revision that each waits for."""
+        """The watchers that wait for a large revision, each with that revision."""
         self.ready: dict[Watcher, FetchedRevision] = {}
-        """The last fetch, until its tasks are done. No other begins before."""
+        """The result of the last fetch for each watcher, until the tasks that send it are done.
+
+        The next fetch waits for that.
+        """
         self.fetching = 0
         """The revision that is being fetched, 0 for none."""
         self._recipients: list[Watcher] = []
@@ -71,14 +74,14 @@ class LargeRevisions:
         self._bytes: dict[WatchSpec, int] = {}
 
     def restart(self) -> None:
-        """The session with apply has ended. The next one fetches the revision again."""
+        """Abandon the running fetch, because the session with apply has ended. The next session fetches it again."""
         self.waiting.update(dict.fromkeys(self._recipients, self.fetching))
         self.fetching = 0
         self._recipients = []
         self._events = {}
 
     def begin(self) -> int:
-        """Choose the revision to fetch next. 0: no watcher waits."""
+        """Begin to fetch the lowest revision that a watcher waits for. Returns it, or 0 if no watcher waits."""
         waiting = {
             watcher: revision
             for watcher, revision in self.waiting.items()
@@ -110,6 +113,10 @@ class LargeRevisions:
         return self._shrink() if sum(self._bytes.values()) > SIZES.revision_events else []
 
     def _shrink(self) -> list[tuple[Watcher, str]]:
+        """Drop the events of the largest WatchSpecs until the rest fits.
+
+        Returns the watchers to cancel, with the reason.
+        """
         sizes = self._bytes
         total = sum(self._bytes.values())
         dropped: dict[WatchSpec, int] = {}
@@ -154,7 +161,7 @@ def affects(tombstone: RangeTombstone, spec: WatchSpec) -> bool:
 
 
 def _joined(events: list[bytes], bytes_max: int) -> list[bytes]:
-    """The events in few parts, none larger than `bytes_max` unless it is a single event."""
+    """Concatenate the events into few parts, none larger than `bytes_max` unless it is a single event."""
     parts = []
     begin = 0
     size = 0

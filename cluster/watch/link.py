@@ -26,7 +26,10 @@ from native.call_meter import CallMeter
 Context = zmq.Context[zmq.Socket[bytes]]
 _now: Final = time.monotonic
 PIPE_BYTES = 128 << 10
-"""Less than the buffer of a socket between two processes (on Linux 208 KiB, including overhead)."""
+"""The bytes received from apply in one turn from which its socket counts as full.
+
+It is less than the buffer of a socket between two processes (on Linux 208 KiB, including overhead).
+"""
 UNUSED_TICK_MS: Final = 300
 """The tick interval of an unused watch process. It must be short: a process without a turn in a third of WatchdogSec
 counts as hung."""
@@ -77,7 +80,7 @@ class WatchLink:
             self._sockets.wait_for((self._clients, self._broadcast), int(seconds * 1000))
 
     def receive(self, topics: Container[bytes]) -> Iterator[Tick | ClientFrame | Subscription | Exposed | Message]:
-        """`topics`: those to which clients can subscribe."""
+        """Yield the input that has arrived, and then a Tick if one is due. Clients can subscribe only to `topics`."""
         failed = self._limit.tick() if self._sockets.woken_by(self._limit.fd) else 0  # before subscriptions are read
         if self._sockets.readable(self._broadcast):  # before events, because none must go to an exposed topic
             yield from self._subscribers.read(topics)
@@ -106,7 +109,10 @@ class WatchLink:
             yield Tick()
 
     def _rekey_broadcasts(self) -> None:
-        """Follow the cluster's current key. Subscribers return to their streams, and subscribe again."""
+        """Switch the broadcast port to the cluster's current CURVE key, if that has changed.
+
+        Subscribers return to their streams, and subscribe again.
+        """
         if self._keys is None or self._keys.own.current == self._broadcast_key:
             return
         try:
@@ -130,7 +136,7 @@ class WatchLink:
         return self._port.user(identity) if self._port else ""
 
     def address(self, identity: bytes) -> str | None:
-        """See `address` in cluster/apply/link.py."""
+        """The IP address of a client; "" for a process of this node, None if the client is gone."""
         return self._sockets.address(self._clients, identity)
 
     def to_apply(self, message: Message) -> None:
@@ -143,7 +149,8 @@ class WatchLink:
         return self._visible.get()
 
     def send(self, identity: bytes, frame: bytes) -> bool | None:
-        """Returns False if the client's queue is full, None if the client is gone."""
+        """Send a frame to a client. Returns True if it was accepted, False if the client's queue is full, and None if
+        the client is gone."""
         accepted = self._sockets.reply(self._clients, identity, frame)
         if accepted:
             self._meter.sent(identity, frame, _now())

@@ -23,7 +23,7 @@ from cluster.watch.watchd import Watchd
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run with (NODE_JSON, EPOCH). Returns the exit code."""
+    """Run the watch process. `argv` is (NODE_JSON, EPOCH). Returns the exit code."""
     process = Process("watch")
     config = NodeConfig.load(argv[0])
     epoch = int(argv[1])

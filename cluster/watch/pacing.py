@@ -13,18 +13,20 @@ from __future__ import annotations
 from typing import Final
 
 WAIT_FACTOR: Final = 3
-"""A pause is this multiple of the time that recent deliveries have waited for a CPU."""
+"""The length of a pause, as a multiple of the time that recent deliveries have waited for a CPU."""
 WORK_FACTOR: Final = 20
-"""It is at most this multiple of the delivery's CPU time, because batching a cheap delivery would free nothing."""
+"""The longest pause, as a multiple of the delivery's CPU time. Batching a cheap delivery would free nothing."""
 SECONDS_MIN: Final = 0.001
 SECONDS_MAX: Final = 0.018
 RARE_SECONDS: Final = 0.05
-"""Deliveries that are further apart have nothing to batch."""
+"""The gap between two deliveries from which there is nothing to batch, and so no pause."""
 IDLE_SECONDS: Final = SECONDS_MAX / 2
-"""After a delivery that the process has awaited for so long, even the longest pause would collect little. The caller
-then neither measures nor pauses, because reading the measure costs as much as a small delivery."""
+"""The idle time before a delivery from which the caller neither measures contention nor pauses.
+
+Even the longest pause would then collect little, and reading the measure costs as much as a small delivery.
+"""
 _WEIGHT: Final = 0.25
-"""Of the last delivery in the moving average."""
+"""The weight of the last delivery in the moving average of the time spent waiting for a CPU."""
 
 
 class Pacer:
@@ -35,7 +37,10 @@ class Pacer:
         self._average_wait = 0.0
 
     def pause_after_delivery(self, now: float, worked: float, waited: float) -> float:
-        """The pause in seconds, or 0. `worked` and `waited`: the process's total time on a CPU and waiting for one."""
+        """Record a delivery, and return the pause that should follow it, in seconds, or 0.
+
+        `worked` and `waited` are the process's total seconds on a CPU and waiting for one.
+        """
         if now - self._delivered_at < RARE_SECONDS:
             self._average_wait += _WEIGHT * (min(waited - self._waited, SECONDS_MAX) - self._average_wait)
         else:

@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 BALANCE = 0.7
 EMPTY_MAX = 64
-"""The tree is not rebuilt while it has at most this many intervals without values."""
+"""The number of intervals without values up to which the tree is not rebuilt to remove them."""
 
 
 class Interval(Generic[T]):
@@ -61,7 +61,7 @@ class _Node(Generic[T]):
 
 
 class _IntervalTree(Generic[T]):
-    """Ranges with both ends."""
+    """A search tree of the ranges that have both a start and an end."""
 
     def __init__(self) -> None:
         self._root: _Node[T] | None = None
@@ -101,7 +101,7 @@ class _IntervalTree(Generic[T]):
                 break
 
     def _replace(self, parent: _Node[T] | None, old: _Node[T] | None, new: _Node[T] | None) -> None:
-        """Put `new` where `old` was below `parent`. `old` None: attach it as a leaf."""
+        """Put `new` where `old` was below `parent`. If `old` is None, attach `new` as a leaf."""
         if parent is None:
             self._root = new
         elif old is not None:
@@ -156,7 +156,7 @@ def _balanced(nodes: list[_Node[T]]) -> _Node[T] | None:
 
 
 class RangeIndex(Generic[T]):
-    """Ranges [key, end) and their values. `end` None means the key alone, b"" all keys from `key` on."""
+    """An index of values by range [key, end). An `end` of None means the key alone, and b"" all keys from `key` on."""
 
     def __init__(self) -> None:
         self._single: dict[bytes, Interval[T]] = {}
@@ -179,7 +179,7 @@ class RangeIndex(Generic[T]):
         interval.values[value] = None
 
     def remove(self, key: bytes, end: bytes | None, value: T) -> None:
-        """Raises KeyError if the value was not added for this range."""
+        """Remove a value from its range. Raises KeyError if the value was not added for this range."""
         if end is None:
             if _discard(self._single[key], value):
                 del self._single[key]
@@ -223,6 +223,6 @@ class RangeIndex(Generic[T]):
 
 
 def _discard(interval: Interval[T], value: T) -> bool:
-    """Returns whether that was the last value."""
+    """Remove a value from the interval, and return whether it was the last one."""
     del interval.values[value]
     return not interval.values

@@ -45,7 +45,10 @@ class Receiver:
         self._intake = Intake(clients.connections.sockets, clients.scheduler)
 
     def on_frame(self, identity: bytes, frame: bytes, revision: int) -> None:
-        """`revision`: the newest one that was visible to clients when the frame had arrived."""
+        """Queue a client's frame for its connection's job.
+
+        `revision` is the newest one that was visible to clients when the frame had arrived.
+        """
         connection = self._clients.connection(identity)
         arrived = self._clients.now
         frames = slices(frame) if is_long(frame) else [frame]

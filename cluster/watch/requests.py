@@ -68,13 +68,13 @@ class RequestHandler:
         self._audit = audit
         self._clock = clock
         self.awaits_changes = False
-        """A request waits for changes that are in flight."""
+        """Whether a request waits for changes that are in flight from apply."""
         self.oldest_request = 0.0
-        """When the oldest request arrived that was served since the last reset."""
+        """The earliest arrival time of the requests that were served in this turn."""
         self._clients.serve_request = self._serve
 
     def retry_waiting(self) -> None:
-        """Something has arrived that waiting requests might need."""
+        """Wake the streams whose requests wait, because something has arrived that they might need."""
         clients = self._clients
         self.awaits_changes = False
         if clients.waiting:
@@ -96,6 +96,7 @@ class RequestHandler:
             self._clients.add_task(client, client.recheck)
 
     def _recheck(self, watcher: Watcher) -> bool:
+        """Cancel the watcher if the current rules no longer permit it. Returns False if the rules are not known yet."""
         if not self._guard.ready:
             return False  # a new session has begun, and its rules are on their way
         spec = watcher.spec
@@ -156,7 +157,7 @@ class RequestHandler:
         return True
 
     def _login(self, stream: Stream, request: pb.WatchCreateRequest) -> Login | None:
-        """The credentials that count for this request."""
+        """The credentials for this request: the stream's or, with an invalid token, those of the resumed watch."""
         login = stream.login
         if login is None or login.user:
             return login

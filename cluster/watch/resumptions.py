@@ -20,7 +20,7 @@ from cluster.watch.broadcast import WatchSpec
 
 BYTES_MAX = 32 << 20
 ENTRY_BYTES = 600
-"""Roughly the memory of an entry's objects."""
+"""The approximate memory of the Python objects of one entry."""
 FILTER_BYTES = 100
 
 

@@ -17,11 +17,7 @@ from storage.mvcc.range_tombstones import RangeTombstone
 
 
 class Ring:
-    """A bounded buffer of blocks.
-
-    Args:
-      bytes_max: bound on the bytes of the changes, not counting Python's objects.
-    """
+    """A buffer of the newest changes, in blocks. `bytes_max` bounds their size, not counting Python's objects."""
 
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
@@ -32,7 +28,7 @@ class Ring:
         self._bytes = 0
         self.floor = 0
         self.added = 0
-        """The size of all changes so far, with ROW_BYTES for each."""
+        """The total size of all changes that were ever added, plus ROW_BYTES for each."""
 
     def restart(self, floor: int) -> None:
         """Drop everything: the changes up to `floor` are unknown."""

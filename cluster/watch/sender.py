@@ -19,15 +19,18 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 
 COPIES_PER_BYTE: Final = 8
-"""A gateway copies a shared record for each of its watchers. So many copied bytes count as one byte of a frame, which
-keeps the work that is queued for the gateway short."""
+"""The number of bytes copied by a gateway that count as one byte of a frame.
+
+A gateway copies a shared record for each of its watchers.
+Counting the copies keeps the work that is queued for it short.
+"""
 _TARGET_BYTES: Final = 16
 _WATCH: Final = int(Method.WATCH)
 _MESSAGE: Final = int(Kind.STREAM_MESSAGE)
 
 
 class _SharedRecord(OpenRecord):
-    """More watchers can be added while it is in `open_records`."""
+    """A record that sends one parcel to several watchers of a gateway. More can join while it is in `open_records`."""
 
     def __init__(
         self,
@@ -63,7 +66,7 @@ class Sender:
         self._number = 0
 
     def accepts(self, client: Client, size: int) -> bool:
-        """Whether a response of this size may be put now. If not, call `wait`."""
+        """Whether a response of this size may be put into the client's outbox now. If not, call `wait`."""
         connection = client.connection
         if not connection.full:
             return self._budget.keeps_up(connection.holder)
@@ -86,7 +89,10 @@ class Sender:
         self._outbox.put(watcher.stream.connection, bookmark_record(watcher, response))
 
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
-        """Send a whole parcel on a stream that accepts shared records. Returns its weight in bytes."""
+        """Send a whole parcel on a stream that accepts shared records.
+
+        Returns the bytes that it counts for in a frame.
+        """
         stream = watcher.stream
         connection = stream.connection
         size = _TARGET_BYTES + parcel.size // COPIES_PER_BYTE

@@ -34,12 +34,18 @@ from cluster.watch.delivery import Delivery
 from storage.keyspace import Change
 
 DELIVERY_BYTES: Final = 1 << 18
-"""Changes that arrive in one turn are delivered together, in batches of about this size."""
+"""The approximate size of the batches in which the changes that arrive in one turn are delivered."""
 ACKNOWLEDGE_BYTES: Final = 1 << 18
-"""Changes are acknowledged after this many bytes, and at every tick. More frequent acknowledgements would only wake
-apply: its flow-control window is far larger (cluster/apply/watch_feed.py)."""
+"""The bytes of changes after which they are acknowledged without waiting for the next tick.
+
+More frequent acknowledgements would only wake apply: its flow-control window is far larger
+(cluster/apply/watch_feed.py).
+"""
 PARTS_AHEAD = 2
-"""The number of parts of a large revision that are requested ahead, for each plain slice that a pass would read."""
+"""The number of parts of a large revision that are requested ahead while nothing is written.
+
+With writes, the number grows in proportion to `slice_bytes`.
+"""
 
 
 class ApplySession:
@@ -54,10 +60,10 @@ class ApplySession:
         self._catch_up = catch_up
         self._epoch = epoch
         self.id = 0
-        """0 while there is no session."""
+        """The number of the current session; 0 while there is none."""
         self.attaching = False
         self.wants_prev = False
-        """A watcher has asked for prev_kv."""
+        """Whether a watcher has asked for prev_kv."""
         self._has_prev = False  # the changes of this session include the keys' previous state
         self._sequence = 0
         self._acknowledged = 0
@@ -118,7 +124,7 @@ class ApplySession:
         return True
 
     def check_sequence(self, sequence: int) -> None:
-        """Restart the session unless `sequence`, apply's last message, has arrived."""
+        """Restart the session unless apply's last message, which has the number `sequence`, has arrived."""
         if sequence != self._sequence:
             self.restart()
 
@@ -148,7 +154,7 @@ class ApplySession:
     # ---- new changes
 
     def on_changes(self, item: Changes, now: int) -> int:
-        """Collect the changes of a turn, up to DELIVERY_BYTES. Returns how many were delivered."""
+        """Collect new changes, and deliver them once they exceed DELIVERY_BYTES. Returns how many were delivered."""
         if item.sequence != self._sequence + 1:  # a message was lost: watchers get the missing changes from history
             delivered = self.deliver(now)
             self.restart()

@@ -29,28 +29,31 @@ from kvorum import etcd_pb2 as pb
 
 NEVER: Final = -1
 BUFFERS_BYTES = 16 << 20
-"""The most that a client is taken to accept without reading it: the largest window of gRPC for Go."""
+"""The most bytes that a client is assumed to accept without reading them: the largest window of gRPC for Go."""
 
 Response = list[bytes]
 """An encoded WatchResponse, in parts."""
 
 
 class WatcherState(Enum):
-    """Only WatchClients.set_state changes a watcher's state. In all states but NEW, SYNCED and CLOSED, the watcher is
-    *behind*: it lacks changes up to Delivery.head that are not queued for it."""
+    """Where a watcher gets its next changes from. Only WatchClients.set_state changes a watcher's state.
+
+    In all states but NEW, SYNCED and CLOSED, the watcher is *behind*: it lacks changes up to Delivery.head that are not
+    queued for it.
+    """
 
     NEW = auto()
-    """Not yet compared with `head`."""
+    """The watcher's start revision has not been compared with `head` yet."""
     SYNCED = auto()
-    """It has joined the scan of new changes."""
+    """The watcher has joined the scan of new changes."""
     CATCHING_UP = auto()
-    """It is in a scan of older changes, or waits for one (cluster/watch/catch_up.py)."""
+    """The watcher is in a scan of older changes, or waits for one (cluster/watch/catch_up.py)."""
     STALLED = auto()
-    """Its stream did not accept a response. It is in no scan until the stream can take one."""
+    """The watcher's stream did not accept a response. The watcher is in no scan until the stream can take one."""
     AWAITING_REVISION = auto()
-    """Its next revision is a large one (cluster/watch/large_revisions.py)."""
+    """The watcher waits for its next revision, which is a large one (cluster/watch/large_revisions.py)."""
     CLOSED = auto()
-    """Cancelled, or its stream has ended. This state is final."""
+    """The watcher was cancelled, or its stream has ended. This state is final."""
 
 
 def spec_of(request: pb.WatchCreateRequest) -> WatchSpec:
@@ -105,7 +108,10 @@ class Watcher:
 
 
 class Bundle:
-    """`scan` is None once the bundle has left it. Its last task then moves its watchers elsewhere."""
+    """One client's watchers of one WatchSpec in one Scan.
+
+    `scan` is None once the bundle has left its scan. The bundle's last task then moves its watchers elsewhere.
+    """
 
     __slots__ = ("client", "expected", "queued_after", "queued_bytes", "scan", "spec", "watchers")
 
@@ -125,14 +131,17 @@ class Bundle:
 
 
 class Scan:
-    """Bundles that have been matched with all changes up to `position`."""
+    """A set of bundles that have been matched with all changes up to the revision `position`."""
 
     def __init__(self, position: int) -> None:
         self.position = position
         self.ranges: RangeIndex[Bundle] = RangeIndex()
         self.bundles: dict[tuple[Client, WatchSpec], Bundle] = {}
         self.is_synced = True
-        """Its watchers are SYNCED. That stays so if it has missed changes between two sessions with apply."""
+        """Whether the scan's watchers are SYNCED.
+
+        They stay so if it has missed changes between two sessions with apply.
+        """
 
     def bundle(self, client: Client, spec: WatchSpec) -> Bundle:
         """The bundle of this client and spec, added if there is none."""
@@ -150,7 +159,9 @@ class Scan:
 
 class Parcel:
     """The changes of one WatchSpec in the revisions from `first` to `covered`, shared by all bundles of that spec.
-    `large`: those of the revisions whose changes must be fetched separately."""
+
+    `large` lists the revisions in that span whose changes must be fetched separately.
+    """
 
     __slots__ = ("_events", "changes", "covered", "first", "header", "large", "prev_kv", "size")
 
@@ -168,7 +179,7 @@ class Parcel:
 
     @property
     def events(self) -> bytes:
-        """All changes, encoded."""
+        """All changes, encoded as the `events` fields of a WatchResponse."""
         if not self._events:
             self._events = b"".join([event_field(one, self.prev_kv) for one in self.changes])
         return self._events
@@ -205,7 +216,10 @@ class Task:
 
 
 class Client:
-    """A connection of a native client or of a gateway's client, and a user. `job` runs its `tasks`."""
+    """One user on the connection of a native client or of a gateway's client. `job` runs its `tasks`.
+
+    `number` identifies the connection at its gateway, and is 0 for a native client.
+    """
 
     def __init__(self, connection: WatchConnection, number: int, account: str, share: Share, holder: Holder) -> None:
         self.connection = connection
@@ -215,7 +229,7 @@ class Client:
         self.holder = holder
         self.job = Share(share)
         self.tasks: deque[Task] = deque()
-        self.parcels = 0  # the number of tasks that have one
+        self.parcels = 0  # the number of its tasks that have a parcel
         self.watchers: dict[Watcher, None] = {}
         self.extensible: dict[Bundle, Task] = {}
         """The last task of each bundle, if it has not begun and only parcels follow it. Later changes can join it."""
@@ -227,7 +241,7 @@ class Client:
 
 
 class Request(NamedTuple):
-    """An encoded WatchRequest, the revision that was visible when it arrived, and the time."""
+    """An encoded WatchRequest, with the revision that was visible when it arrived, and the time of its arrival."""
 
     payload: bytes
     revision: int
@@ -277,17 +291,17 @@ class Stream:
         self.has_resumed = False  # its client has fallen behind, and then read on
         self.sent_bytes = 0
         self.stalled_at = 0  # the tick since which it has stalled watchers
-        self.waited = 0  # the ticks for which it had some before
+        self.waited = 0  # the ticks for which it had stalled watchers before `stalled_at`
         self.last_record = 0  # the number of its last record in the outbox
 
     @property
     def is_read(self) -> bool:
-        """Whether its client has shown that it reads."""
+        """Whether the stream's client has shown that it reads: it has resumed, or taken more than buffers hold."""
         return self.has_resumed or self.sent_bytes > BUFFERS_BYTES
 
     @property
     def is_untried(self) -> bool:
-        """Whether it belongs to a gateway's client that has yet to show that it reads."""
+        """Whether the stream belongs to a gateway's client that has yet to show that it reads."""
         return self.client.number > 0 and not self.is_read
 
 

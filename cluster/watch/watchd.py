@@ -101,10 +101,10 @@ if TYPE_CHECKING:
 
 STEP_NOTIFICATIONS: Final = 64
 BUNDLES_PER_TURN = 200
-"""While jobs are ready, new changes are collected for a turn for each BUNDLES_PER_TURN of Delivery.fan_out."""
+"""How much fan-out (Delivery.fan_out) holds new changes back by one turn, while jobs are ready."""
 HELD_TURNS_MAX = 8
 DETACH_TICKS = 50
-"""The session with apply ends after this many ticks without watch streams and subscribers."""
+"""The number of ticks without watch streams and subscribers after which the session with apply ends."""
 
 
 class Link(Sockets, Protocol):
@@ -126,7 +126,7 @@ class Link(Sockets, Protocol):
         ...
 
     def enable_chunks(self, identity: bytes) -> None:
-        """From now on, large frames for this client can be sent in chunks."""
+        """From now on, allow large frames for this client to be sent in chunks."""
         ...
 
     def publish(self, frame: bytes) -> None:
@@ -135,12 +135,12 @@ class Link(Sockets, Protocol):
 
 
 class Watchd:
-    """One turn of the watch process reads all input, and passes each item to the part that handles it.
+    """The components of the watch process. Each turn reads all input, and passes each item to its component.
 
     Args:
       key_user: returns the user to whom a client's CURVE key is mapped, or "".
       broadcast, share_from: see RequestHandler.
-      work_clock: see Scheduler.
+      work_clock: the clock by which the Scheduler measures the work of jobs, in seconds.
     """
 
     def __init__(
@@ -195,7 +195,10 @@ class Watchd:
         self._ticks = 0
 
     def turn(self) -> int:
-        """Returns how many changes were delivered."""
+        """Handle all input, deliver new changes, run the jobs and send their output.
+
+        Returns the number of delivered changes.
+        """
         session = self._session
         clients = self._clients
         self._visible_revision = self.link.visible_revision()
@@ -234,8 +237,11 @@ class Watchd:
         return bool(self._clients.streams)
 
     def _turns_to_hold(self) -> int:
-        """Matching a change with thousands of clients takes longer than a turn's jobs. If every turn did that, little
-        time would be left to send the events."""
+        """For how many turns new changes may be held back, so that they are matched together.
+
+        Matching a change with thousands of clients takes longer than a turn's jobs. If every turn did that, little time
+        would be left to send the events.
+        """
         return min(self._delivery.fan_out // BUNDLES_PER_TURN, HELD_TURNS_MAX)
 
     def _measure_turn(self) -> None:
@@ -270,7 +276,7 @@ class Watchd:
 
     @property
     def may_pause(self) -> bool:
-        """Whether nothing but new changes is expected from apply."""
+        """Whether the process may pause between deliveries, because it expects nothing but new changes from apply."""
         return not (self._requests.awaits_changes or self._session.is_fetching)
 
     @property
@@ -326,7 +332,7 @@ class Watchd:
                 raise AssertionError(f"unexpected message for the watch process: {item!r}")
 
     def _on_rules(self, rules: bytes) -> None:
-        """Permissions have changed: cancel the watches that are no longer permitted, and revoke their topics.
+        """Adopt changed permissions: cancel the watches that are no longer permitted, and revoke their topics.
 
         Apply sends the rules before the changes that are committed with them or later. All earlier changes have been
         queued and published when this is called (`turn`). The later ones are queued behind the check of permissions,
@@ -345,8 +351,10 @@ class Watchd:
             self.link.publish(frame)
 
     def _on_exposed(self, topic: bytes) -> None:
-        """An unauthorized client might be receiving this topic. That is harmless while auth is off; the topic is then
-        revoked when auth is enabled."""
+        """Replace a topic that an unauthorized client might be receiving.
+
+        While auth is off that is harmless, so the topic is only marked, to be revoked when auth is enabled.
+        """
         if self._guard.on:
             self._publish(self._groups.replace_topic(topic, self._ticks))
         else:
