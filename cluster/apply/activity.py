@@ -27,9 +27,10 @@ from kvorum import etcd_pb2 as pb
 from native.call_tracker import CallTracker, Client
 from storage.keyspace import Result
 
-COUNT_SECONDS, COUNT_SOURCES = 0.5, 1024
-"""The interval at which the counts are taken from the tracker, and the number of sources (connections and token slots)
-at which they are taken earlier."""
+COUNT_SECONDS = 0.5
+"""The interval at which the counts of calls are taken from the tracker."""
+COUNT_SOURCES = 1024
+"""The number of sources (connections and token slots) in the tracker at which its counts are taken earlier."""
 CLIENTS_PER_TICK = 500
 """The most clients whose used time is collected in one tick. The others are collected in later ticks."""
 WINDOW_SECONDS = 5.0
@@ -91,7 +92,8 @@ class Activity:
             self._count(tracker)
             self._counted_at = now
             if now >= self._current.began + WINDOW_SECONDS:
-                self._earlier, self._current = self._current, _Window(now)
+                self._earlier = self._current
+                self._current = _Window(now)
 
     def callers(self, caller: Caller, payload: bytes) -> None:
         """Respond with the busiest users and addresses."""

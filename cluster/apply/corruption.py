@@ -116,7 +116,8 @@ class CorruptionCheck:
         self._initial = initial
         self._clock = clock
         self._next_at = clock() + seconds
-        self._revision = self._entry = 0  # of the current check
+        self._revision = 0  # the revision of the current check
+        self._entry = 0  # the index of the entry that requested it
         self._reports: dict[int, pb.HashCheck] = {}
         self._steps: Steps[None] | None = None
         self._lease_sweeps = 0  # Keyspace.lease_sweeps, as last seen
@@ -150,7 +151,8 @@ class CorruptionCheck:
         for member, revision, check in commit.checks:
             if not check.hash_revision:
                 self._compare()
-                self._revision, self._entry = revision, self._keyspace.applied[0]
+                self._revision = revision
+                self._entry = self._keyspace.applied[0]
                 self._steps = self._hash_and_report(revision, self._entry)
                 self.turn()
             elif check.hash_revision == self._revision and check.entry in (0, self._entry):
@@ -204,7 +206,8 @@ class CorruptionCheck:
             one.lease and one.main < keyspace.compacted for one in keyspace.tombstones.all
         )
         if pending or keyspace.lease_sweeps != self._lease_sweeps:
-            self._lease_sweeps, self._earlier_versions_from = keyspace.lease_sweeps, self._clock() + SWEEP_SECONDS
+            self._lease_sweeps = keyspace.lease_sweeps
+            self._earlier_versions_from = self._clock() + SWEEP_SECONDS
 
     def _compare(self) -> None:
         """End the current check: compare the reports, and raise alarms."""

@@ -33,7 +33,8 @@ class Shutdown:
         self._has_requests = has_requests
         self._outbox = outbox
         self.begun = False
-        self._began = self._last_request = 0  # ticks
+        self._began = 0  # the tick at which the shutdown began
+        self._last_request = 0  # the tick of the last request
 
     def begin(self) -> None:
         raft = self._raft

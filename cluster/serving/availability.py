@@ -54,7 +54,8 @@ class Availability:
         self._stayed_at = 0  # the last tick without a certain reason to leave
         self.others_serve: bool | None = None
         """Whether the other members can serve clients without this one; None until raft has had time to find out."""
-        self._had_contact = self._is_leaderless = False  # according to the last report
+        self._had_contact = False  # with a leader, according to raft's last report
+        self._is_leaderless = False  # according to raft's last report
         self.is_raft_silent = False
         self.waits = False
         self.redirects = False

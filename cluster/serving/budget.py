@@ -241,7 +241,8 @@ class Budget:
         """
         if self.keeps_up(holder):
             return True
-        holder.responding[job] = self._waiting[holder] = None
+        holder.responding[job] = None
+        self._waiting[holder] = None
         return False
 
     def may_build(self, holder: Holder, job: Share, size: int) -> bool:
@@ -259,7 +260,8 @@ class Budget:
                 self._set_passing(holder, job)
                 return True
             holder.parked_short[job] = None
-        holder.parked[job] = self._waiting[holder] = None
+        holder.parked[job] = None
+        self._waiting[holder] = None
         return False
 
     def finish(self, holder: Holder, job: Share, size: int) -> None:

@@ -63,7 +63,8 @@ class Connection:
         self.check_at = 0  # its index in Connections._checks
         self.records: list[bytes | OpenRecord] = []  # not yet in a frame
         self.frames: deque[bytes] = deque()  # frames that the socket's queue has refused
-        self.new_bytes = self.unsent_bytes = 0  # of `records`; of `frames`
+        self.new_bytes = 0  # the size of `records`
+        self.unsent_bytes = 0  # the size of `frames`
         self.queued_bytes = 0  # in its queue when that was last measured, and sent since
         self.backlog = 0  # what `holder` is charged for its frames and its queue
         self.read_at = 0  # the tick at which the backlog began or last shrank

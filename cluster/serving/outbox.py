@@ -122,7 +122,8 @@ class Outbox:
             for connections in (self._recent, self._backlogs):
                 for connection in list(islice(connections, RETRIES)):
                     del connections[connection]
-                    connections[connection] = new[connection] = None  # the next turn tries the others first
+                    connections[connection] = None  # at the end, so the next turn tries the others first
+                    new[connection] = None
         if new:
             self._new = {}
             for connection in new:
@@ -168,7 +169,8 @@ class Outbox:
         backlog = connection.unsent_bytes + queued
         if backlog and (queued < connection.queued_bytes or not connection.backlog):
             connection.read_at = self._ticks
-            self._backlogs[connection] = self._recent[connection] = None
+            self._backlogs[connection] = None
+            self._recent[connection] = None
         connection.holder.add_unread(backlog - connection.backlog)
         connection.queued_bytes = queued
         connection.backlog = backlog

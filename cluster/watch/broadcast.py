@@ -186,7 +186,8 @@ class Groups:
                 return None
             group = Group(spec, self._new_topic(), head, now)
             self._due.setdefault(now + IDLE_TICKS, []).append(group)
-            self._by_spec[spec] = self._by_topic[group.topic] = group
+            self._by_spec[spec] = group
+            self._by_topic[group.topic] = group
             self._ranges.add(spec.key, spec.end, group)
         group.wanted_at = now
         return group

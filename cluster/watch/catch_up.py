@@ -39,11 +39,10 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.mvcc.selected_history import Selected, pack
 from storage.protobuf import DELETE, PUT
 
-SLICE_BYTES, SLICE_BYTES_MAX = 256 << 10, 16 << 20
-"""The size of a slice of changes while nothing is written, and the largest size (HistoryRequest.bytes_max).
-
-A slice of the smaller size takes about as long as a turn.
-"""
+SLICE_BYTES = 256 << 10
+"""The size of a slice of changes while nothing is written. Such a slice takes about as long as a turn."""
+SLICE_BYTES_MAX = 16 << 20
+"""The size up to which writes can enlarge a slice of changes (HistoryRequest.bytes_max)."""
 SPEED = 3
 """The factor by which catching up must outpace the writes: a slice grows by this multiple of the bytes written.
 
@@ -55,11 +54,15 @@ NEAR_REVISIONS = 64
 
 The first lane is for distances below twice this. Each further lane reaches four times as far.
 """
-SELECTING_WATCHERS, SELECTED_SPECS, SELECTION_BYTES = 256, 32, 64 << 10
-"""The most watchers, WatchSpecs and bytes of keys for which a pass asks apply only for the watched changes.
+SELECTING_WATCHERS = 256
+"""The most watchers for which a pass asks apply only for the watched changes. With more, it reads all changes.
 
-A pass that exceeds one of these limits reads all changes. The limits bound the work of selecting, for each slice.
+This limit, SELECTED_SPECS and SELECTION_BYTES bound the work of selecting, for each slice.
 """
+SELECTED_SPECS = 32
+"""The most WatchSpecs for which a pass asks apply only for the watched changes."""
+SELECTION_BYTES = 64 << 10
+"""The most bytes of watched keys for which a pass asks apply only for the watched changes."""
 
 Waiting = list[tuple[int, int, Watcher]]
 """A heap of watchers, ordered by their `next` revision and then by arrival."""

@@ -106,9 +106,10 @@ class WatchClients:
         self.work = 0
         """Counts the watchers, requests and WORK_BYTES that jobs have handled."""
         self.ticks = 0
-        self.now = self.oldest_task = 0.0
-        """The time at which this turn began, and the earliest time at which a task that began in
-        this turn was queued."""
+        self.now = 0.0
+        """The time at which this turn began, in seconds."""
+        self.oldest_task = 0.0
+        """The earliest time at which a task that has begun in this turn was queued, in seconds."""
         self._blocked: dict[Client, None] = {}  # the clients whose tasks wait
         self._count_by_spec: dict[WatchSpec, int] = {}
 

@@ -92,7 +92,8 @@ class LargeRevisions:
         self.waiting = {watcher: revision for watcher, revision in waiting.items() if revision != self.fetching}
         self._specs = RangeIndex()
         self._events = {watcher.spec: [] for watcher in self._recipients}
-        self._counts, self._bytes = dict.fromkeys(self._events, 0), dict.fromkeys(self._events, 0)
+        self._counts = dict.fromkeys(self._events, 0)
+        self._bytes = dict.fromkeys(self._events, 0)
         for spec in self._events:
             self._specs.add(spec.key, spec.end, spec)
         return self.fetching

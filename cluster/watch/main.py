@@ -63,7 +63,8 @@ def main(argv: Sequence[str]) -> int:
     cpu_wait = CpuWait()  # the link has started ZeroMQ's threads, which count too
     heap = Heap()
     delivered = 0
-    began_at = ended_at = 0.0  # of this delivery, and of the last one with its pause
+    began_at = 0.0  # when this delivery began
+    ended_at = 0.0  # when the last delivery and its pause ended
     metrics.serving.set(True)
     while not process.stopping:
         link.wait(unused=watchd.unused, busy=watchd.busy)

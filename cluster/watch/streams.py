@@ -209,7 +209,8 @@ class Task:
         self.bundle = bundle
         self.done = done
         self.rest: list[Watcher] | None = None  # in reverse order; None until the task begins
-        self.size = self.held = 0  # the bytes of its changes, and the part of them that its client is charged for
+        self.size = 0  # the bytes of its changes
+        self.held = 0  # the part of `size` that its client is charged for
         self.first = 0  # the revision from which SYNCED watchers depend on it, or 0
         self.parcel: Parcel | None = None  # what `action` sends
         self.queued_at = 0.0

@@ -279,7 +279,8 @@ class Logins:
         if claims.auth_revision < current.revision:
             raise errors.AuthOldRevision
         if login.auth is not current:
-            login.auth, login.principal = current, Principal(claims.user, claims.auth_revision)
+            login.auth = current
+            login.principal = Principal(claims.user, claims.auth_revision)
         return login.principal
 
     def tick(self) -> None:

@@ -51,8 +51,10 @@ from storage.keyspace import Keyspace, Result
 
 WAITING_MAX = 10_000
 """The limit for requests that wait for a hash."""
-LARGE_BYTES, LARGE_WAITING_MAX = 1024, 100
-"""The size above which a request is large, and the number of waiting requests from which large ones are refused.
+LARGE_BYTES = 1024
+"""The size above which a request with a password counts as large, so that LARGE_WAITING_MAX applies to it."""
+LARGE_WAITING_MAX = 100
+"""The number of waiting requests from which further large ones are refused.
 
 This bounds the memory that unauthenticated clients hold.
 """
@@ -247,7 +249,8 @@ class Passwords:
                 self._propose(caller, request.SerializeToString())
                 return
         password = request.password.encode()
-        request.password = request.hashedPassword = ""  # in all other cases a client's hash is ignored, as in etcd
+        request.password = ""
+        request.hashedPassword = ""  # in all other cases a client's hash is ignored, as in etcd
         if without:
             self._propose(caller, request.SerializeToString())
             return

@@ -17,8 +17,9 @@ from kvorum.errors import Code
 from kvorum.wire import METHODS, Method
 from native.call_tracker import SlowCall
 
-LINES_MAX, PERIOD_SECONDS = 10, 10.0
-"""The most slow requests that are logged in a period, and its length. A line at its end counts the others."""
+LINES_MAX = 10
+"""The most slow requests that are logged in PERIOD_SECONDS. One more line at the period's end counts the others."""
+PERIOD_SECONDS = 10.0
 KEY_BYTES_MAX = 64
 USER_BYTES_MAX = 64
 _FIXED_TEXTS = (Code.UNAVAILABLE, Code.RESOURCE_EXHAUSTED)

@@ -109,8 +109,9 @@ class LeaseTimer:
     def lead(self, now: float) -> None:
         """Start the deadlines: this process has applied the entry that makes it the lessor."""
         self.stop()
-        if self._lessor != self._leases.lessor:
-            self._expiring, self._work = {}, 0  # for the same lessor, earlier decisions can still take effect
+        if self._lessor != self._leases.lessor:  # for the same lessor, earlier decisions can still take effect
+            self._expiring = {}
+            self._work = 0
         self._lessor = self._leases.lessor
         self.leading = True
         self._last = now

@@ -37,7 +37,8 @@ Checkpoints are left out: they are the lessor's own, and its timer tracks those 
 
 class Lookahead:
     def __init__(self) -> None:
-        self._after = self._last = 0  # the entries with an index in (_after, _last] are known
+        self._after = 0  # the known entries begin after this index
+        self._last = 0  # the index of the last known entry
         self.unsettled: OrderedDict[int, int] = OrderedDict()
         """The leases that announced but unapplied entries may change, each with the index of the last such entry, in
         the order of those indexes."""

@@ -56,12 +56,14 @@ class HighWater:
         if index > self.index:
             self._set_entry(index, entry_term)
         if revision > self.revision:
-            self._cells[_REVISION] = self.revision = revision
+            self._cells[_REVISION] = revision
+            self.revision = revision
         self.advance_term(entry_term)
 
     def advance_term(self, term: int) -> None:
         if term > self.term:
-            self._cells[_TERM] = self.term = term
+            self._cells[_TERM] = term
+            self.term = term
 
     def settle(self, index: int, entry_term: int, revision: int) -> None:
         """Set the mark to this entry and revision of the store, which is known to have everything that this member has
@@ -71,18 +73,23 @@ class HighWater:
                 f"this member had applied entry {self.index} (revision {self.revision}), and its log now ends at entry "
                 f"{index} (revision {revision}): the log was cut or replaced, and acknowledged writes may be lost"
             )
-            self._cells[_TERM] = self.term = entry_term
+            self._cells[_TERM] = entry_term
+            self.term = entry_term
         self._set_entry(index, entry_term)
-        self._cells[_REVISION] = self.revision = revision
+        self._cells[_REVISION] = revision
+        self.revision = revision
         self._cells[_BOOT] = self._boot
         self.exact = True
 
     def _set_entry(self, index: int, entry_term: int) -> None:
         cells = self._cells
         slot = 1 - self._slot
-        cells[_ENTRIES + 2 * slot] = self.index = index
-        cells[_ENTRIES + 2 * slot + 1] = self.entry_term = entry_term
-        cells[_SLOT] = self._slot = slot
+        cells[_ENTRIES + 2 * slot] = index
+        self.index = index
+        cells[_ENTRIES + 2 * slot + 1] = entry_term
+        self.entry_term = entry_term
+        cells[_SLOT] = slot
+        self._slot = slot
 
 
 def open_high_water(wal_dir: str) -> HighWater:

@@ -121,8 +121,10 @@ class Proposals:
         self._pending: OrderedDict[int, Pending] = OrderedDict()
         self.bytes = 0
         """The size of all pending batches."""
-        self.costs, self.counts = [0, 0, 0], [0, 0, 0]
-        """The total cost and the number of the pending batches, each by lane."""
+        self.costs = [0, 0, 0]
+        """The total cost of the pending batches, by lane."""
+        self.counts = [0, 0, 0]
+        """The number of pending batches, by lane."""
 
     def __len__(self) -> int:
         return len(self._pending)

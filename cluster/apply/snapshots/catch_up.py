@@ -30,12 +30,14 @@ UNNEEDED_TICKS = 10 * REPEAT_TICKS
 A leader repeats every REPEAT_TICKS that a member needs a snapshot. Without that message,
 the member is catching up from a log.
 """
-PAUSE_TICKS_MAX, STALLED_PAUSE_TICKS_MAX = 30 * REPEAT_TICKS, 3 * REPEAT_TICKS
-"""The longest pause before the same sources are asked again to repair a damaged store, and a stalled one.
+PAUSE_TICKS_MAX = 30 * REPEAT_TICKS
+"""The longest pause before the same sources are asked again to repair a damaged store.
 
 When all sources fail, they may be damaged too, and every attempt costs each of them a process and the transfer of a
 file. So the pause doubles with each round, up to this limit.
 """
+STALLED_PAUSE_TICKS_MAX = 3 * REPEAT_TICKS
+"""The longest pause before the same sources are asked again, if the damaged store can no longer apply entries."""
 
 
 class Progress(NamedTuple):
@@ -158,7 +160,9 @@ class CatchUp:
             self._pause_ticks = 0
         elif self._ticks < self._paused_until:
             return
-        self._index, self._sources, self._tried = index, sources, set(sources)
+        self._index = index
+        self._sources = sources
+        self._tried = set(sources)
         self._start()
 
     def _start(self) -> None:

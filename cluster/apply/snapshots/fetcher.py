@@ -87,7 +87,9 @@ class FetcherProcess:
             return
         finally:
             os.close(writer)
-        self._progress_fd, self._source, self.progress = reader, source.member, Progress(0, 0)
+        self._progress_fd = reader
+        self._source = source.member
+        self.progress = Progress(0, 0)
         self._transfers.fetching(source.member)
 
     def running(self) -> bool:

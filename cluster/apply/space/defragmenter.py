@@ -185,7 +185,8 @@ class Defragmenter:
             return
         if not callers:
             log.info("the disk is full, and the store holds deleted data: defragmenting it")
-        self._running, self._peak_bytes = callers, self._keyspace.size_bytes
+        self._running = callers
+        self._peak_bytes = self._keyspace.size_bytes
         self._opened_bytes = 0
         self._began = self._clock()
         self._metrics.defragmenting.set(1)

@@ -131,7 +131,8 @@ class Savings:
         sums = self._sums
         total = (sums[-1] if sums else self._base) + size
         if sums and total - (sums[-2] if len(sums) > 1 else self._base) <= resolution:
-            revisions[-1], sums[-1] = revision, total
+            revisions[-1] = revision
+            sums[-1] = total
         else:
             self._firsts.append(revision)
             revisions.append(revision)

@@ -11,8 +11,14 @@ from storage.requests.ops import Delete, Get, Op, Txn
 
 SHORT_OPERATIONS = 16
 _REVOKE: Final = int(Method.LEASE_REVOKE)
-_COMPARES, _DELETES, _COUNTS, _PAGES, _LISTS, _SORTS, _REVOKES = 2, 4, 8, 16, 32, 64, 128
-"""The bits of a ranged write's shape: what it does with ranges. The shape of any other write is its lane."""
+# The bits of a ranged write's shape: what it does with ranges. The shape of any other write is its lane.
+_COMPARES = 2
+_DELETES = 4
+_COUNTS = 8
+_PAGES = 16
+_LISTS = 32
+_SORTS = 64
+_REVOKES = 128
 
 
 def classified(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
