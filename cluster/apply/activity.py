@@ -123,9 +123,9 @@ class Activity:
     def _collect_some(self) -> None:
         """Collect the used time of the next CLIENTS_PER_TICK clients, in a pass over all clients."""
         remaining = self._uncollected or self._clients.all()
-        some = list(islice(remaining, CLIENTS_PER_TICK))
-        self._uncollected = remaining if len(some) == CLIENTS_PER_TICK else None
-        for client in some:
+        batch = list(islice(remaining, CLIENTS_PER_TICK))
+        self._uncollected = remaining if len(batch) == CLIENTS_PER_TICK else None
+        for client in batch:
             self._collect(client)
 
     def _collect(self, client: clients.Client) -> None:

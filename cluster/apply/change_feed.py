@@ -136,12 +136,12 @@ class ChangeFeedCalls:
         times = keyspace.times
         response = pb.RevisionTimeResponse(now_ms=self._raft.now_ms())
         if time_ms:
-            found = times.revision_at(time_ms, newest, response.now_ms)
-            if found.first == found.last:
-                response.revision = found.first
-                response.overruled = found.overruled
+            bounds = times.revision_at(time_ms, newest, response.now_ms)
+            if bounds.first == bounds.last:
+                response.revision = bounds.first
+                response.overruled = bounds.overruled
             else:
-                response.earliest_revision, response.latest_revision = found.first, found.last
+                response.earliest_revision, response.latest_revision = bounds.first, bounds.last
         for at, revision in enumerate(revisions):
             if at and at % SLICE_REVISIONS == 0:
                 yield

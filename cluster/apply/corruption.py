@@ -167,8 +167,8 @@ class CorruptionCheck:
                 next(self._steps)
             except StopIteration:
                 self._steps = None
-            except StoreDamaged as found:  # this member sends no hash
-                self._health.found(found)
+            except StoreDamaged as damage:  # this member sends no hash
+                self._health.found(damage)
                 self._steps = None
 
     def _hash_and_report(self, revision: int, entry: int) -> Steps[None]:
@@ -177,14 +177,14 @@ class CorruptionCheck:
         features = self._raft.features
         summed = features.level() >= SUM_LEVEL and features.all_published()
         request = pb.HashKVRequest(revision=revision, ordered=not summed)
-        found = self._keyspace.read(Method.HASH_KV, request.SerializeToString())
-        while isinstance(found, Scan):
+        result = self._keyspace.read(Method.HASH_KV, request.SerializeToString())
+        while isinstance(result, Scan):
             yield
-            found = found.step() or found
-        if found.status:
+            result = result.step() or result
+        if result.status:
             log.warn(f"the corruption check at revision {revision} is abandoned: a compaction has overtaken it")
             return
-        history = pb.HashKVResponse.FromString(found.body)
+        history = pb.HashKVResponse.FromString(result.body)
         state = yield from state_steps
         check = pb.HashCheck(
             hash_revision=history.hash_revision,
@@ -203,7 +203,7 @@ class CorruptionCheck:
         """Record whether the revocation of a very large lease is being swept, or was since the last call."""
         keyspace = self._keyspace
         pending = keyspace.sweeping and any(
-            one.lease and one.main < keyspace.compacted for one in keyspace.tombstones.all
+            tombstone.lease and tombstone.main < keyspace.compacted for tombstone in keyspace.tombstones.all
         )
         if pending or keyspace.lease_sweeps != self._lease_sweeps:
             self._lease_sweeps = keyspace.lease_sweeps

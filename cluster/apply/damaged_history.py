@@ -37,8 +37,8 @@ class DamagedHistory:
             return  # its iterator has ended with the error, so the next part would look like the last one
         try:
             self._feed.handle(request, term)
-        except StoreDamaged as found:
-            self._health.found(found)
+        except StoreDamaged as damage:
+            self._health.found(damage)
             if isinstance(request, RevisionRequest):
                 self._failed_revision = request
                 self._held[RevisionPart] = RevisionPart(*request, 0, request.revision + 1, [])

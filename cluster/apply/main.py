@@ -103,8 +103,8 @@ def main(argv: Sequence[str]) -> int:
         engine.on_flush = metrics.flush_seconds.observe
         try:
             return _serve(process, config, epoch, metrics, engine, keyspace, repair, reserve)
-        except StoreDamaged as found:
-            repair.interrupted(found)
+        except StoreDamaged as damaged:
+            repair.interrupted(damaged)
             with suppress(OSError):  # a damaged store refuses its last flush, and the log has those entries
                 engine.close()
             return 0

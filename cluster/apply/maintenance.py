@@ -140,8 +140,8 @@ class Maintenance:
         # An old store can have outdated permissions, and a damaged one may not be able to read its changes.
         if request.changes and not (self._recovery.behind or self._catch_up.health.damage):
             count = min(request.changes, CHANGES_MAX)
-            found = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
-            reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in found)
+            busiest = busy_prefixes(keyspace.engine, keyspace.revision, keyspace.compacted, count)
+            reply.changes.extend(pb.PrefixChanges(prefix=prefix, count=count) for prefix, count in busiest)
         self._replies.reply(caller, Result(0, self._revision, reply.SerializeToString()))
 
     def member_list(self, caller: Caller, payload: bytes) -> None:
@@ -218,7 +218,7 @@ class Maintenance:
 
     def _send_priorities(self) -> None:
         raft = self._raft
-        priorities = {one.member.ID: one.leader_priority for one in self._members}
+        priorities = {published.member.ID: published.leader_priority for published in self._members}
         priorities[raft.member_id] = self._node.publication.leader_priority
         self._informed_session = raft.session
         raft.send(Priorities(raft.session, pack_priorities(priorities)))

@@ -55,9 +55,9 @@ class Measurements:
         """The metrics that have a limit in LIMITS."""
         wanted = {limit.metric for limit in LIMITS.values()}
         for path, metrics, series in self._metric_sets:
-            if (found := [one for one in series if one.name in wanted]) and (cells := metrics.read(path)):
-                for one in found:
-                    yield one.name, Counts(one.bounds, list(cells[one.at : one.at + len(one.bounds) + 1]))
+            if (limited := [spec for spec in series if spec.name in wanted]) and (cells := metrics.read(path)):
+                for spec in limited:
+                    yield spec.name, Counts(spec.bounds, list(cells[spec.at : spec.at + len(spec.bounds) + 1]))
 
     def read(self) -> list[pb.Metric]:
         return [pb.Metric(name=name, value=value) for name, value in self._all()]
@@ -84,22 +84,22 @@ class Measurements:
     @cached_property
     def _metric_sets(self) -> list[tuple[str, MetricSet, list[SeriesSpec]]]:
         """The file of each metric set, and the series that are read from it."""
-        found = []
+        sets = []
         for process, metrics in metric_sets(self._config.gateways).items():
             path = os.path.join(metrics_directory(self._config.run_dir), process)
             own_labels = ((), (("process", process),))
-            wanted = [one for one in metrics.series if one.labels in own_labels or one.name == _PEER_LAG]
-            found.append((path, metrics, wanted))
-        return found
+            wanted = [spec for spec in metrics.series if spec.labels in own_labels or spec.name == _PEER_LAG]
+            sets.append((path, metrics, wanted))
+        return sets
 
     def _from_metric_sets(self) -> Iterator[tuple[str, float]]:
         for path, metrics, series in self._metric_sets:
             cells = metrics.read(path)
             if not cells:
                 continue
-            for one in series:
-                name, kind, _, _, bounds, at = one
-                labels = metrics.labels(one, cells)
+            for spec in series:
+                name, kind, _, _, bounds, at = spec
+                labels = metrics.labels(spec, cells)
                 if labels is None:  # no member has this slot
                     continue
                 if kind == "histogram":

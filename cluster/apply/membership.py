@@ -309,10 +309,10 @@ def list_members(membership: Membership, published: Iterable[pb.MemberPublish]) 
 def lowest_version(membership: Membership, published: Iterable[pb.MemberPublish]) -> str:
     """The cluster version: the lowest version of any member, without the patch number, as in etcd. Members that have
     never started are ignored. Returns "" if none has started."""
-    found = [each.etcd_version or version.ETCD_FIRST for each in published if each.member.ID in membership.members]
-    if not found:
+    versions = [each.etcd_version or version.ETCD_FIRST for each in published if each.member.ID in membership.members]
+    if not versions:
         return ""
-    major, minor = min([int(number) for number in text.split(".")[:2]] for text in found)
+    major, minor = min([int(number) for number in text.split(".")[:2]] for text in versions)
     return f"{major}.{minor}.0"
 
 

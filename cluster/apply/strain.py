@@ -94,4 +94,4 @@ class Strain:
 
     def findings(self) -> Iterator[tuple[str, float]]:
         """Each limit that stays exceeded, with its latest value."""
-        return ((cause, one.value) for cause, one in self._excess.items() if one.intervals >= INTERVALS_MIN)
+        return ((cause, excess.value) for cause, excess in self._excess.items() if excess.intervals >= INTERVALS_MIN)

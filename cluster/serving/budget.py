@@ -303,7 +303,7 @@ class Budget:
         if self._first is None and self.total.unread < SIZES.unread:
             starved = self._starved()
             if starved:
-                holder = min(starved, key=lambda one: one.address.held)
+                holder = min(starved, key=lambda candidate: candidate.address.held)
                 self._first = self._unpark(holder, holder.parked)
                 self._stuck_ticks = 0
                 self._waiting[holder] = self._waiting.pop(holder)
@@ -318,7 +318,11 @@ class Budget:
     def _starved(self) -> list[Holder]:
         """The connections with parked jobs that cannot free memory by reading their own responses."""
         spare = self._has_spare()
-        return [one for one in self._waiting if one.parked and (one.unread < SMALL_BYTES or (one.withholds and spare))]
+        return [
+            holder
+            for holder in self._waiting
+            if holder.parked and (holder.unread < SMALL_BYTES or (holder.withholds and spare))
+        ]
 
     def _has_spare(self) -> bool:
         return self.total.unread < SIZES.unread - SIZES.unread // 4
@@ -367,7 +371,7 @@ class Budget:
         """
         unread = sum([holder.unread for holder in self._holders])
         holders = [holder for holder in self._holders if holder.disconnect and holder.unread >= SMALL_BYTES]
-        holders.sort(key=lambda one: (0 < before.get(one, 0) <= one.unread, one.address.unread, one.unread))
+        holders.sort(key=lambda other: (0 < before.get(other, 0) <= other.unread, other.address.unread, other.unread))
         while holders and unread > goal:
             unread -= holders[-1].unread
             self.disconnect(holders.pop())

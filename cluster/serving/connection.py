@@ -108,8 +108,8 @@ class Connections:
         return self._open(identity) if connection is None else connection
 
     def _open(self, identity: bytes) -> Connection:
-        found = self.sockets.address(identity)
-        address = _GONE if found is None else found
+        known_address = self.sockets.address(identity)
+        address = _GONE if known_address is None else known_address
 
         def disconnect() -> None:
             self.sockets.disconnect(identity)
@@ -118,7 +118,7 @@ class Connections:
         holder = self._budget.open(address, disconnect if address else None)
         connection = self.by_identity[identity] = self._new(identity, address, holder)
         self._opened += 1
-        connection.check_at = (self._ticks + 1 if found is None else self._opened) % len(self._checks)
+        connection.check_at = (self._ticks + 1 if known_address is None else self._opened) % len(self._checks)
         self._checks[connection.check_at][connection] = None
         return connection
 

@@ -34,7 +34,7 @@ def slices(frame: bytes) -> list[bytes]:
 
     A malformed batch stays whole, so that it is refused as a whole.
     """
-    found: list[bytes] = []
+    batches: list[bytes] = []
     at = 0
     begin = 0
     count = 0
@@ -42,7 +42,7 @@ def slices(frame: bytes) -> list[bytes]:
     before = b""
     while at + _HEADER_BYTES <= len(frame) and count <= wire.BATCH_RECORDS_MAX:
         if count and count % SLICE_RECORDS == 0:
-            found.append(before + frame[begin:at])
+            batches.append(before + frame[begin:at])
             begin = at
             before = session
         length = frame[at] | frame[at + 1] << 8 | frame[at + 2] << 16 | frame[at + 3] << 24
@@ -51,9 +51,9 @@ def slices(frame: bytes) -> list[bytes]:
             session = len(name).to_bytes(4, "little") + frame[at + 4 : at + _HEADER_BYTES] + name if name else b""
         at = at + _HEADER_BYTES + length
         count = count + 1
-    if at != len(frame) or count > wire.BATCH_RECORDS_MAX or not found:
+    if at != len(frame) or count > wire.BATCH_RECORDS_MAX or not batches:
         return [frame]
-    return [*found, before + frame[begin:]]
+    return [*batches, before + frame[begin:]]
 
 
 class _Input:

@@ -153,7 +153,7 @@ class Outbox:
             self._measure(connection)
 
     def _frame_records(self, connection: Connection) -> None:
-        records = [one.encode() if isinstance(one, OpenRecord) else one for one in connection.records]
+        records = [record.encode() if isinstance(record, OpenRecord) else record for record in connection.records]
         connection.records = []
         connection.new_bytes = 0
         large = records.pop() if len(records[-1]) > FRAME_BYTES else b""  # not copied again; no other is as large

@@ -200,8 +200,8 @@ class Groups:
         """Replace the topic of each group with a reader who has lost access to its range. Returns the final
         publications of the old topics."""
         groups = self._by_spec.values()
-        found = [one.topic for one in groups if not all(may_read(reader, one.spec) for reader in one.readers)]
-        return [last for topic in found for last in self.replace_topic(topic, now)]
+        revoked = [group.topic for group in groups if not all(may_read(reader, group.spec) for reader in group.readers)]
+        return [last for topic in revoked for last in self.replace_topic(topic, now)]
 
     def add_reader(self, topic: bytes, reader: Owner) -> None:
         """Record that a user was given this topic, or might be receiving it."""
@@ -282,21 +282,23 @@ class Groups:
     ) -> Iterator[bytes]:
         """The publications for `changes`, which are all up to revision `last`. `header` is a WatchResponse's header.
         The subscribers of keys in `tombstones` see a gap, and get these changes from their streams."""
-        found: dict[Group, list[ParsedChange]] = {}
+        by_group: dict[Group, list[ParsedChange]] = {}
         for change in changes:
             for interval in self._ranges.containing(change.key):
                 for group in interval.values:
                     if change.kind not in group.spec.filters:
-                        found.setdefault(group, []).append(change)
+                        by_group.setdefault(group, []).append(change)
         for tombstone in tombstones:
             for group in self._by_spec.values():
                 if DELETE not in group.spec.filters and group.spec.overlaps(tombstone.start, tombstone.end):
-                    self._omit(group, min([tombstone.main, *[one.revision for one in found.pop(group, [])]]), last)
+                    self._omit(
+                        group, min([tombstone.main, *[event.revision for event in by_group.pop(group, [])]]), last
+                    )
                     if group.subscribed:
                         yield group.publication(last, b"", now)
-        for group, events in found.items():
+        for group, events in by_group.items():
             if group.subscribed:
-                fields = [event_field(one, group.spec.prev_kv) for one in events]
+                fields = [event_field(event, group.spec.prev_kv) for event in events]
                 if sum([len(field) for field in fields]) <= PUBLICATION_BYTES_MAX:
                     yield group.publication(last, b"".join([header, *fields]), now)
                 else:

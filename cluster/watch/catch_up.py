@@ -146,7 +146,7 @@ class CatchUp:
 
     def oldest_needed(self) -> int:
         """The first revision that a watcher whose client keeps up has not been sent."""
-        adopted = [one.scan.position + 1 for one in self._passes if one.scan.is_synced]
+        adopted = [running.scan.position + 1 for running in self._passes if running.scan.is_synced]
         return min([self._delivery.oldest_needed(), *adopted])
 
     def _slice_bytes(self, current: Pass) -> int:
@@ -175,7 +175,7 @@ class CatchUp:
         _end_selection(current)  # an earlier request was lost
         if len(current.scan.bundles) + len(current.waiting) > SELECTING_WATCHERS:
             return b""
-        specs = {bundle.spec for bundle in current.scan.bundles.values()} | {one[2].spec for one in current.waiting}
+        specs = {bundle.spec for bundle in current.scan.bundles.values()} | {item[2].spec for item in current.waiting}
         if len(specs) > SELECTED_SPECS or sum([len(one.key) + len(one.end or b"") for one in specs]) > SELECTION_BYTES:
             return b""
         current.selected = specs
@@ -291,7 +291,7 @@ def _selected(spec: WatchSpec) -> Selected:
 
 def _end_selection(current: Pass) -> None:
     """Move the watchers that a selective request did not cover into this pass, or the next one if they are late."""
-    for one in current.unselected:
-        heappush(current.waiting if one[0] > current.reached else current.late, one)
+    for queued in current.unselected:
+        heappush(current.waiting if queued[0] > current.reached else current.late, queued)
     current.selected = None
     current.unselected = []

@@ -114,6 +114,6 @@ def bookmark_record(watcher: Watcher, response: Response) -> bytes:
 
 def shared_record(watchers: Sequence[Watcher], header: bytes, events: Sequence[bytes]) -> bytes:
     """One record that delivers `events` to all of `watchers`."""
-    ids = struct.pack(f"<{'Qq' * len(watchers)}", *(n for one in watchers for n in (one.stream.id, one.id)))
+    ids = struct.pack(f"<{'Qq' * len(watchers)}", *(n for watcher in watchers for n in (watcher.stream.id, watcher.id)))
     payload = b"".join([SHARED_HEAD.pack(len(watchers)), ids, header, *events])
     return wire.encode(Method.WATCH, Kind.STREAM_SHARE, 0, 0, payload)

@@ -101,13 +101,13 @@ class LargeRevisions:
     def add_changes(self, changes: Sequence[ParsedChange], bytes_max: int) -> list[tuple[Watcher, str]]:
         """Add the next changes of the revision. `bytes_max`: the size limit of a fragment. Returns the watchers that
         must be cancelled, each with the reason."""
-        found: dict[WatchSpec, list[bytes]] = {}
+        by_spec: dict[WatchSpec, list[bytes]] = {}
         for change in changes:
             for interval in self._specs.containing(change.key):
                 for spec in interval.values:
                     if change.kind not in spec.filters:
-                        found.setdefault(spec, []).append(event_field(change, spec.prev_kv))
-        for spec, events in found.items():
+                        by_spec.setdefault(spec, []).append(event_field(change, spec.prev_kv))
+        for spec, events in by_spec.items():
             self._events[spec] += _joined(events, bytes_max)
             self._counts[spec] += len(events)
             self._bytes[spec] += sum([len(event) for event in events])
@@ -121,7 +121,7 @@ class LargeRevisions:
         sizes = self._bytes
         total = sum(self._bytes.values())
         dropped: dict[WatchSpec, int] = {}
-        for spec in sorted(sizes, key=lambda one: sizes[one], reverse=True):
+        for spec in sorted(sizes, key=lambda candidate: sizes[candidate], reverse=True):
             if total <= SIZES.revision_events:
                 break
             dropped[spec] = sizes.pop(spec)
@@ -148,7 +148,8 @@ class LargeRevisions:
         self._recipients = []
         self.fetching = 0
         self.ready = {
-            one: FetchedRevision(one, revision, self._counts[one.spec], self._events[one.spec]) for one in watchers
+            watcher: FetchedRevision(watcher, revision, self._counts[watcher.spec], self._events[watcher.spec])
+            for watcher in watchers
         }
         self._events = {}
         self._counts = {}

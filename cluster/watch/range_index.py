@@ -135,9 +135,9 @@ def _in_order(root: _Node[T] | None) -> Iterator[_Node[T]]:
         while node is not None:
             stack.append(node)
             node = node.left
-        found = stack.pop()
-        node = found.right
-        yield found
+        visited = stack.pop()
+        node = visited.right
+        yield visited
 
 
 def _balanced(nodes: list[_Node[T]]) -> _Node[T] | None:
@@ -206,20 +206,20 @@ class RangeIndex(Generic[T]):
 
     def containing(self, key: bytes) -> list[Interval[T]]:
         """The intervals that contain the key, each once."""
-        found = []
+        intervals = []
         interval = self._single.get(key)
         if interval is not None:
-            found.append(interval)
+            intervals.append(interval)
         for length, by_prefix in self._prefix.items():
             if length <= len(key):
                 interval = by_prefix.get(key[:length])
                 if interval is not None:
-                    found.append(interval)
+                    intervals.append(interval)
         if self._starts:
-            found += [self._from[start] for start in self._starts[: bisect_right(self._starts, key)]]
+            intervals += [self._from[start] for start in self._starts[: bisect_right(self._starts, key)]]
         if self._tree.intervals:
-            found += self._tree.containing(key)
-        return found
+            intervals += self._tree.containing(key)
+        return intervals
 
 
 def _discard(interval: Interval[T], value: T) -> bool:

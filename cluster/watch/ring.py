@@ -42,7 +42,7 @@ class Ring:
     def add(self, block: Sequence[ParsedChange], revision: int, tombstones: Sequence[RangeTombstone] = ()) -> None:
         """Add all changes and range tombstones after the last block up to `revision`."""
         if tombstones:
-            self._tombstones = [*[one for one in self._tombstones if one.main > self.floor], *tombstones]
+            self._tombstones = [*[kept for kept in self._tombstones if kept.main > self.floor], *tombstones]
         size = sum(len(change.event) + len(change.prev) for change in block)
         self._blocks.append(block)
         self._ends.append(revision)
@@ -66,7 +66,7 @@ class Ring:
         """
         assert self.floor < revision <= self._ends[-1], (self.floor, revision)
         at = bisect_left(self._ends, revision)
-        changes = [one for one in self._blocks[at] if one.revision >= revision]
+        changes = [change for change in self._blocks[at] if change.revision >= revision]
         size = self._weight(at)
         while at + 1 < len(self._ends) and size + self._weight(at + 1) <= bytes_max:
             at += 1
@@ -79,4 +79,4 @@ class Ring:
 
     def tombstones(self, first: int, last: int) -> list[RangeTombstone]:
         """The range tombstones of these revisions, which are above the floor."""
-        return [one for one in self._tombstones if first <= one.main <= last]
+        return [tombstone for tombstone in self._tombstones if first <= tombstone.main <= last]

@@ -181,7 +181,7 @@ class Parcel:
     def events(self) -> bytes:
         """All changes, encoded as the `events` fields of a WatchResponse."""
         if not self._events:
-            self._events = b"".join([event_field(one, self.prev_kv) for one in self.changes])
+            self._events = b"".join([event_field(change, self.prev_kv) for change in self.changes])
         return self._events
 
     def joined(self, later: Parcel) -> Parcel:

@@ -47,11 +47,11 @@ class JwtTokens:
                 self._private = self._public = algorithm.prepare_key(_hmac_key(private, options.method))
                 return
             self._private = algorithm.prepare_key(private) if private else None
-            own = self._private.public_key() if private else None
-            self._public = algorithm.prepare_key(_public_key(public)) if public else own
+            derived_public = self._private.public_key() if private else None
+            self._public = algorithm.prepare_key(_public_key(public)) if public else derived_public
         except (jwt.InvalidKeyError, AttributeError, TypeError, ValueError) as error:
             raise ValueError(f"the key doesn't fit {options.method}: {error}") from error
-        if own is not None and own != self._public:
+        if derived_public is not None and derived_public != self._public:
             raise ValueError(f"{options.public} is not the public key of {options.private}")
 
     @property

@@ -292,8 +292,12 @@ class Logins:
                 login.used = float("-inf")
             self._tokens.clear()
         elif self._ticks % PURGE_TICKS == 0:
-            self._tokens = {token: one for token, one in self._tokens.items() if self._now - one.used <= self._ttl}
+            self._tokens = {
+                token: state for token, state in self._tokens.items() if self._now - state.used <= self._ttl
+            }
         if self._ticks % PURGE_TICKS == 0:
             closed = [identity for identity in self._slots if self._is_gone(identity)]
             self._closed_slots = {identity: self._slots.pop(identity) for identity in closed}
-            self._unresolved = {one: kept for one, kept in self._unresolved.items() if not self._is_gone(one)}
+            self._unresolved = {
+                connection: kept for connection, kept in self._unresolved.items() if not self._is_gone(connection)
+            }

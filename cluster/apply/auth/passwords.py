@@ -236,22 +236,22 @@ class Passwords:
         request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest
         if caller.method == Method.USER_ADD:
             request = parsed(pb.AuthUserAddRequest, payload)
-            without = request.options.no_password
-            if request.is_hashed and not without:
+            has_no_password = request.options.no_password
+            if request.is_hashed and not has_no_password:
                 self._propose(caller, _with_hash(request).SerializeToString())
                 return
             request.is_hashed = False
         else:
             request = parsed(pb.AuthUserChangePasswordRequest, payload)
-            without = not request.password
-            if without and request.hashedPassword:
+            has_no_password = not request.password
+            if has_no_password and request.hashedPassword:
                 _check_hash(request.hashedPassword)
                 self._propose(caller, request.SerializeToString())
                 return
         password = request.password.encode()
         request.password = ""
         request.hashedPassword = ""  # in all other cases a client's hash is ignored, as in etcd
-        if without:
+        if has_no_password:
             self._propose(caller, request.SerializeToString())
             return
         if len(password) > PASSWORD_BYTES_MAX:

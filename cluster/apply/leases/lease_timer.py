@@ -245,15 +245,15 @@ class LeaseTimer:
             if id not in self._leases.granted:
                 del deadlines[id]
                 continue
-            own = 1 + self._leases.count(id, EXPIRE_WORK)
-            if ended and work + own > EXPIRE_WORK:
+            lease_work = 1 + self._leases.count(id, EXPIRE_WORK)
+            if ended and work + lease_work > EXPIRE_WORK:
                 heapq.heappush(heap, entry)  # left for the next log entry
                 break
             del deadlines[id]
             ended.append(id)
-            self._expiring[id] = _Expiry(now, own)
-            self._work += own
-            work += own
+            self._expiring[id] = _Expiry(now, lease_work)
+            self._work += lease_work
+            work += lease_work
         return ended
 
     def _overdue(self, now: float) -> tuple[list[int], int]:
@@ -261,12 +261,12 @@ class LeaseTimer:
         fit into one entry, and their work."""
         again: list[int] = []
         work = 0
-        for id, (since, own) in self._expiring.items():
+        for id, (since, lease_work) in self._expiring.items():
             if now - since > self._retry_seconds:
-                if again and work + own > EXPIRE_WORK:
+                if again and work + lease_work > EXPIRE_WORK:
                     break
                 again.append(id)
-                work += own
+                work += lease_work
         for id in again:
             self._expiring[id] = _Expiry(now, self._expiring[id].work)
         return again, work
@@ -300,7 +300,7 @@ class LeaseTimer:
         if now >= self._checkpoint_at:
             self._checkpoint_at = now + CHECKPOINT_SECONDS
             self._checkpointing = iter(list(self._deadlines))
-        found: list[tuple[int, int]] = []
+        due: list[tuple[int, int]] = []
         granted = self._leases.granted
         for id in islice(self._checkpointing, SLICE):
             ttl = granted.get(id, 0)
@@ -308,10 +308,10 @@ class LeaseTimer:
             if ttl > CHECKPOINT_SECONDS and deadline is not None:
                 left = int(deadline / 1000 - now)
                 if 0 < left < ttl - 1:
-                    found.append((id, left + 1))
-            if len(found) == CHECKPOINT_MAX:
+                    due.append((id, left + 1))
+            if len(due) == CHECKPOINT_MAX:
                 break
-        return found
+        return due
 
     def checkpoints_proposed(self, number: int, ids: Sequence[int], now: float) -> None:
         """Record that checkpoints of these leases are in flight in batch `number`, which was proposed `once`

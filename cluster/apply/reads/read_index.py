@@ -203,8 +203,14 @@ class PendingReads:
 
     def _lists(self) -> list[list[Read]]:
         request = self._in_flight.reads if self._in_flight is not None else []
-        overtaken = [one.reads for one in self._overtaken]
-        return [self._arrived, self._serializable, *overtaken, request, *[one.reads for _, one in self._confirmed]]
+        overtaken = [earlier.reads for earlier in self._overtaken]
+        return [
+            self._arrived,
+            self._serializable,
+            *overtaken,
+            request,
+            *[confirmed.reads for _, confirmed in self._confirmed],
+        ]
 
     def _remove(self, lists: list[list[Read]], matches: Callable[[Read], bool]) -> list[Read]:
         removed: list[Read] = []
@@ -213,7 +219,7 @@ class PendingReads:
             reads[:] = [read for read in reads if not matches(read)]
         if removed:
             self.waiting -= len(removed)
-            self._overtaken = [one for one in self._overtaken if one.reads]
+            self._overtaken = [request for request in self._overtaken if request.reads]
             first = list(self._confirmed)[:1] if self.recovering else []  # the recovery still needs this index
-            self._confirmed = deque([one for one in self._confirmed if one[1].reads] or first)
+            self._confirmed = deque([confirmed for confirmed in self._confirmed if confirmed[1].reads] or first)
         return removed

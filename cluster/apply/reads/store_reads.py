@@ -47,8 +47,8 @@ class StoreReads:
             return keyspace.read(caller.method, payload, in_parts=True) if handler is None else handler(caller, payload)
         except errors.KvorumError as error:
             self._replies.fail(caller, error)
-        except StoreDamaged as found:
-            self._replies.fail(caller, self._health.found(found))
+        except StoreDamaged as damage:
+            self._replies.fail(caller, self._health.found(damage))
         return None
 
     def is_repeatable(self, caller: Caller) -> bool:
@@ -62,8 +62,8 @@ class StoreReads:
         """Run the next slice."""
         try:
             return scan.step() or scan
-        except StoreDamaged as found:
-            error = self._health.found(found)
+        except StoreDamaged as damage:
+            error = self._health.found(damage)
             # A write was applied, so its error must not invite a retry.
             return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
 

@@ -147,10 +147,10 @@ def main(argv: Sequence[str]) -> int:
         with open(pipe, "wb", WRITE_BYTES) as out:
             try:
                 return _export(store, mark, argv[4:] if int(argv[3]) else None, out)
-            except StoreDamaged as found:
+            except StoreDamaged as damaged:
                 # Before the pipe is closed, because apply then kills this process. Apply locates and logs the damage.
                 if not damage.reported(store):
-                    damage.report(store, found)
+                    damage.report(store, damaged)
                 return 1
     except BrokenPipeError:  # the apply process has closed the pipe
         return 0

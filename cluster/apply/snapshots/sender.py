@@ -191,8 +191,8 @@ class Snapshots:
         self._end_abandoned()
         if request.member:
             self._end_earlier(request.member)
-        alike = [one for one in self._snapshots.values() if bool(one.order.member) == bool(request.member)]
-        if len(alike) >= (MEMBER_SNAPSHOTS_MAX if request.member else SIZES.exports):
+        same_kind = [other for other in self._snapshots.values() if bool(other.order.member) == bool(request.member)]
+        if len(same_kind) >= (MEMBER_SNAPSHOTS_MAX if request.member else SIZES.exports):
             raise TOO_MANY
         mark = self._flushes.flush()
         if mark < request.applied:

@@ -95,8 +95,8 @@ class StoreRepair:
         if not exists(self._relapse):
             try:
                 return self._open_store()
-            except StoreDamaged as found:
-                health.found(found)
+            except StoreDamaged as damaged:
+                health.found(damaged)
         return self._open_stand_in()
 
     def _open_store(self) -> tuple[RocksEngine, Keyspace]:

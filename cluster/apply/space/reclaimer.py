@@ -120,8 +120,8 @@ class Reclaimer:
         if may_propose and quota and (size > start * quota or resume is not None) and self._is_settled():
             try:
                 action = self._act(size, quota, resume, policy.young_goal(size, quota, resume, reserve, start))
-            except StoreDamaged as found:  # the other members reclaim for the cluster
-                self._health.found(found)
+            except StoreDamaged as damage:  # the other members reclaim for the cluster
+                self._health.found(damage)
                 self.enabled = False
                 self._metrics.reclaimable_bytes.set(0)
         self.busy = action is Action.COUNT
@@ -146,8 +146,8 @@ class Reclaimer:
         quota = self._quota.quota_bytes
         resume: int | None = None
         for member, excess in self._keyspace.alarms.by_quota.items():
-            theirs, size = self._limits_of(member, excess)
-            quota = min(quota, theirs) if quota and theirs else quota or theirs
+            member_quota, size = self._limits_of(member, excess)
+            quota = min(quota, member_quota) if quota and member_quota else quota or member_quota
             resume = size if resume is None else min(resume, size)
         return quota, resume
 

@@ -117,8 +117,8 @@ class Sweeper:
         cost = self._cost_clock()
         try:
             self.sweeping = self._keyspace.sweep()
-        except StoreDamaged as found:  # the next compaction or large deletion tries this step again
-            self._health.found(found)
+        except StoreDamaged as damage:  # the next compaction or large deletion tries this step again
+            self._health.found(damage)
             self.sweeping = False
             for caller, _ in self._physical:
                 self._replies.fail(caller, errors.Ambiguous(f"{DAMAGED}, so its space is not freed"))
