@@ -129,7 +129,7 @@ class Relay:
     def _passes(self, connection: Connection, direction: str, data: bytes) -> bool:
         """Whether to forward this piece. A wait in this method holds back its direction."""
         self._flows.wait()
-        if self.stalls_at(data):
+        if direction not in connection.stalled and self.stalls_at(data):
             connection.stall(direction)
         return direction not in connection.stalled
 
