@@ -253,7 +253,7 @@ class _Feed:
         except KvorumError as error:
             self._unread.put(error)
         except (*BROKEN, ValueError) as error:
-            self._unread.put(errors.ConnectionLost(f"the watch has ended: {error or type(error).__name__}"))
+            self._unread.put(errors.ConnectionLost(f"the watch has ended: {str(error) or type(error).__name__}"))
 
     def _lines(self) -> Iterator[bytes]:
         line = bytearray()

@@ -62,7 +62,7 @@ class Url:
     def failure(self, error: Exception) -> errors.KvorumError:
         """The KvorumError to raise for an error of a connection to this URL (see BROKEN)."""
         kind = errors.DeadlineExceeded if isinstance(error, TimeoutError) else errors.ConnectionLost
-        text = f"{self.address}: {error or type(error).__name__}"
+        text = f"{self.address}: {str(error) or type(error).__name__}"
         if isinstance(error, ssl.SSLCertVerificationError):
             if error.verify_code in tls_causes.NO_ISSUER:
                 text += f": {tls_causes.explain(error, self.tls.files.ca_file, self.tls.json_context)}"

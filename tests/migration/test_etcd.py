@@ -252,3 +252,8 @@ def test_failover_never_continues_with_another_cluster(address: str) -> None:
 def test_the_defaults_of_a_url(text: str, tls: Tls, expected: str) -> None:
     url = Url(text, LoadedTls(tls))
     assert f"{url.scheme}://{url.address}" == expected
+
+
+def test_an_error_without_a_text_is_named_by_its_class() -> None:
+    url = Url("http://127.0.0.1:2379", LoadedTls(Tls()))
+    assert "127.0.0.1:2379: ConnectionResetError" in str(url.failure(ConnectionResetError()))
