@@ -201,8 +201,8 @@ class AuditFile:
         if not data:
             return
         self._dequeued += len(data)
-        if self._torn:
-            data = b"\n" + data
+        separator = b"\n" if self._torn else b""
+        data = separator + data
         written = 0
         try:
             file = self._files.file_for(len(data))
@@ -213,7 +213,7 @@ class AuditFile:
         except OSError as error:
             self._torn = self._torn or written > 0
             self._error = error.strerror or str(error)
-            self._lost += data.count(b"\n", written)
+            self._lost += data.count(b"\n", max(written, len(separator)))
 
     def _report(self) -> None:
         count = self._refused + self._lost - self._reported

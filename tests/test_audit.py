@@ -158,6 +158,19 @@ def test_a_full_disk_costs_lines_and_tears_none(
     assert f"the audit log {path} lacks 2 lines: No space left on device" in capfd.readouterr().err
 
 
+def test_the_end_of_a_torn_line_does_not_count_as_a_lost_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def file_for(self: _Files, size: int) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    lost: list[int] = []
+    files = AuditFile(str(tmp_path / "audit.log"), lost.append)
+    files._torn = True
+    monkeypatch.setattr(_Files, "file_for", file_for)
+    files.write("one\n")
+    files.close()
+    assert lost == [1]
+
+
 def test_what_the_thread_cannot_take_is_dropped_and_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "WAITING_BYTES_MAX", 10)
     monkeypatch.setattr(audit, "PAUSE_SECONDS", 2 * HANG_SECONDS)
