@@ -141,7 +141,8 @@ class Supervisor:
 
     def _enter(self, run_dir: RunDir) -> None:
         """Switch to this run directory. Processes that start from now on use it."""
-        self.run_dir, self.config = run_dir, node_key.prepare(self.config._replace(run_dir=run_dir.path))
+        self.run_dir = run_dir  # first, so that it is the one to be removed after an error
+        self.config = node_key.prepare(self.config._replace(run_dir=run_dir.path))
         os.mkdir(metrics_directory(run_dir.path), 0o700)
         self._node_json = os.path.join(run_dir.path, "node.json")
         self.config.save(self._node_json)

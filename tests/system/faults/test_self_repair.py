@@ -19,6 +19,7 @@ import kvorum
 from cluster.runtime.exits import Exit
 from cluster.supervisor.process_manager import CRASH_LOOP_FAILURES
 from kvorum import errors
+from kvorum.keys import NODE_KEY_NAME
 from storage.engine.copies import data_files
 from storage.snapshot import damage
 from tests.system.faults.damage import KEYS, flip_a_value, flush, put_keys, read_all, shorten_all, tied
@@ -309,6 +310,18 @@ def test_a_node_moves_to_a_new_run_directory_when_its_own_is_removed(tmp_path: P
         assert cluster.stop(0) == 0
         assert not old.exists()
         assert not new.exists()
+
+
+def test_a_node_that_cannot_enter_its_new_run_directory_says_why_and_removes_it(tmp_path: Path) -> None:
+    with Cluster(tmp_path, nodes=1) as cluster:
+        eventually(lambda: " serves on " in cluster.log(0))
+        old = run_dir(cluster)
+        (cluster.data_dir(0) / NODE_KEY_NAME).mkdir()  # so the key cannot be removed
+        shutil.rmtree(old)
+        eventually(lambda: "cannot move to a new run directory" in cluster.log(0))
+        cluster.stop(0)
+        assert "Traceback" not in cluster.log(0)
+        assert not list(old.parent.iterdir())
 
 
 def test_a_process_that_keeps_crashing_shows_in_livez_the_log_and_the_metrics(tmp_path: Path) -> None:
