@@ -159,7 +159,7 @@ class Maintenance:
     def downgrade(self, caller: Caller, payload: bytes) -> None:
         """Refuse etcd's Maintenance.Downgrade with the error that fits the request.
 
-        No older release can read this release's data, so no target is valid yet.
+        No target is valid: going back to an earlier release needs no such request (docs/operate/upgrade.md).
         """
         request = parsed(pb.DowngradeRequest, payload)
         if request.action not in pb.DowngradeRequest.DowngradeAction.values():
