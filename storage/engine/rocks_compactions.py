@@ -364,8 +364,8 @@ class Compactions:
     def close(self) -> bool:
         """Cancel any manual compaction, and stop the threads. Returns whether a compaction was cancelled, after which
         RocksDB does no more background work."""
-        self._closing = True
         cancelled = not self._is_not_compacting
+        self._closing = True
         if cancelled:
             self._db.cancel_all_background(False)
         self._blob_sizes.cancel()
