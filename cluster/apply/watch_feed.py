@@ -219,7 +219,7 @@ class WatchFeed:
     def tick(self, term: int) -> None:
         """Send the store's revisions and the term to the watch process.
 
-        Stop delaying the sweep for it if it is silent.
+        If the sweep has waited for a report of that process for more than HOLD_TICKS, let it continue.
         """
         keyspace = self._keyspace
         if keyspace.sweep_limits.get(_READER, keyspace.compacted) < keyspace.compacted:

@@ -28,8 +28,8 @@ from native.poller import Dealer, Poller
 
 TIMEOUT_SECONDS = 10.0
 MISMATCH_SECONDS = 3.0
-"""How long the member list must differ from --initial-cluster before that is an error; at least an election timeout
-applies. A member may not have applied this node's MemberAdd yet."""
+"""How long the member list must differ from --initial-cluster before that is an error, because a member may not have
+applied this node's MemberAdd yet. If the election timeout is longer, it is used instead."""
 RETRY_SECONDS = 0.2
 POLL_MS = 20
 ADDRESSES_MAX = 60

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 PURGE_TICKS = 100
 CLOSED_MAX = 4096
-"""How many closed connections make their remembered addresses expire early. An address is kept for at least
+"""The most addresses of closed connections in one generation, of which two are kept. So an address is kept for at least
 PURGE_TICKS, or until this many more connections have closed."""
 JSON_CALL = 3 << 30
 """The two bits that are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's

@@ -71,7 +71,9 @@ class Elections:
         self._rng = rng
         self._elapsed = 0
         self._timeout = 0
-        self._hurry = 0  # ticks left of the fast election after a leader's crash (see the module docstring)
+        # The ticks left of the fast election after a leader's crash (see the module docstring). They count down only
+        # while this member does not lead.
+        self._hurry = 0
         self._votes: dict[int, bool] = {}
         self._is_forced = False  # the last candidacy was requested by the leader
         self._out = Ready()

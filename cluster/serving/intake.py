@@ -76,7 +76,7 @@ class Intake:
         self.inputs: dict[bytes, _Input] = {}
         """The waiting frames of each connection, by identity.
 
-        Its later frames must be added too, to keep their order.
+        While a connection is listed here, its later frames must be added too, to keep their order.
         """
 
     def add(self, connection: Connection, share: Share, frames: list[bytes], handle: Callable[[bytes], None]) -> None:

@@ -89,7 +89,8 @@ class WatchClients:
         """The streams that require a leader, each with the tick at which it was opened, the oldest first
         (cluster/watch/dismissal.py)."""
         self.without_requirement: OrderedDict[Stream, int] = OrderedDict()
-        """The native streams that require no leader, each with the tick at which it was opened, the oldest first."""
+        """The streams that require no leader, except those of a gateway's clients, each with the tick at which it was
+        opened, the oldest first."""
         self.waiting: dict[Stream, None] = {}
         """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
         self.quiet: OrderedDict[Watcher, int] = OrderedDict()

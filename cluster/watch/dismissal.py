@@ -36,7 +36,10 @@ from kvorum import errors
 from kvorum.wire import Method
 
 STEP_CLOSES = 64
-"""The number of streams plus watchers that one step closes. A stream is never split between steps."""
+"""The limit for the streams and their watchers, counted together, that one step closes.
+
+A stream is never split between steps, so the last one can exceed the limit.
+"""
 
 
 class Dismissal:

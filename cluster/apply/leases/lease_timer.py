@@ -147,7 +147,10 @@ class LeaseTimer:
         self._deadlines[id] = ms
 
     def _take_over(self, now: float) -> None:
-        """Give the next SLICE leases their first deadline here: the full TTL, or the time of their checkpoint."""
+        """Give the next SLICE leases their first deadline under this lessor.
+
+        A lease gets the remaining time that its checkpoint records or, without one, its full TTL.
+        """
         granted = self._leases.granted
         remaining = self._leases.remaining
         for _ in range(SLICE):

@@ -34,9 +34,9 @@ from storage.keyspace import Result, Scan
 from storage.state.commit import Commit
 
 PATIENCE_SECONDS = 10.0
-"""The time after which an expiry or a checkpoint that the log has not applied is proposed again.
+"""The time after which an expiry or a checkpoint's reset that the log has not applied is proposed again.
 
-Lost proposals are repeated much sooner.
+A checkpoint that is so late is not repeated, but settled by a later batch. Lost proposals are repeated much sooner.
 """
 
 _LEASE = struct.Struct("<q")

@@ -171,9 +171,9 @@ class Proposals:
         return epoch > self.epoch or (epoch == self.epoch and in_header > self._nonce + self._number)
 
     def move_to(self, epoch: int, now: int) -> None:
-        """Propose all pending batches again in a higher epoch.
+        """Continue in a higher epoch, and propose the pending batches again in it.
 
-        They must all be overtaken, or could be applied twice.
+        The caller must know that all of them are overtaken. Otherwise they could be applied twice.
         """
         self.epoch = epoch
         for pending in list(self._pending.values()):

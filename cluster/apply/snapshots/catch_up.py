@@ -72,7 +72,10 @@ class Fetcher(Protocol):
 
 
 class Replaced(Exception):
-    """Raised when a snapshot must replace the store. This process must close the store, install it, and exit."""
+    """Raised when a snapshot must replace the store.
+
+    This process must close the store, install the snapshot, and exit.
+    """
 
 
 class Replayed(Exception):

@@ -342,9 +342,10 @@ class Reception:
         raise errors.NoLeader  # by this text, clients know that the write had no effect
 
     def _accept_only_members(self, caller: Caller, record: wire.Record) -> None:
-        """Raise Unavailable unless the call comes from a member's own process, while auth is not enabled yet.
+        """Raise Unavailable for a client's call while the member waits for auth to be enabled.
 
-        Hello is exempt, and so is Authenticate: it waits for a read index, and auth may be on by then.
+        The members' own processes are exempt. So is Hello, and so is Authenticate: it waits for a read index, and auth
+        may be on by then.
         """
         if record.kind in (Kind.CALL, Kind.STREAM_OPEN):
             principal = self._logins.try_authenticate(caller.identity, record.status)

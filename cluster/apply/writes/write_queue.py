@@ -121,10 +121,9 @@ class WriteQueue:
         self._entries.propose()
 
     def _release(self, lane: int) -> float:
-        """Move a lane's waiting writes into entries while they fit.
-        Returns when the oldest of them arrived, or infinity.
+        """Move a lane's waiting writes into entries while they fit, and return the arrival time of the oldest.
 
-        A client that does not read its responses is skipped until the next tick.
+        That is infinity if none was moved. A client that does not read its responses is skipped until the next tick.
         """
         order = self._orders[lane]
         arrived = float("inf")

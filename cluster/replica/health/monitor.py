@@ -21,7 +21,8 @@ from cluster.runtime.metrics import RaftMetrics
 from storage.sizes.disk import HANDOVER_BYTES
 
 LARGE_BYTES = 8 << 20
-"""The entry size that allows apply to be unresponsive for one more election timeout while it applies the entry."""
+"""The unit of entry size for apply's grace time: it may be unresponsive for one more election timeout per LARGE_BYTES
+of the entry that it is applying."""
 
 
 class Vitals(NamedTuple):
