@@ -23,7 +23,7 @@ _TIME_ID_AT: Final = TIME_BYTES - _TIME_ID.size
 _LEVEL_AT: Final = _TIME_ID_AT - 2
 _TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[:_LEVEL_AT]
 RESULT_COSTS: Final = 4
-"""The feature level from which a range is charged by the size of its result (storage.state.costs), and the store has
+"""The feature level from which the keys that a range only counts cost little (storage.state.costs), and the store has
 format formats.STORE_DESCRIBED."""
 COMPRESSION: Final = 5
 """The feature level from which the store has format formats.STORE_COMPRESSED."""

@@ -44,7 +44,8 @@ class Record:
 
 @dataclass(frozen=True)
 class Footprint:
-    """The most disk space that a backup's copies and its restored store take on a host, compressed or not."""
+    """The most disk space that a backup's copies and its restored store take on a host, with compression and
+    without it."""
 
     compressed_bytes: int
     uncompressed_bytes: int

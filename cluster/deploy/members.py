@@ -244,8 +244,8 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
 def _restart(site: Site, machine: Machine) -> Restart:
     """The step that restarts a member with its new settings and package.
 
-    It waits for `can-stop` only with three or more voters:
-    that would not help one or two, nor a cluster without a quorum.
+    It waits for `can-stop` only with three or more voters. Waiting would not help a smaller cluster, nor one that has
+    no quorum.
     """
     who = f"{machine.name}, the leader," if site.leads(machine) else machine.name
     says = f"restart {who} for {' and '.join(_reasons(site, machine))}"

@@ -40,8 +40,8 @@ class ClientPort:
         self.accepts_renewals = False
         """Whether new lease renewals over JSON are accepted, even if the port refuses clients.
 
-        They are only while the trouble is a stalled WAL: a member that is behind might answer them with an error, after
-        which not every client tries another member.
+        Only a stalled WAL allows this: a member that is behind might answer the renewals with an error, after which
+        not every client tries another member.
         """
 
     @property

@@ -14,7 +14,7 @@ from kvorum.errors import Code
 from native import edge
 
 TRANSIT_SECONDS = 0.05
-"""The assumed travel time of a request from its client. With a short timeout, a tenth of that is assumed instead."""
+"""The assumed travel time of a request from its client. It is capped at a tenth of the request's timeout."""
 
 
 class JsonCalls:

@@ -67,7 +67,7 @@ _LASTING = frozenset(
 
 
 def errno_of(error: BaseException | None) -> int | None:
-    """The errno of the first OSError among `error` and its causes; None if there is none."""
+    """The first errno that an OSError among `error` and its causes has; None if there is none."""
     while error is not None:
         if isinstance(error, OSError) and error.errno:
             return error.errno

@@ -30,8 +30,8 @@ from storage.engine.rocks_handles import Handles
 from storage.engine.rocks_options import store_options
 
 SEARCH_BYTES_MAX = 1024
-"""How many leading bytes of the keys the search for the end of a hole considers. A hole between longer keys can be
-reported as too wide."""
+"""How many leading bytes of the keys the search for the end of a hole considers. With longer keys, the reported hole
+can be wider than the damage."""
 REASONS_MAX = 20
 
 _MANIFEST = "MANIFEST-000001"
