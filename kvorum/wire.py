@@ -60,7 +60,7 @@ class Kind(IntEnum):
     STREAM_RESUME = 6
     STREAM_SHARE = 7
     TOKEN = 8
-    """Stores the auth token in the payload in the connection's slot `id`. It has no reply."""
+    """An auth token, in the payload, for the slot `id` of this connection. It has no reply."""
     CLIENT = 9
     """Internal to a node: the payload is the IP address of a gateway's client, and `id` >> 32 identifies its
     connection, as in the IDs of its calls. An empty payload means that the client has disconnected or, to a gateway,

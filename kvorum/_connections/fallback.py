@@ -40,7 +40,8 @@ than a command, because only that port has exactly-once writes."""
 SILENCE_LOOKUPS = 3
 """The extra time for the handshake of a named native port on a slow link, as a multiple of the lookup's duration."""
 BALANCER_DIALS_MAX = 32
-"""The most dials of a load balancer to reach one member. Among five chosen at random, that fails once in 1,000."""
+"""The most dials of a load balancer to reach one member. If the balancer chooses among five members at random, all of
+these dials miss once in 1,000 times."""
 
 
 @dataclass

@@ -229,10 +229,10 @@ class Transport(Generic[C]):
         return tried and not self._blocked
 
     def _receive(self, connection: C, socket: AnySocket, now: float) -> bool:
-        """Pass a socket's batches and events to the channel. If it has ended, dial the name's next address or report
-        that.
+        """Pass a socket's batches and events to the channel, and handle its end.
 
-        Returns whether the channel has received anything: then there may be more to send.
+        After a failed dial, the next address of the host name is tried. Returns whether the channel has received
+        anything: then there may be more to send.
         """
         received = False
         socket.unread = False

@@ -59,8 +59,8 @@ class Catalogue(NamedTuple):
     reach: Mapping[History, int]
     """For each history, the highest revision that any of its objects shows, also beyond damage."""
     is_excerpt: bool = False
-    """Whether the listing was partial (excerpt.py):
-    it lacks chains, or the later parts of some, and the damage there."""
+    """Whether the listing was partial (excerpt.py). It then lacks chains, or the later parts of some, and the damage
+    there."""
 
     @property
     def highest_revision(self) -> int:

@@ -37,7 +37,7 @@ def make(archive: Archive, catalogue: Catalogue, target: Target, warn: Callable[
     """Choose the history that `target` means, and resolve a time to a revision.
 
     Raises Outside, Broken, and the errors of the archive's store and of decryption. If the catalogue is an excerpt, it
-    also raises Undecided, and only a result is final: the whole catalogue may still have the target.
+    also raises Undecided, and no error is final: the whole catalogue may still have the target.
     """
     allowed = [history for history in catalogue.histories if target.allows(history)]
     live = None

@@ -51,8 +51,10 @@ _PUBLISH_ATTEMPTS = 5
 
 
 class DirectoryStore(Store):
-    """A Store in a directory. `admit` is called with a number of bytes before they are written,
-    and refuses them by raising OSError."""
+    """A Store in a directory.
+
+    `admit` is called with a number of bytes before they are written, and refuses them by raising OSError.
+    """
 
     def __init__(self, location: str, *, create: bool = False, admit: Callable[[int], None] | None = None) -> None:
         self.location = location

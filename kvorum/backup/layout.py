@@ -71,8 +71,8 @@ class Position(NamedTuple):
     revision: int
     sub_revision: int = 0
     entry: int = 0
-    """A Raft log index. Of the changes other than events that follow `revision`, those up
-    to this index are before this place."""
+    """A Raft log index, which places the position among the changes without events that follow `revision`. Those with a
+    log index up to this one come before the position."""
 
     @classmethod
     def of(cls, position: pb.ChangePosition) -> Position:
@@ -142,8 +142,10 @@ class SegmentBody(NamedTuple):
 
 
 class Head(NamedTuple):
-    """A record of how far a history reaches:
-    the segments up to `after` were stored, and nothing changed between there and `end`."""
+    """A record of how far a history reaches.
+
+    The segments up to `after` were stored, and nothing changed between there and `end`.
+    """
 
     after: Position
     end: Point

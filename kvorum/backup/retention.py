@@ -42,8 +42,10 @@ REFUSALS_MAX = 100
 
 
 class SteadyClock:
-    """A wall clock that advances at most twice as fast as the monotonic clock,
-    so a jump ahead counts only if it lasts."""
+    """A wall clock that advances at most twice as fast as the monotonic clock.
+
+    So a jump ahead counts only if it lasts.
+    """
 
     def __init__(self, wall: Callable[[], float], monotonic: Callable[[], float]) -> None:
         self._wall = wall

@@ -168,8 +168,7 @@ class S3Store(Store):
         return size
 
     def _upload(self, name: str, label: str, replace: bool, part: bytes, source: BinaryIO) -> int:
-        """Store `part` and the rest of `source` as a multipart upload,
-        or if that is refused through a temporary file."""
+        """Store `part` and the rest of `source` by a multipart upload or, if that is refused, via a temporary file."""
         try:
             upload = self._call("write", name, "create_multipart_upload", Metadata={_LABEL: label})["UploadId"]
         except Rejected as error:

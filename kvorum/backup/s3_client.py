@@ -128,8 +128,10 @@ class S3Client:
         return not self._closed.wait(pause * random.uniform(0.5, 1))
 
     def _attempt(self, operation: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Make one request. After a large upload
-        that has taken as long as a timeout, the next one gets longer timeouts."""
+        """Make one request.
+
+        After a large upload that has taken as long as a timeout, the next one gets longer timeouts.
+        """
         from botocore import exceptions
 
         body = arguments.get("Body")

@@ -329,8 +329,7 @@ class Agent:
         return not all(_is_own(self._source, position) for position in positions)
 
     def _check_related(self, index: Index, known: set[History], now: pb.ChangesResponse) -> None:
-        """Raise ArchiveError if the archive is another cluster's,
-        or if the cluster has lost its data and begun empty."""
+        """Raise ArchiveError if the archive is another cluster's, or the cluster has lost its data and begun empty."""
         newest = index.snapshots[-1]
         cluster_id = now.header.cluster_id
         if now.snapshot_id and any(layout.restored_id(each, now.snapshot_id) == now.snapshot_id for each in known):

@@ -55,8 +55,8 @@ class ClusterSource:
     def began_empty(self, revision: int) -> bool:
         """Whether the history of the cluster, which is at `revision`, began without data.
 
-        A cluster knows the times of exactly the revisions that were made in its current history,
-        and revision 2 is the first write.
+        A cluster knows the times of exactly the revisions that were made in its current history, and revision 2 is the
+        first write.
         """
         (first_write,) = self._connected().revision_times([2], timeout=TIMEOUT)
         return revision < 2 or first_write is not None

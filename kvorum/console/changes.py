@@ -52,8 +52,10 @@ def edit() -> str:
 
 @pages.post("/edit")
 def save() -> ResponseReturnValue:
-    """Save the editor's form. Every failure shows the editor again with the user's text,
-    and so does a change of the format menu."""
+    """Save the editor's form.
+
+    Every failure shows the editor again with the user's text, and so does a change of the format menu.
+    """
     wanted = request.form["form"]
     form = request.form.get("shown_form", wanted)
     if form not in editor.FORMS or wanted not in editor.FORMS:

@@ -210,8 +210,7 @@ def _undoable(plan: Plan) -> Revisions | None:
 
 
 def _outcome(review: Review) -> str:
-    """The URL to show after the plan is applied:
-    the page of its keys, with the parameters of a notice about the result."""
+    """The URL to show after the plan is applied: the page of its keys, with a notice about the result."""
     plan = review.plan
     keys = review.keys
     counts = plan.counts

@@ -29,8 +29,11 @@ class Row(NamedTuple):
 
 @pages.get("/search")
 def results() -> str:
-    """Search for a moment, and render the matches. The URL parameter `rev` is the past revision that the user chose,
-    and `pinned`, `from`, `searched` and `found` continue a search."""
+    """Run one step of a search, and render its matches.
+
+    The URL parameter `rev` is the past revision that the user chose. `pinned`, `from`, `searched` and `found` continue
+    a search.
+    """
     text = raw("text")
     try:
         prefix = bytes.fromhex(raw("encoded").decode()) or raw("prefix")

@@ -71,12 +71,12 @@ DIAL_SECONDS = 2.0
 """The default time limit for each step of connecting, such as the handshake or Hello (etcdctl's --dial-timeout). When
 it expires, the next endpoint is tried."""
 SUSPECT_SECONDS = 1.0
-"""How long a call must have waited for its response before its node is suspected of not serving."""
+"""How long a call may wait for its response before its node is suspected of not serving."""
 CONNECTING_SECONDS = 0.1
 """How much of a call's wait for the connection counts towards SUSPECT_SECONDS. If all of it did, a distant client would
 leave each connection at once."""
 SUSPECT_CALLS = 3
-"""The number of calls in a row that must time out before their node is suspected, however short their timeouts are.
+"""The number of timeouts in a row after which a node is suspected, even if no call has waited SUSPECT_SECONDS.
 Cancelled reads count only if there were this many in a row, over SUSPECT_SECONDS."""
 NEW_KEY_SECONDS = 2.0
 """How long a call is retried while nodes refuse the client's CURVE key. A node takes a second to notice a key that has

@@ -40,7 +40,7 @@ BACKOFF_MAX = 1.0
 REDIAL_SECONDS = 0.3
 """The shortest time limit for a step of a dial."""
 DIAL_MARGIN = 1.25
-"""The factor by which the time limit of a dial's step at least exceeds the duration of the quickest dial so far."""
+"""The least time limit for a step of a dial, as a multiple of the duration of the quickest dial so far."""
 LEARNER = "rpc not supported for learner"
 """The end of the error text with which an etcd learner refuses a call. Its code and prefix depend on the release."""
 

@@ -67,8 +67,10 @@ from kvorum.wire import BATCH_BYTES_MAX, HEADER, Kind, Method
 PROBE_AFTER_SECONDS = 5.0
 PROBE_TIMEOUT_SECONDS = 10.0
 SILENCE_SECONDS = 10.0
-"""How long a topic may be silent before its watches return to streams. A node publishes on every topic at least every 3
-s, even without events."""
+"""How long a topic may be silent before its watches return to streams.
+
+A node publishes on every topic at least every 3 s, even without events.
+"""
 IDLE_SECONDS = 30.0
 """How long a connection without a watch is kept."""
 PROGRESS_SECONDS = 2.0
@@ -107,7 +109,7 @@ class WatchChannel:
         self._has_user = has_user
         self._on_leaderless = on_leaderless
         self.doubts: dict[Watch, int] = {}
-        """The watches that a member has created at a revision below one that they had seen, each with that revision.
+        """The watches that a member has created at a lower revision than they had seen, each with the one it had seen.
         While there are any, the client must send the read of a check() and call checked()."""
         self._token = b""
         self.opening: list[Connection] = []

@@ -89,7 +89,10 @@ def _listen(port: int) -> socket.socket:
 
 
 def _has_browser() -> bool:
-    """Whether a display or $BROWSER is set up. Without either, Python would start a text browser here."""
+    """Whether a browser can be opened: on macOS, with a display, or with $BROWSER.
+
+    Otherwise Python would start a text browser in this terminal.
+    """
     return sys.platform == "darwin" or any(map(os.environ.get, ("BROWSER", "DISPLAY", "WAYLAND_DISPLAY")))
 
 

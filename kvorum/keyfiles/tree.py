@@ -12,7 +12,10 @@ NODES_MAX = 20_000_000
 BINARY_VALUE = "$base64"
 """The field name that marks a value that is not UTF-8, as in `{"$base64": "/w=="}`."""
 BINARY_KEY = "$base64:"
-"""The prefix that marks a key that is not UTF-8, as in `"$base64:/w=="`. YAML has the tag `!!binary` instead."""
+"""The prefix that marks a key that is not UTF-8, as in `"$base64:/w=="`.
+
+YAML has the tag `!!binary` for such keys and values.
+"""
 
 YAML_HEAD = '# Written by kvorumctl export. Keep the line "# end", which shows that the file is complete.'
 YAML_END = "# end"
@@ -103,7 +106,10 @@ class Limits:
 
 
 def base64_field(scalar: Scalar) -> bytes:
-    """Decode a field in base64. null is empty: Go writes no bytes that way, and the word is also valid base64."""
+    """Decode a field in base64.
+
+    An unquoted null means b"", because Go writes a nil slice that way. Its four letters are also valid base64.
+    """
     if scalar.is_null:
         return b""
     if scalar.is_unquoted and isinstance(scalar.text, str) and _BOOLEAN_OR_NUMBER.fullmatch(scalar.text):

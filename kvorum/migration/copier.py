@@ -57,8 +57,8 @@ SAVE_SECONDS = 5.0
 """The interval of position writes while no key changes. These writes are also how a copier detects that it was
 replaced."""
 SILENT_FEEDS_MAX = 3
-"""The number of silent feeds in a row after which all keys are compared again:
-the fault is then not in their connections."""
+"""The number of silent feeds in a row after which all keys are compared again. The fault is then not in their
+connections."""
 
 Changes = Mapping[bytes, pb.KeyValue | None]
 """The new state of each changed key, or None if the key was deleted."""
@@ -257,8 +257,7 @@ class Copier:
         self._write({}, self.position._replace(finished=True))
 
     def _follow(self, wait: float) -> None:
-        """Write the next whole revisions of the source's feed to the target,
-        waiting up to `wait` seconds for the first."""
+        """Write the feed's next whole revisions to the target. Waits up to `wait` seconds for the first."""
         changes: dict[bytes, pb.KeyValue | None] = {}
         position = self.position
         size = 0
@@ -382,8 +381,7 @@ class Copier:
         return txn.put(key, kv.value, kv.lease if kv.lease in self.leases else 0)
 
     def _overtaken(self, found: Iterable[pb.KeyValue]) -> Exception:
-        """The error for a position in the target that is not the expected one:
-        temporary, unless another copier wrote it."""
+        """The error for an unexpected position in the target. It is temporary, unless another copier has taken over."""
         if not self._began or any(Position.decode(kv.value).writer == self.position.writer for kv in found):
             return errors.Unavailable("an earlier transaction has arrived late")
         return Stop(TAKEN_OVER)

@@ -261,5 +261,8 @@ class DoubleBarrier(BaseDoubleBarrier):
         return run(self._client, *self._entering(timeout))
 
     def leave(self, timeout: float | None = None) -> bool:
-        """Leave, and wait until all participants have left. After `timeout` seconds, stop waiting and return False."""
+        """Leave, and wait until all participants have left.
+
+        Returns False after `timeout` seconds. The caller has left regardless.
+        """
         return run(self._client, within(timeout, self._leave), abandoning(self._entry))

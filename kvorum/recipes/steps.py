@@ -117,9 +117,9 @@ class Deadline(NamedTuple):
 
 
 class CallDeadline(NamedTuple):
-    """A step that asks when a call times out that `began` at this monotonic time.
+    """A step that returns the monotonic time at which a call times out.
 
-    A `timeout` of None is the client's.
+    `began` is the monotonic time of the call's start. A `timeout` of None is the client's.
     """
 
     began: float

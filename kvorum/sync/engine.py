@@ -164,7 +164,7 @@ class Engine:
             self.drive(0.0)  # closes the stream, unless another thread has the I/O lock and closes it
 
     def close(self) -> None:
-        """End all calls and close the sockets. If another thread keeps the I/O lock, that thread does it later."""
+        """End all calls and close the sockets. If the I/O lock is not released in time, its holder does that later."""
         self._closed = True
         if self._spare is not None:
             self._spare.close()
