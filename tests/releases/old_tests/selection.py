@@ -29,7 +29,6 @@ OF_INTERNALS = {
     "client/test_quorum.py": ("kvorum.overview.quorum",),
     "client/test_range_stream.py": ("kvorum.core.range_stream",),
     "client/test_sessions_at_random.py": ("kvorum.core.session",),
-    "client/test_splits.py": ("kvorum.overview.diagnosis",),
     "client/test_survey.py": ("kvorum.overview.survey",),
     "client/test_time_marks.py": ("kvorum._time_marks", "kvorum._shared.time_marks"),
     "client/test_watch.py": ("kvorum.core.watch_channel",),
@@ -47,6 +46,10 @@ PUBLIC_TESTS = {
         "test_cancelled_tasks_cancel_their_reads_in_bounded_batches",
     ),
     "client/test_endpoints.py": (
+        "test_an_endpoint_may_leave_out_scheme_and_port",
+        "test_endpoints_are_separated_by_commas_or_a_list_and_duplicates_are_dropped",
+        "test_a_malformed_endpoint_is_refused",
+        "test_an_empty_list_of_endpoints_is_refused",
         "test_the_arguments_of_python_etcd3_name_an_endpoint",
         "test_wrong_arguments_of_python_etcd3_are_named",
     ),
@@ -83,7 +86,8 @@ PUBLIC_TESTS = {
         "test_a_forked_child_neither_uses_nor_closes_the_session",
     ),
 }
-"""Of these files only the listed tests run, which use a client. The others drive the state machines of kvorum.core."""
+"""Of these files only the listed tests run, which use a client or check its arguments. The others drive the state
+machines of kvorum.core."""
 
 
 def omitted_tests(file: str, tree: Path) -> list[str]:
