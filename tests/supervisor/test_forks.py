@@ -23,6 +23,8 @@ def main(arguments):
     if arguments[0] == "files":
         open(arguments[1], "w").write(" ".join(sorted(os.listdir("/proc/self/fd"), key=int)))
         return 7
+    if arguments[0] == "announce":
+        open(arguments[1], "w").close()
     time.sleep(600)
 """
 
@@ -58,10 +60,11 @@ def test_a_fork_has_its_title_and_runs_until_it_is_told_to_end(forks: Forks, loc
 
 
 def test_the_server_ends_without_a_word_when_its_supervisor_has_ended(
-    forks: Forks, lock: int, capfd: pytest.CaptureFixture[str]
+    forks: Forks, lock: int, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """It may notice before the kernel's signal arrives."""
-    fork, server = start(forks, lock, "sleep"), forks._server
+    fork, server = start(forks, lock, "announce", str(tmp_path / "running")), forks._server
+    eventually((tmp_path / "running").exists)  # a fork that is still starting would report the end of its parent
     capfd.readouterr()  # the supervisor's line about the mode
     assert server is not None
     forks._control.close()
