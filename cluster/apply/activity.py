@@ -30,7 +30,8 @@ from storage.keyspace import Result
 COUNT_SECONDS = 0.5
 """The interval at which the counts of calls are taken from the tracker."""
 COUNT_SOURCES = 1024
-"""The number of sources (connections and token slots) in the tracker at which its counts are taken earlier."""
+"""How many distinct pairs of connection and token slot the tracker may count before it is emptied, even if
+COUNT_SECONDS have not passed."""
 CLIENTS_PER_TICK = 500
 """The most clients whose used time is collected in one tick. The others are collected in later ticks."""
 WINDOW_SECONDS = 5.0
@@ -109,6 +110,7 @@ class Activity:
         self._replies.reply(caller, Result(0, self._keyspace.revision, response.SerializeToString()))
 
     def _count(self, tracker: CallTracker) -> None:
+        """Empty the tracker's counts of calls into the current window, by address and by user."""
         window = self._current
         counts, uncounted = tracker.take_counts()
         window.calls += uncounted
@@ -129,7 +131,7 @@ class Activity:
             self._collect(client)
 
     def _collect(self, client: clients.Client) -> None:
-        """Move the time that the client has used into the current window."""
+        """Move the processing time that the client has used into the current window, under its address and its user."""
         microseconds = round(client.share.seconds * 1e6)
         client.share.seconds = 0.0
         if not microseconds or not (client.address or client.connection):  # neither: a process of this node
@@ -158,6 +160,7 @@ class Activity:
 
 
 def _busiest(earlier: _Counts, current: _Counts) -> list[pb.CallerCount]:
+    """The REPORTED_MAX names that used the most time in both windows together. Calls break a tie."""
     calls = Counter(earlier.calls.counts)
     used = Counter(earlier.microseconds.counts)
     calls.update(current.calls.counts)

@@ -100,16 +100,15 @@ from storage.state.requests import Limits
 REPORT_BYTES: Final = 1 << 20
 """The size of applied entries after which raft gets a progress report without waiting for the next tick."""
 APPLY_SECONDS = 0.008
-"""The approximate time for which a turn applies entries, so that reads and events advance beside many writes.
+"""The approximate time for which a turn applies entries. The limit keeps many writes from starving reads and watches.
 
-A turn always applies a quarter of the waiting entries, however long that takes,
-so that the member keeps up with the others.
+A turn always applies a quarter of the waiting entries, however long that takes, to keep up with the other members.
 """
 _FINAL_REFUSALS: Final[dict[str, type[errors.KvorumError]]] = {
     DropReason.NO_SPACE.value: errors.NoSpace,
     DropReason.TOO_MANY_REQUESTS.value: errors.TooManyRequests,
 }
-"""The callers' error for each reason that rules out another attempt at a proposal."""
+"""The reasons for raft's rejection of a proposal after which it is not sent again, and the error for its callers."""
 
 
 class Link(Sockets, Protocol):
@@ -123,11 +122,14 @@ class Link(Sockets, Protocol):
     def to_watch(self, message: Message) -> None: ...
 
     def share_trouble(self, trouble: int) -> None:
-        """Publish apply's trouble code to all processes of this node (cluster/ipc/shared_status.py)."""
+        """Tell all processes of this node what keeps apply from serving, if anything (cluster/ipc/shared_status.py).
+
+        `trouble` is a code such as BEHIND or DISK_FULL (cluster/ipc/message_types.py).
+        """
         ...
 
     def set_visible_revision(self, revision: int) -> None:
-        """Announce that responses can reveal this revision from now on (cluster/ipc/visible_revision.py)."""
+        """Tell the node's processes that clients may now see this revision (cluster/ipc/visible_revision.py)."""
         ...
 
 
@@ -260,7 +262,11 @@ class Applyd:
     # ---- the turn
 
     def turn(self) -> None:
-        """Run one pass of the loop: apply committed entries, handle new requests, then send the responses."""
+        """Run one pass of the loop.
+
+        In this order: handle messages, apply committed entries, accept new requests, propose their writes, request a
+        read index, run the scheduler's jobs (such as reads), send the responses, and free disk space.
+        """
         committed: list[Committed] = []
         frames: list[ClientFrame] = []
         for item in self.link.receive():
@@ -337,10 +343,14 @@ class Applyd:
 
     @property
     def retry(self) -> bool:
-        """Whether the next turn must run soon even without an event, because lease expiry or the sweep is pausing."""
+        """Whether the loop must poll instead of sleeping until an event.
+
+        That is so while lease expiry or the sweep of compacted history is pausing, because no event ends such a pause.
+        """
         return self._lessor.throttled or self.space.sweeper.paused
 
     def _handle(self, item: Tick | Message) -> None:
+        """Pass a tick, or a message from the raft or the watch process, to the component that it concerns."""
         session = self.raft.session
         match item:
             case Tick():
@@ -410,8 +420,7 @@ class Applyd:
         self._lessor.calls.tick(None)
 
     def _resend(self) -> None:
-        """Send again the proposals, lease calls and membership change that may have been lost with a
-        connection to the leader.
+        """Resend the proposals, lease calls and membership change, which a broken link to the leader may have lost.
 
         Raft repeats the read indexes itself.
         """
@@ -435,9 +444,12 @@ class Applyd:
     # ---- writes
 
     def _apply(self, committed: list[Committed]) -> list[Change]:
-        """Apply the entries and respond to this member's own callers. Returns the changes. After a full store batch or
-        APPLY_SECONDS, the remaining entries wait for the next turn, so that responses and changes are sent before more
-        are produced. A stalled store drops the entries: the log keeps them for its replacement."""
+        """Apply committed entries and respond to this member's own callers. Returns the changes, for the watch process.
+
+        After a full store batch or APPLY_SECONDS, the remaining entries wait for the next turn, so that responses and
+        changes are sent before more are produced. If the store is too damaged to apply entries, they are dropped: the
+        log keeps them for its replacement.
+        """
         if self.health.stalled:
             self._backlog = []
             return []
@@ -476,8 +488,12 @@ class Applyd:
         return self._clock() + cost * COST_SECONDS >= self._apply_until
 
     def _apply_batch(self, entries: list[Entry], messages: int) -> Commit:
-        """Apply entries in one store batch. The batch ends when it is full, or after a corruption check, which must see
-        the store exactly as of its entry. `messages` is the number of raft messages that carried the entries."""
+        """Apply the first of these entries in one store batch, commit it, and respond to this member's callers.
+
+        The batch ends when it is full, when the turn's time is up, before an entry that meets damage, or after a
+        corruption check, which must see the store exactly as of its entry. `messages` is the number of raft messages
+        that carried the entries, for a metric.
+        """
         proposals = self.raft.proposals
         began = self._clock()
         txn = self.keyspace.begin(prev=self.feed.wants_prev)
@@ -536,7 +552,8 @@ class Applyd:
     def _respond_to_writes(self, number: int, outcome: Outcome, seconds: float, costs: dict[int, int]) -> None:
         """Respond to the callers of this process's batch `number`, which was applied in whole or in part.
 
-        `seconds` is the time that applying it took, and `costs` is WriteTxn.costs. Both serve to charge the clients.
+        Writes that the store did not reach are proposed again. `seconds` is the time that applying the batch took, and
+        `costs` has the store's work for its expensive writes (WriteTxn.costs). Both are charged to the clients.
         """
         results = outcome.results
         queue = self._reception.queue
@@ -578,7 +595,10 @@ class Applyd:
                 raft.send(ReadIndex(raft.session, context))
 
     def _serve_reads(self) -> None:
-        """Queue the reads for which the store is now recent enough."""
+        """Queue the reads for which the store is now recent enough, and serve such lease calls.
+
+        Then advance what else waits for a read index after a start: watches, readiness, and enabling auth.
+        """
         ready = self._reads.pending.pop_ready(self.keyspace.applied[0])
         for read in ready:
             if isinstance(read.caller, Confirmation):
@@ -596,6 +616,7 @@ class Applyd:
     # ---- time
 
     def _tick(self) -> None:
+        """Advance the tick count, report to raft or attach to it, and let each component do its periodic work."""
         raft = self.raft
         raft.ticks += 1
         if raft.session:
@@ -648,7 +669,10 @@ class Applyd:
         self.metrics.held_bytes.set(calls.budget.total.held)
 
     def _expire(self) -> None:
-        """Fail the requests that have timed out."""
+        """Fail the proposals and reads that have timed out, and all waiting reads if this member refuses calls.
+
+        Also stop waiting for a read index that was requested an election timeout ago, so that another is requested.
+        """
         raft = self.raft
         limit = raft.ticks - self._timeout_ticks
         for pending in raft.proposals.expire(limit):

@@ -43,8 +43,11 @@ class AuthSharing:
         self._identifying.append((request, self._clock() + DEFER_SECONDS))
 
     def turn(self) -> None:
-        """Resolve tokens. A token waits if its entry is not applied here yet, or if the turn has reached its limit of
-        signature checks. A token that is still unresolved after DEFER_SECONDS is treated as invalid."""
+        """Respond to the watch process's queued requests with the user of each token.
+
+        A token waits if the entry that creates it is not applied here yet, or if the turn has reached its limit of
+        signature checks. A token that is still unresolved after DEFER_SECONDS is treated as invalid.
+        """
         if self._identifying:
             now = self._clock()
             queued = self._identifying

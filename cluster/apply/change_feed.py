@@ -1,5 +1,8 @@
 """Serves Changes and RevisionTime (docs/internals/protocol.md), and delays the sweep for the feed's clients.
 
+Changes is the *change feed*, which a backup follows. Besides the history of the keys it needs the *journal* of all
+other changes (storage/state/journal.py). The *sweep* deletes compacted history in the background.
+
 Both are linearizable reads, so a member that lags or is cut off gives no response, and never an incomplete one.
 
 A compaction at the current revision would take the newest events from a backup that is a moment behind. So the sweep
@@ -60,6 +63,10 @@ class ChangeFeedCalls:
         return bool(self._keyspace.journal.history) and self._raft.features.level() >= JOURNAL
 
     def read_changes(self, caller: Caller, payload: bytes) -> Result | None:
+        """Serve a Changes call, and delay the sweep for the events that its client has yet to fetch.
+
+        Returns None if the call must wait for the journal to begin.
+        """
         request = parsed(pb.ChangesRequest, payload)
         if self._raft.features.others_level() < JOURNAL:
             raise errors.ChangesUnsupported
@@ -92,8 +99,10 @@ class ChangeFeedCalls:
             self._limit_sweep(self._clock())
 
     def _begin_history(self) -> None:
-        """Serve the waiting Changes calls once the journal has begun. In a cluster without writes, propose an empty
-        entry to begin it."""
+        """Serve the waiting Changes calls once the journal has begun, and fail those that have timed out.
+
+        The journal begins with a log entry, so an empty one is proposed if no other is pending.
+        """
         raft = self._raft
         waiting = self._waiting
         self._waiting = []
@@ -131,6 +140,8 @@ class ChangeFeedCalls:
         return self._keyspace.read_in_slices(self._times(list(request.revisions), request.time_ms))
 
     def _times(self, revisions: list[int], time_ms: int) -> Steps[bytes]:
+        """Build, in slices, the response with the time of each of `revisions`, and the revision at `time_ms` unless
+        0."""
         keyspace = self._keyspace
         newest = keyspace.revision
         times = keyspace.times

@@ -44,11 +44,11 @@ from storage.state.hashes import SUM_LEVEL
 SWEEP_SECONDS = 600
 """How much longer than this member another member may need to sweep the revocation of a very large lease."""
 _SUMMED = -3
-"""The marker of a report whose hash is the order-independent sum, and not the ordered hash.
+"""The constant with which a report marks its hash as the order-independent kind of HashKV, not the ordered kind.
 
-The `compact_revision` of such a report is this value minus the real compaction revision, which no report of an ordered
-hash has. Every release compares only reports with equal compaction revisions, so a member that has gone back to 0.5.0
-raises no alarm.
+Such a report has `compact_revision` = _SUMMED - the real compaction revision, a value that no report of an ordered hash
+has. Every release compares only reports with equal compaction revisions. So the two kinds are never compared, and a
+member that has gone back to 0.5.0 raises no false alarm.
 """
 
 
@@ -125,7 +125,7 @@ class CorruptionCheck:
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn can continue the hash."""
+        """Whether this member's hash is partly computed, so that the next turn has work to do."""
         return self._steps is not None
 
     def tick(self, *, recovering: bool) -> None:
@@ -145,7 +145,11 @@ class CorruptionCheck:
             raft.propose(Method.HASH_CHECK, pb.HashCheck())
 
     def on_commit(self, commit: Commit, *, recovering: bool) -> None:
-        """Process the commit's HashCheck records, which are all in its last entry."""
+        """Process the commit's HashCheck records, which are all in its last entry.
+
+        A record without a hash ends the previous check, and makes this member begin to hash. One with a hash is a
+        member's report, and the reports are compared once all members have sent theirs.
+        """
         if recovering or not commit.checks:  # replayed entries raised their alarms long ago
             return
         for member, revision, check in commit.checks:
@@ -200,7 +204,8 @@ class CorruptionCheck:
         self._raft.propose(Method.HASH_CHECK, check)
 
     def _note_sweeps(self) -> None:
-        """Record whether the revocation of a very large lease is being swept, or was since the last call."""
+        """Ignore the hashes of older releases for the next SWEEP_SECONDS, if the revocation of a very large lease is
+        being swept, or was since the last call."""
         keyspace = self._keyspace
         pending = keyspace.sweeping and any(
             tombstone.lease and tombstone.main < keyspace.compacted for tombstone in keyspace.tombstones.all

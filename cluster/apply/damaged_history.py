@@ -32,7 +32,11 @@ class DamagedHistory:
         self._failed_revision: RevisionRequest | None = None
 
     def handle(self, request: HistoryRequest | RevisionRequest, term: int) -> None:
-        """Pass a request to the feed, and hold it if it meets damage."""
+        """Pass a request of the watch process to the WatchFeed.
+
+        If the store cannot read the first requested revision, report the damage, and keep a "compacted" response for
+        `tick` to send.
+        """
         if isinstance(request, RevisionRequest) and request == self._failed_revision:
             return  # its iterator has ended with the error, so the next part would look like the last one
         try:

@@ -87,6 +87,7 @@ class ApplyLink:
             self._watch_reads = queued < before or bool(arrived)
 
     def receive(self) -> Iterator[Tick | ClientFrame | Message]:
+        """Yield the messages from raft, those from watch, the clients' frames, and last a Tick if one is due."""
         raft_ticked = False
         for frames in self._sockets.receive(self._raft):
             message = message_of(frames, 0)
@@ -116,7 +117,7 @@ class ApplyLink:
             yield Tick()
 
     def _takes_hello(self, identity: bytes, batch: bytes) -> bool:
-        """Act on a Hello's options: pass the connection to the watch process, or enable chunks for it.
+        """Act on a Hello's options: pass the connection to the watch process, or let it get large responses in chunks.
 
         Returns True if that has dealt with the batch, and False if this process must still respond to it.
         """

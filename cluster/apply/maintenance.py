@@ -224,7 +224,7 @@ class Maintenance:
         raft.send(Priorities(raft.session, pack_priorities(priorities)))
 
     def _publish(self) -> None:
-        """Publish this member's name and URLs, because the replicated state has different ones."""
+        """Propose this member's name and URLs for the member list, at most once per election timeout."""
         raft = self._raft
         if raft.status.leader and raft.ticks - self._published_at >= raft.election_ticks:
             self._published_at = raft.ticks

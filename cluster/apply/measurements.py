@@ -35,7 +35,7 @@ _FAILURES = (
     *(Code.UNKNOWN, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED),
     *(Code.INTERNAL, Code.UNAVAILABLE, Code.DATA_LOSS),
 )
-"""The server-side errors, as in the alert KvorumCallsFail."""
+"""The status codes that count a call as failed by the server, as in the alert KvorumCallsFail."""
 _PEER_LAG = "kvorum_raft_peer_lag_seconds"
 
 
@@ -52,7 +52,7 @@ class Measurements:
             self._strain.sample(now, dict(self._limited()))
 
     def _limited(self) -> Iterator[tuple[str, Counts]]:
-        """The metrics that have a limit in LIMITS."""
+        """The name and the current counts of each metric that is watched for lasting overload (strain.LIMITS)."""
         wanted = {limit.metric for limit in LIMITS.values()}
         for path, metrics, series in self._metric_sets:
             if (limited := [spec for spec in series if spec.name in wanted]) and (cells := metrics.read(path)):
@@ -83,7 +83,7 @@ class Measurements:
 
     @cached_property
     def _metric_sets(self) -> list[tuple[str, MetricSet, list[SeriesSpec]]]:
-        """The file of each metric set, and the series that are read from it."""
+        """For each process of the node: the path of its metrics file, the file's layout, and the series to report."""
         sets = []
         for process, metrics in metric_sets(self._config.gateways).items():
             path = os.path.join(metrics_directory(self._config.run_dir), process)

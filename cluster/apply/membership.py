@@ -92,8 +92,11 @@ class MembershipChanges:
         self._reader.add(caller, payload)
 
     def begin(self, caller: Caller, payload: bytes) -> None:
-        """Check the change and send it to the leader. The store has applied everything that was committed when the
-        request arrived. Raises the client's error."""
+        """Check the change and send it to the leader, or queue it behind the change in flight.
+
+        Call it when the store has applied everything that was committed when the request arrived. Raises the client's
+        error if the check fails.
+        """
         self._begin(caller, payload, self._raft.ticks)
 
     def _begin(self, caller: Caller, payload: bytes, arrived: int) -> None:
@@ -132,9 +135,10 @@ class MembershipChanges:
             self._next()
 
     def on_commit(self, commit: Commit) -> None:
-        """Report a new membership to raft, and respond to the change in flight if the commit has it; else retry it.
+        """If the commit changes the membership, tell raft, and finish or retry the change in flight.
 
-        Any configuration entry of the commit can be the change in flight.
+        If one of the commit's configuration entries is that change, its client gets the response. Otherwise the change
+        is checked against the new membership and sent again.
         """
         if not commit.memberships:
             return

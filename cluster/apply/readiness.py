@@ -3,6 +3,8 @@
 A member is *ready* if it has applied a read index, and can write. /readyz, the log and systemd's notification report
 that once the other processes' ports serve too (cluster/runtime/health_checks.py).
 
+*Trouble* is whatever keeps the member from applying entries promptly. It is passed on as a code, such as BEHIND.
+
 The read index must be applied within an election timeout of its request, because a long catch-up leaves a new backlog.
 A member that has been out of touch (cluster/replica/health/leader_contact.py) needs another. A learner that promotes
 itself (--auto-join) is ready only as a voter, because operators stop the next member once this one is ready.
@@ -44,7 +46,7 @@ NO_DATA = "it was added to the cluster, and has not received the cluster's data 
 NOT_PROMOTED = "it is a learner, and waits for its promotion (--auto-join)"
 _STEPS_OF_A_START = (NOT_ADMITTED, NO_DATA, CATCHING_UP, NOT_PROMOTED, UNPUBLISHED, CLOSED)
 GRACE_TICKS = 3
-"""How many ticks calls wait for a member that is catching up, before the member refuses them."""
+"""For how many ticks this member may be unable to apply calls, while others can, before it refuses calls."""
 
 
 class Readiness:
@@ -90,7 +92,7 @@ class Readiness:
 
     @property
     def is_impaired(self) -> bool:
-        """Whether the store has a problem that the other members should know of."""
+        """Whether the disk is full or the store is damaged. This is reported to raft, for the other members."""
         return self._space.quota.disk_full or bool(self._health.damage)
 
     @property
@@ -102,9 +104,10 @@ class Readiness:
         return not self._raft.is_admitted or self._raft.lacks_own_addition
 
     def update(self) -> None:
-        """Determine the trouble and the readiness again.
+        """Recompute the trouble code, `problem`, `refuses` and `turns_away`, and publish and log what has changed.
 
-        Call it at every tick, and when a read index has been applied.
+        Also ask for a new read index if the member has been out of touch. Call it at every tick, and when a read index
+        has been applied.
         """
         raft = self._raft
         reads = self._reads

@@ -126,7 +126,10 @@ class Reporter:
             self._metrics.keys.set(counts.total)
 
     def swept(self, began: float, ended: float) -> None:
-        """Record a sweep step that ran between these times."""
+        """Update the compaction metrics after a step of the sweep, which deletes compacted history.
+
+        The step ran from the time `began` to `ended`.
+        """
         metrics = self._metrics
         keyspace = self._keyspace
         self._report_keys()

@@ -46,7 +46,7 @@ class SetupFacts:
     def _settings(self) -> list[tuple[str, float]]:
         """The metrics of the settings that all members should share.
 
-        A setting that has no effect is left out, so that it is not compared.
+        A setting that has no effect on this member is left out, so that `check health` does not compare it.
         """
         config = self._config
         jwt = self._jwt

@@ -52,7 +52,11 @@ class Shutdown:
 
     @property
     def finished(self) -> bool:
-        """Whether the process may exit: it is quiet and need not hand over leadership, or has waited long enough."""
+        """Whether the shutdown has begun and the process may now exit.
+
+        It may when no request is pending or has just arrived, and leadership need not be handed over. After an election
+        timeout it may in any case.
+        """
         raft = self._raft
         if not self.begun or raft.ticks - self._began >= raft.election_ticks:
             return self.begun

@@ -26,7 +26,10 @@ def facts(format: int, compatible_with: str) -> Iterator[tuple[str, float]]:
 
 
 class FormatLog:
-    """Logs each change of the format. It logs the first format too, because apply restarts on a peer's snapshot."""
+    """Logs the store's format at the start and whenever it changes, with the oldest release that can read it.
+
+    The format at the start can be new too, because the apply process restarts after it has installed a peer's snapshot.
+    """
 
     def __init__(self, compatible_with: str) -> None:
         self._compatible_with = compatible_with

@@ -14,7 +14,10 @@ from kvorum.overview import thresholds
 INTERVAL_SECONDS = 10.0
 INTERVALS_MIN = 3
 MEMORY_SECONDS = 300.0
-"""How long a finding lasts without new observations. It equals the time window of the alerts."""
+"""How long a limit still counts as exceeded while its metric has no new observations.
+
+It equals the time window of the alerts.
+"""
 
 
 class Limit(NamedTuple):
@@ -93,5 +96,5 @@ class Strain:
         return quantile(limit.quantile, Counts(after.bounds, gained))
 
     def findings(self) -> Iterator[tuple[str, float]]:
-        """Each limit that stays exceeded, with its latest value."""
+        """The name and the latest value of each of LIMITS that was exceeded in INTERVALS_MIN intervals in a row."""
         return ((cause, excess.value) for cause, excess in self._excess.items() if excess.intervals >= INTERVALS_MIN)

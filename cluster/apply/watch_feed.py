@@ -62,7 +62,10 @@ from storage.state import auth
 HOLD_TICKS: Final = 50
 READ_BYTES = 16 << 10
 SELECTED_READS_MAX = 8
-"""The most unfinished reads of selected history that are kept. A dropped one restarts at its next revision."""
+"""The most unfinished reads of the history of selected key ranges that are kept between two requests.
+
+Dropping one loses only its progress in searching: the next request begins a new read at the same revision.
+"""
 _READER: Final = "watch"
 
 
@@ -94,6 +97,10 @@ class WatchFeed:
     def handle(
         self, message: WatchAttach | WatchAck | WatchDetach | HistoryRequest | RevisionRequest, term: int
     ) -> None:
+        """Handle a message of the watch process: begin or end a session, note an acknowledgement, or send history.
+
+        A message of a session that has ended is answered with WatchLost.
+        """
         if isinstance(message, WatchAttach):
             if message.epoch >= self._epoch:
                 self._attach(message, term)
@@ -164,7 +171,7 @@ class WatchFeed:
         return self._open and self._prev
 
     def on_upcoming(self, entries: Sequence[Entry]) -> None:
-        """Note the compactions among entries that wait for a slow disk."""
+        """Remember the last compaction among entries that wait for a slow disk, so that `tick` can announce it."""
         for entry in entries:
             for method, start, end in records_of(entry):
                 if method == Method.COMPACT:
@@ -175,7 +182,11 @@ class WatchFeed:
                         self._upcoming = (entry.index, request.revision)
 
     def on_commit(self, commit: Commit, term: int) -> None:
-        """Send the messages that must precede the commit's responses and its changes. `changed` sends the changes."""
+        """Tell the watch process what it must know before any client learns of this commit.
+
+        That is a compaction, or new permissions. The session ends if the commit has dropped previous values that
+        watchers want. The changes themselves are sent later, by `changed`.
+        """
         if commit.compacted:
             self.tick(term)  # a client that has just compacted must not be able to watch the compacted history
         if commit.prev_dropped:
@@ -201,7 +212,10 @@ class WatchFeed:
             self._send(Changes(self._session, self._sequence, self._keyspace.revision, changes))
 
     def _count(self, size: int) -> bool:
-        """Number the next message. If it does not fit into the window, end the session and return False."""
+        """Give the next message, of `size` bytes, its sequence number, and count it as unacknowledged.
+
+        If too many bytes would then be unacknowledged, end the session instead, and return False.
+        """
         if self._unacknowledged_bytes + size > SIZES.change_window and self._unacknowledged:
             self.end_session()
             return False
@@ -234,7 +248,11 @@ class WatchFeed:
             self._send(Progress(self._session, self._sequence, keyspace.revision, keyspace.compacted, term, upcoming))
 
     def _history(self, request: HistoryRequest) -> History:
-        """Read the changes from revision `request.first` on, in whole revisions, up to about `request.bytes_max`."""
+        """Read the changes from revision `request.first` on, in whole revisions, up to about `request.bytes_max`.
+
+        With a `selection` of key ranges, only their changes are read, and an unfinished read is kept for the next
+        request. Compacted revisions that the sweep has not reached are read without the selection.
+        """
         keyspace = self._keyspace
         first = request.first
         head = keyspace.revision

@@ -31,7 +31,7 @@ class AuthOptions(NamedTuple):
     key_user: Callable[[bytes], str]
     """Returns the user that the CURVE key of a connection is mapped to, or ""."""
     publish_secret: Callable[[bytes], None]
-    """Passes the cluster's secret to the processes that serve the health pages."""
+    """Passes the cluster's secret, a token that all members accept, to the processes that serve the health pages."""
 
 
 class Auth(NamedTuple):

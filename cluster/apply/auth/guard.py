@@ -70,7 +70,11 @@ class Guard:
         return None if rights is None else rights.read
 
     def _rights(self, principal: Principal, access: Access) -> Rights | None:
-        """The permissions that restrict the request, or None for root and for members, which are unrestricted."""
+        """The permissions that restrict the request, or None for root and for members, which are unrestricted.
+
+        Raises an error if `access` needs the root role and the user lacks it, or needs an existing user and there is
+        none. It also raises if the user has been deleted and added again since the operation began.
+        """
         if principal.began and is_replaced(self._keyspace.auth, principal.user, principal.began):
             raise errors.PermissionDenied
         rights = None if principal.node else self._keyspace.permissions.of(self._keyspace.auth, principal.user)

@@ -24,7 +24,8 @@ from collections import OrderedDict
 from collections.abc import Callable
 
 ENTRIES_MAX = 10_000
-"""The most entries in each of the tables of right passwords, wrong passwords and their hashes."""
+"""The most entries in each of three tables: the fingerprints of right passwords, those of wrong passwords, and the
+bcrypt hashes of wrong passwords."""
 IDLE_SECONDS = 30.0
 """For how long a fingerprint is kept after the last login that had it."""
 FREE_HASHES = 10
@@ -78,7 +79,7 @@ class KnownPasswords:
         return hmac.digest(self._key, message, "sha256")
 
     def recall(self, fingerprint: bytes) -> bool | None:
-        """Whether the login with this fingerprint has the right password, or None if it needs a hash."""
+        """Whether the login with this fingerprint has the right password. None if bcrypt must decide that."""
         if fingerprint in self._right:
             self._right.use(fingerprint, self._clock())
             return True

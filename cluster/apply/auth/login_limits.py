@@ -33,8 +33,11 @@ USER = Rate(50, 1.25)
 ADDRESS = Rate(20, 1.0)
 """The rate limit for guesses from one address. Its interval is below the 2 s for which etcdctl waits for a login."""
 TRACKED_MAX = 10_000
-"""The most buckets for each rate. Beyond it, the one with the oldest last guess is dropped. A hash takes a tenth of a
-second at the default cost, so fewer than 1,000 logins can fail before that bucket is full again anyway."""
+"""The most token buckets that each of the three limits keeps. Beyond it, the one with the oldest last guess is dropped.
+
+Dropping it forgives no guesses: a hash takes a tenth of a second at the default cost, so fewer than 1,000 logins can
+fail before that bucket is full again anyway.
+"""
 
 T = TypeVar("T")
 
@@ -102,7 +105,10 @@ class LoginLimits:
 
 
 class FairQueue(Generic[T]):
-    """A tree of queues, which serves the branches of each level round-robin. All paths must have the same length."""
+    """A tree of queues, which serves the branches of each level round-robin.
+
+    An item is added under a path of keys, such as (address, connection, user). All paths must have the same length.
+    """
 
     def __init__(self) -> None:
         self._branches: dict[Hashable, FairQueue[T] | deque[T]] = {}  # in the order of service
@@ -124,7 +130,10 @@ class FairQueue(Generic[T]):
         self._count(key, 1)
 
     def pop(self, must_wait: Callable[[Hashable], bool] = lambda key: False) -> T | None:
-        """Remove and return the next item. Branches of the first level that must wait keep their position."""
+        """Remove and return the next item, or None if there is none.
+
+        A branch of the first level is skipped, and keeps its position, if `must_wait` is true for its key.
+        """
         for key, branch in self._branches.items():
             if not must_wait(key):
                 item = branch.popleft() if isinstance(branch, deque) else branch.pop()

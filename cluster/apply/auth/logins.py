@@ -48,14 +48,20 @@ CHECKED_MAX: Final = 16
 RECHECK_TICKS: Final = 10
 """The minimum number of ticks between two checks of an invalid JWT in a slot. Other tokens cost only a look-up."""
 UNRESOLVED_MAX: Final = 4
-"""How many invalid tokens are kept for a remote connection; the newest stay. A gateway's limit is SLOTS_MAX."""
+"""How many invalid tokens a remote connection's slots keep, because they may become valid. The newest stay.
+
+A gateway's connection keeps up to SLOTS_MAX.
+"""
 NODE = Principal("", 0, node=True)
 
 
 class _Login:
-    """The state of a token. `used` is the time of its last use, in seconds. `password` is None for a certificate, which
-    stays valid as long as its connection. A JWT has `claims` instead of a password. The token of a running operation
-    has no password either, and `began` is that of its Principal."""
+    """The state of a token. `used` is the time of its last use, in seconds.
+
+    `password` is the hash that the login was checked against. A JWT has `claims` instead. `password` is None for a
+    certificate, which stays valid as long as its connection, and for the token of a running lock or election call. For
+    such a call, `began` is the auth revision at which it began.
+    """
 
     __slots__ = ("auth", "began", "claims", "password", "principal", "used", "user")
 
@@ -72,7 +78,7 @@ class _Login:
 
 
 class _Unresolved(NamedTuple):
-    """A token in a slot that was not valid, or was not checked."""
+    """A token in a slot that was not valid, or was not checked. It can be checked again from `due_tick` on."""
 
     token: bytes
     due_tick: int
@@ -197,7 +203,10 @@ class Logins:
         return self._tokens.get(token)
 
     def user_of(self, token: bytes) -> str:
-        """The user whom a token belongs to now, for the watch process; "" if it is invalid."""
+        """The user whom a token belongs to now, for the watch process; "" if it is invalid.
+
+        A member's own token gives auth.NODE. A user who must have no permissions gives auth.NOBODY.
+        """
         login = self._find(token)
         try:
             principal = None if login is None else self._principal_of(login)
@@ -212,8 +221,10 @@ class Logins:
         return auth.NOBODY if principal.user in ("", auth.NODE) else principal.user
 
     def find_owner(self, identity: bytes, slot: int) -> Owner | None:
-        """The owner of an operation that begins now with this token slot. None if auth is off, or if the token does not
-        belong to a user."""
+        """The user of this token slot and the auth revision, to record as the owner of a lock or election call.
+
+        None if auth is off, or if the token does not belong to a user.
+        """
         current = self._keyspace.auth
         principal = self.try_authenticate(identity, slot) if current.on else None
         if principal is None or principal.node:

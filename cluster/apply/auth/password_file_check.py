@@ -24,7 +24,10 @@ CHECK_TICKS = 50
 
 
 class PasswordFileCheck:
-    """Periodically compares the password file with root's password. `path` is "" if no file can be read again."""
+    """Periodically compares the password file with root's password.
+
+    `path` is "" if there is no such file, or it can be read only once. Then nothing is checked.
+    """
 
     def __init__(self, keyspace: Keyspace, path: str, worker: Worker) -> None:
         self._keyspace = keyspace

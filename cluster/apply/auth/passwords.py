@@ -54,7 +54,7 @@ WAITING_MAX = 10_000
 LARGE_BYTES = 1024
 """The size above which a request with a password counts as large, so that LARGE_WAITING_MAX applies to it."""
 LARGE_WAITING_MAX = 100
-"""The number of waiting requests from which further large ones are refused.
+"""The length of the queue for bcrypt at which requests of more than LARGE_BYTES are refused.
 
 This bounds the memory that unauthenticated clients hold.
 """
@@ -141,8 +141,10 @@ def rehashed(password: bytes, hash: bytes) -> bytes:
 _HASH = re.compile(rb"\$2[aby]\$(0[4-9]|1\d|20)\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
 """Matches the well-formed bcrypt hashes that can be verified in less than two minutes."""
 _DUMMY_HASH = b"$2a$%s$%su3e84K12AUNwuQ0p/Aht6nh9I131Uiyq"
-"""A hash for users who don't exist or have no password, so that their logins take as long as others. The cost and
-_SALT_CHARACTERS of the salt are filled in."""
+"""The template of a hash for users who don't exist or have no password, so that their logins take as long as others.
+
+Its two placeholders take bcrypt's cost and the first _SALT_CHARACTERS characters of the salt.
+"""
 _SALT_CHARACTERS = 21
 
 
@@ -232,7 +234,10 @@ class Passwords:
         self._costs: list[bytes] = []  # the bcrypt costs of the users in the auth state `_costs_of`
 
     def request(self, caller: Caller, payload: bytes) -> None:
-        """Handle UserAdd or UserChangePassword. Raises the client's error."""
+        """Propose a UserAdd or UserChangePassword, after the worker has replaced its password with a hash.
+
+        A request that brings its own hash, or has no password, is proposed at once. Raises the client's error.
+        """
         request: pb.AuthUserAddRequest | pb.AuthUserChangePasswordRequest
         if caller.method == Method.USER_ADD:
             request = parsed(pb.AuthUserAddRequest, payload)
@@ -264,7 +269,11 @@ class Passwords:
         self._add(_Task(caller, lambda: hashed(password, self._cost), on_done), len(payload))
 
     def login(self, caller: Caller, payload: bytes) -> None:
-        """Handle Authenticate. A log entry creates the token, so every member knows it. Raises the client's error."""
+        """Handle Authenticate: queue the check of the password, unless a rate limit refuses it.
+
+        If the password matches, the client gets a JWT, or a simple token that a log entry creates for all members.
+        Raises the client's error if auth is off or the request is malformed.
+        """
         auth = self._keyspace.auth
         if not auth.on:
             raise errors.AuthNotEnabled
@@ -294,7 +303,11 @@ class Passwords:
             self._add(task, len(payload))
 
     def _record_failure(self, attempt: _Attempt, result: bytes, address: str) -> None:
-        """Count a wrong password. Only a guess counts towards the rate limit."""
+        """Count a failed login, and warn if its address is now delayed or it repeats a known wrong password.
+
+        Only a *guess*, a wrong password that is not such a repeat, counts towards the rate limits. `result` is the
+        password's bcrypt hash, or _KNOWN_WRONG.
+        """
         self._metrics.logins_failed.add()
         if result != _KNOWN_WRONG and self._known.add_wrong(attempt.fingerprint, attempt.user, result):
             self._limits.failed(attempt.user, network(address))
@@ -386,7 +399,7 @@ class Passwords:
                 self._worker.begin(self._job(task))
 
     def _job(self, task: _Task) -> Job:
-        """The task's own job, or one that needs no hash if the outcome is known."""
+        """The job to give the worker for a task. For a login whose outcome is known, it returns that without bcrypt."""
         attempt = task.attempt
         if attempt is None:
             return task.job

@@ -52,7 +52,10 @@ class _Peer:
         self.unread = 0
 
     def set_unread(self, report: int) -> None:
-        """Apply a gateway's report: the number of unread bytes, plus WITHHELD if the client withholds flow control."""
+        """Charge the connection for the unread bytes that its gateway reports.
+
+        `report` is their number. Its bit WITHHELD is set if the client gives their streams no flow-control window.
+        """
         size = report % WITHHELD
         self.holder.withholds = report >= WITHHELD
         self.holder.add_unread(size - self.unread)
@@ -62,7 +65,8 @@ class _Peer:
 class Clients:
     """The table of all clients.
 
-    Components that keep state for each client add callbacks to `on_gone` and `on_forget`.
+    Components that keep state for each client add callbacks: to `on_gone` for a client that has disconnected, and to
+    `on_forget` for one that is removed from the table because it is idle.
     """
 
     def __init__(
@@ -126,7 +130,7 @@ class Clients:
     # ---- memory
 
     def report_unread(self, identity: bytes, id: int, payload: bytes) -> bool:
-        """Handle a gateway's record of Kind.UNREAD. Returns False if the sender is not a gateway."""
+        """Record how many bytes a gateway's client has not read (Kind.UNREAD). False if no gateway sent this."""
         connection = self._origins.connection(identity, id)
         if connection:
             self._peer(identity, connection).set_unread(int.from_bytes(payload, "little"))

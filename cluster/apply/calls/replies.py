@@ -64,7 +64,7 @@ class Replies:
         self._refusals: dict[str, log.RateLimited] = {}  # by the error's text
 
     def header(self, revision: int) -> bytes:
-        """The encoded header field of a response."""
+        """The encoded header field of a response, with this revision and the member's current term."""
         return self._node.header(revision, self._raft.high_water.term)
 
     def reply(self, caller: Caller, result: Result) -> None:

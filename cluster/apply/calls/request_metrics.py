@@ -19,7 +19,10 @@ from storage.state.operations import Operations
 _RANGE: Final = int(Method.RANGE)
 _PROMOTE: Final = int(Method.MEMBER_PROMOTE)
 _FAST_SECONDS: Final = 0.0001
-"""The first bucket of the range latency histogram. Ranges that fall into it are added once per turn."""
+"""The upper bound of the first bucket of the Range latency histogram.
+
+Successful Ranges that are this fast are summed up, and added to the histogram once per turn.
+"""
 
 
 class _Run:
@@ -43,7 +46,8 @@ def _runs(metrics: ApplyMetrics, succeeded: bool) -> dict[int, _Run]:
 class RequestMetrics:
     """Collects the latencies of a turn's requests, and adds them to the metrics at the end of the turn.
 
-    `reads` has the operations of read-only transactions (Keyspace.read_operations).
+    `reads` has the store's counters of Ranges and read-only transactions (Keyspace.read_operations). `flush` moves them
+    into the metrics too.
     """
 
     def __init__(self, metrics: ApplyMetrics, reads: Operations, clock: Callable[[], float]) -> None:

@@ -28,12 +28,14 @@ class Route(NamedTuple):
     stream: StreamHandler | None = None
     """Handles every record of a streaming method, instead of `call`."""
     read: ReadHandler | None = None
-    """Performs the read instead of Keyspace.read, once the store is recent enough for the request. If it returns a
-    large result or a Scan, it can run again later."""
+    """Performs the read instead of Keyspace.read, once the store is recent enough for the request.
+
+    It can be called again for the same request, if its unfinished response was dropped for lack of memory.
+    """
     respond: Callable[[Caller, Result], None] | None = None
     """Receives the result of the read, which is then not sent to the caller directly."""
     prepare: Callable[[bytes], bytes] | None = None
-    """Completes a write before it is proposed, so that applying it is deterministic."""
+    """Rewrites the payload of a write before it is proposed, for example to choose a lease ID for all members."""
     check_call: PermissionCheck | None = None
     """Checks the request of a user without the root role when it arrives."""
     check_read: PermissionCheck | None = None

@@ -38,10 +38,15 @@ _APPLIED = struct.Struct("<Q")
 _RESULT = struct.Struct("<qq")
 WAITING_MAX = 500_000
 RELAYED_MAX = 10_000
-"""The most relayed requests without a response that a member remembers. One more replaces the oldest."""
+"""The most requests that a member remembers having relayed for other members, while it awaits their responses.
+
+Beyond that, the oldest one is forgotten.
+"""
 REPEATED_MAX = 4
-"""The most requests that are repeated separately when they become overdue in one tick. More than that are merged into
-one request, under a new number."""
+"""The most requests to the lessor that are resent one by one when they become overdue in the same tick.
+
+If there are more, they are merged into one request with a new number.
+"""
 
 
 class Call(NamedTuple):
@@ -75,7 +80,10 @@ class LeaseTime(NamedTuple):
 
 
 class RemoteRequest(NamedTuple):
-    """A request of another member, with its number there. Each item is (kind, lease)."""
+    """A request that another member has sent for its clients' calls. `number` is the sender's number for it.
+
+    Each item is one call: (KEEP_ALIVE or TIME_LEFT, lease ID).
+    """
 
     member: int
     number: int
@@ -124,11 +132,11 @@ class KeepAlives:
         self._overdue: dict[int, list[Call]] = {}  # the requests to send again, by number
         self._remote: list[RemoteRequest] = []
         self._remote_postponed: list[RemoteRequest] = []
-        self._results: list[tuple[int, list[LeaseTime]]] = []  # new ones, each with the index that the lessor knew
+        self._results: list[tuple[int, list[LeaseTime]]] = []  # new results, with the index that the lessor knew
         self._responses: list[tuple[int, list[LeaseTime]]] = []  # those that wait until that index is applied
         self.waiting = 0
         self.renewed = 0
-        """The number of renewals for the clients of all members, since the Lessor last reset it to 0."""
+        """The number of renewals that this member has granted as the lessor. `Lessor` moves it into a metric."""
 
     def add(self, call: Call) -> bool:
         """Queue a client's call. Returns False if too many calls are waiting."""
@@ -146,7 +154,12 @@ class KeepAlives:
     # ---- requests and responses
 
     def send(self, now: int, *, has_leader: bool = True) -> None:
-        """On a follower: send all calls and requests that have arrived towards the leader."""
+        """On a follower: send the new calls to the leader as one request, resend the overdue requests, and relay those
+        of other members.
+
+        Without a leader, this member's requests go only to relays, and those of other members are dropped. `now` is the
+        current tick.
+        """
         if has_leader:
             for remote in self._remote:
                 self._relay(remote)
@@ -204,9 +217,14 @@ class KeepAlives:
     def confirmed(
         self, calls: list[Call], remotes: list[RemoteRequest], now: float, index: int, unsettled: Container[int] = ()
     ) -> None:
-        """Respond to the other members' requests, and put the results for this member's clients into `ready`. Call it
-        when leadership was confirmed after they arrived, with a read index of at most `index`, and the store has all
-        leases as of that entry, except the `unsettled` ones."""
+        """On the lessor: renew or look up the leases of these calls and requests.
+
+        Other members get their responses at once, and `ready` returns the results for this member's clients. Whatever
+        cannot be answered yet is postponed until the next tick.
+
+        Call it when leadership was confirmed after they arrived, with a read index of at most `index`. The store must
+        have all leases as of that entry, except the `unsettled` ones, which unapplied entries may change.
+        """
         resets: list[int] = []
         results: list[LeaseTime] = []
         for call in calls:
@@ -244,7 +262,8 @@ class KeepAlives:
         return ttl, ttl
 
     def on_response(self, number: int, body: bytes) -> None:
-        """Accept the lessor's first response to a request."""
+        """Handle the lessor's response to request `number`: keep its results for `ready`, or pass it back to the member
+        for which the request was relayed. A duplicate or malformed response is ignored."""
         if number in self._relayed:
             member, its_number = self._relayed.pop(number)
             self._send_response(member, its_number, body)
@@ -260,7 +279,11 @@ class KeepAlives:
         self._results.append((index, [LeaseTime(call, *result) for call, result in results]))
 
     def ready(self, applied: int) -> list[LeaseTime]:
-        """Remove and return the lessor's results that can be answered now that entry `applied` is applied."""
+        """Remove and return the results that can be sent to their clients, given that entry `applied` is applied here.
+
+        A result that says that a lease is gone, or needs its keys, stays until this member has applied as much as the
+        lessor knew.
+        """
         if not self._results and not self._responses:
             return []
         ready = [result for index, results in self._responses if index <= applied for result in results]
@@ -276,8 +299,11 @@ class KeepAlives:
     # ---- time
 
     def tick(self, sent_before: int | None) -> None:
-        """Retry the postponed calls, and those sent to the lessor at or before tick `sent_before` (all of them
-        if it is None)."""
+        """Queue the postponed calls again, and mark the requests sent at or before tick `sent_before` for resending.
+
+        None means that the leader or the raft process has changed. Then all requests in flight are forgotten, and their
+        calls are queued like new ones.
+        """
         self._arrived += self._postponed
         self._remote += self._remote_postponed
         self._postponed = []

@@ -7,6 +7,8 @@
 The timer only decides. A log entry then ends the lease on every member. An apply process becomes the lessor
 when it has applied the entry that names it (term, member, epoch). Before that it answers no lease calls.
 
+A *checkpoint* is a log record of a long lease's remaining time. A *batch* is one numbered proposal of this process.
+
 No lease ends too early. Its deadline is at least its TTL after the last answered renewal:
 
 - With one lessor: a renewal is answered after the deadline has moved, and not at all when the lease is expiring.
@@ -47,8 +49,11 @@ from storage.state.leases import Changes, Leases, LessorId
 SLICE = 20_000
 """The most leases that one call of the timer takes over or examines."""
 EXPIRE_WORK = 500
-"""The number of leases and keys that one log entry deletes: 10 to 20 ms of work for every member. A lease with more
-keys gets an entry of its own, because all keys of a lease are deleted at one revision."""
+"""The limit for the *work* of one log entry: the number of leases that it ends, plus the number of their keys.
+
+That takes every member 10 to 20 ms. A lease with more keys gets an entry of its own, because all keys of a lease are
+deleted at one revision.
+"""
 THROTTLE = 2.0
 """The pause after an entry that ended leases, as a multiple of the time that it took to apply. With 2, a leader spends
 less than half of its time on ending leases. A million leases without keys end in 14 s on one node, and in 22 s on three
@@ -71,7 +76,7 @@ _MASK = (1 << 64) - 1
 class _Expiry(NamedTuple):
     """The decision, made at time `since`, to end a lease.
 
-    `work` is 1 for the lease and 1 for each key, as far as counted.
+    `work` estimates the cost of ending it: 1 for the lease, and 1 for each of its first EXPIRE_WORK keys.
     """
 
     since: float
@@ -107,7 +112,10 @@ class LeaseTimer:
         self._proposed_last: dict[int, int] = {}  # the number of the last checkpoint in flight, by id
 
     def lead(self, now: float) -> None:
-        """Start the deadlines: this process has applied the entry that makes it the lessor."""
+        """Begin to act as the lessor, because this process has applied the entry that names it.
+
+        The existing leases get their deadlines in the next calls of `advance`.
+        """
         self.stop()
         if self._lessor != self._leases.lessor:  # for the same lessor, earlier decisions can still take effect
             self._expiring = {}
@@ -127,7 +135,7 @@ class LeaseTimer:
         self._taking_over = self._checkpointing = iter(())
 
     def changed(self, changes: Changes, now: float) -> None:
-        """Track the changes that a commit has made to the leases."""
+        """Give the leases that a commit has granted their deadlines, and forget the leases that it has ended."""
         for id, ttl in changes.granted.items():
             expiry = self._expiring.pop(id, None)
             if expiry is not None:
@@ -211,9 +219,11 @@ class LeaseTimer:
     # ---- time
 
     def advance(self, now: float) -> list[int]:
-        """Mark the leases that the next log entry should end as expiring, and return them.
+        """Mark the leases that the next log entry should end as expiring, and return their IDs.
 
-        Together they amount to about EXPIRE_WORK.
+        The result has the expiries that must be retried, then leases whose deadline has passed, up to a total of about
+        EXPIRE_WORK leases and keys. It is empty just after a stall, and has only retries during a pause. Each call also
+        gives a slice of the leases their first deadline under a new lessor.
         """
         if not self.leading:
             return []
@@ -260,8 +270,10 @@ class LeaseTimer:
         return ended
 
     def _overdue(self, now: float) -> tuple[list[int], int]:
-        """Retry the expiries that were decided more than `retry_seconds` ago and are not applied. Returns as many as
-        fit into one entry, and their work."""
+        """Retry the expiries that were decided more than `retry_seconds` ago and are not applied.
+
+        Returns the IDs of as many leases as fit into one entry, and the total number of those leases and their keys.
+        """
         again: list[int] = []
         work = 0
         for id, (since, lease_work) in self._expiring.items():
@@ -284,15 +296,17 @@ class LeaseTimer:
                 self._expiring[id] = self._expiring[id]._replace(since=float("-inf"))
 
     def busy(self, now: float) -> bool:
-        """Whether `advance` should be called again before the next tick."""
+        """Whether leases may have expired that `advance` can return right now, without waiting for a tick."""
         return self._has_more and now >= self._throttled_until
 
     def throttled(self, now: float) -> bool:
-        """Whether `advance` has more to do after a short pause."""
+        """Whether leases may have expired, but must wait for the end of the pause that `throttle` began."""
         return self._has_more and now < self._throttled_until
 
     @property
     def _has_more(self) -> bool:
+        """Whether a deadline in the heap had passed at the last `advance`, and neither a stall nor the limit of two
+        entries in flight holds it back."""
         due = bool(self._heap) and self._heap[0] < int(self._last * 1000) << 64
         return due and self._last >= self._stalled_until and self._work < 2 * EXPIRE_WORK
 
@@ -317,8 +331,10 @@ class LeaseTimer:
         return due
 
     def checkpoints_proposed(self, number: int, ids: Sequence[int], now: float) -> None:
-        """Record that checkpoints of these leases are in flight in batch `number`, which was proposed `once`
-        (cluster/apply/proposer/proposals.py)."""
+        """Record that checkpoints of these leases are in flight in batch `number`. That blocks their renewal.
+
+        The batch must keep its number, so it must be proposed with `once=True` (cluster/apply/proposer/proposals.py).
+        """
         self._proposed.append((number, now, ids))
         self._proposed_last.update(dict.fromkeys(ids, number))
 
@@ -334,6 +350,9 @@ class LeaseTimer:
                     self._proposed_last.pop(id, None)
 
     def checkpoints_overdue(self, now: float) -> bool:
-        """Whether the last checkpoints have been in flight for longer than `retry_seconds`. They might be lost, and
-        only a later batch can settle that."""
+        """Whether the last checkpoints have been in flight for longer than `retry_seconds`.
+
+        They might be lost. Their leases can be renewed again only when a later batch is applied, so the caller should
+        propose one.
+        """
         return self.leading and bool(self._proposed) and now - self._proposed[-1][1] > self._retry_seconds

@@ -3,6 +3,10 @@
     this member leads ──▶ LeaseLead ──applied──▶ the timer counts ──▶ LeaseExpire, LeaseCheckpoints ──▶ log
     clients' LeaseKeepAlive and LeaseTimeToLive ──▶ confirmed and answered here, or sent to the lessor
 
+The *lessor* is the leader's apply process, once it has applied its own LeaseLead entry. A *checkpoint* records a long
+lease's remaining time in the log, so that a new lessor does not restart its TTL. It must be *reset* before the lease is
+renewed. A *batch* is one numbered proposal of this process.
+
 LeaseGrant and LeaseRevoke are ordinary writes. A grant gets its id and its TTL before it is proposed, because applying
 it must not depend on the member.
 
@@ -34,9 +38,11 @@ from storage.keyspace import Result, Scan
 from storage.state.commit import Commit
 
 PATIENCE_SECONDS = 10.0
-"""The time after which an expiry or a checkpoint's reset that the log has not applied is proposed again.
+"""How long the lessor waits for a proposal to be applied before it assumes that the proposal is lost.
 
-A checkpoint that is so late is not repeated, but settled by a later batch. Lost proposals are repeated much sooner.
+An expiry, or the reset of a checkpoint, is then proposed again. An ordinary checkpoint is not repeated: the lessor
+proposes a later batch, after which the checkpoint can no longer be applied. This is a last resort, because
+cluster/apply/proposer/proposals.py resends lost proposals much sooner.
 """
 
 _LEASE = struct.Struct("<q")
@@ -114,16 +120,26 @@ class Lessor:
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn should follow at once, because more leases have expired."""
+        """Whether expired leases are waiting to be ended and the timer is not pausing, so that the next turn should
+        follow at once. False during a CORRUPT alarm."""
         return self._timer.busy(self._clock()) and not self._keyspace.alarms.corrupt
 
     @property
     def throttled(self) -> bool:
-        """Whether more leases have expired, and the next ones can be ended after a short pause."""
+        """Whether expired leases are waiting for the timer's pause to end. False during a CORRUPT alarm.
+
+        The timer pauses after each commit that ended leases, so that clients are served too. No event signals the end
+        of the pause, so the process must poll while this is true.
+        """
         return self._timer.throttled(self._clock()) and not self._keyspace.alarms.corrupt
 
     def tick(self, limit: int) -> None:
-        """Fail the calls that arrived at or before tick `limit`, and let the timer do its work."""
+        """Do the periodic work: resend overdue requests to the lessor, and fail the calls that arrived at or before
+        tick `limit`.
+
+        On the lessor, also serve the calls that need not wait for a slow disk, and propose the expiries and checkpoints
+        that are due.
+        """
         raft = self._raft
         # Connections may still be recovering when a leader appears, so a request is then more likely lost than slow.
         is_settled = raft.status.leader != 0 and raft.ticks - self._asked_since > raft.election_ticks
@@ -134,7 +150,7 @@ class Lessor:
         self._expire()
         now = self._clock()
         checkpoints = self._timer.checkpoints(now)
-        if checkpoints or self._timer.checkpoints_overdue(now):  # even an empty batch settles lost ones
+        if checkpoints or self._timer.checkpoints_overdue(now):  # an empty batch rules out lost ones
             number = self._checkpoint(checkpoints)
             self._timer.checkpoints_proposed(number, [id for id, _ in checkpoints], now)
 
@@ -165,9 +181,11 @@ class Lessor:
             self._confirming.clear()
 
     def on_commit(self, commit: Commit, number: int, seconds: float) -> None:
-        """Pass a commit's lease changes to the timer, and settle the expiries and resets that were in flight.
+        """Pass a commit's lease changes to the timer, and pause expiry if the commit ended leases.
 
-        `number` is this process's last batch in the commit, or 0. `seconds` is the time that applying the commit took.
+        Expiries and checkpoint resets in earlier batches of this process are retried if they have not taken effect,
+        because those batches can no longer be applied. `number` is this process's last batch in the commit, or 0.
+        `seconds` is the time that applying the commit took.
         """
         changes = commit.leases
         now = self._clock()
@@ -184,7 +202,8 @@ class Lessor:
     def batch_refused(self, number: int) -> None:
         """Retry the unfinished expiries and checkpoint resets of batch `number`, which can no longer take effect.
 
-        Such batches are proposed `once`, because a new number would hide their refusal from this method.
+        Such batches are proposed with `once=True`. Otherwise they could be proposed again under a new number, and this
+        method would not recognize their refusal.
         """
         ids = self._proposed.pop(number, [])
         self._timer.retry_expiries(ids)
@@ -192,6 +211,7 @@ class Lessor:
             self._resetting.pop(id, None)
 
     def _expire(self) -> None:
+        """Propose an entry that ends the next expired leases, if there are any. A CORRUPT alarm suspends this."""
         if self._keyspace.alarms.corrupt:  # every member would refuse the entry
             self._suspended = True
             return
@@ -217,6 +237,7 @@ class Lessor:
         self._extended = self._confirmations
 
     def _checkpoint(self, checkpoints: list[tuple[int, int]]) -> int:
+        """Propose these (lease ID, remaining seconds), where 0 seconds is a reset. Returns the number of the batch."""
         each = [pb.LeaseCheckpoint(ID=id, remaining_TTL=left) for id, left in checkpoints]
         term = self._raft.status.term
         request = pb.LeaseCheckpoints(term=term, checkpoints=each, applied=self._keyspace.applied[0])
@@ -234,7 +255,10 @@ class Lessor:
     # ---- clients' calls
 
     def complete_grant(self, payload: bytes) -> bytes:
-        """The LeaseGrantRequest with an id and a permitted TTL, the same for all members."""
+        """Fill in a LeaseGrantRequest before it is proposed, so that all members apply the same values.
+
+        A missing ID becomes a random unused one, and a TTL below the minimum is raised to it.
+        """
         request = parsed(pb.LeaseGrantRequest, payload)
         if request.ID and self._seconds_min <= request.TTL:
             return payload
@@ -271,7 +295,10 @@ class Lessor:
         self._serve(caller, self._keyspace.applied[0], ())
 
     def _confirm_ahead(self) -> None:
-        """Serve the lease calls whose read index is confirmed, but not applied yet only because a disk is slow."""
+        """Serve lease calls before their read index is applied, if the entries up to it only wait for a slow disk.
+
+        Leadership must be confirmed. Calls for a lease that one of those entries may change are postponed.
+        """
         applied = self._keyspace.applied[0]
         known = self.lookahead.advance(applied)
         if known > applied and self._confirming:
@@ -280,6 +307,10 @@ class Lessor:
                     self._serve(read.caller, known, self.lookahead.unsettled)
 
     def _serve(self, caller: Confirmation, index: int, unsettled: Container[int]) -> None:
+        """Respond to the group of calls that `caller` stands for, with the state of the leases as of entry `index`.
+
+        Calls for the `unsettled` leases, which unapplied entries may change, are postponed.
+        """
         self._update_role()
         confirming = self._confirming.pop(caller.id, None)
         if confirming is None:
@@ -298,6 +329,7 @@ class Lessor:
             self.calls.requeue(confirming.calls)
 
     def _reply(self, results: list[LeaseTime]) -> None:
+        """Send the clients their results. A TimeToLive that asks for keys goes to the reader, which adds the keys."""
         if not results:
             return
         header = self._replies.header(self._keyspace.revision)

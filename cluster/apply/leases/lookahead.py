@@ -3,6 +3,9 @@
     log   1 ........ applied ........ read index ........ last
                              |-------- announced ---------|
 
+Raft *announces* such entries to this process before they may be applied (the message Upcoming). The lessor is the
+leader's apply process, which answers all lease calls.
+
 A lease call must see the state as of its read index: a lease whose revocation another member has acknowledged must not
 be renewed. But a lease that no entry up to that index names is the same in the store already, so its calls need not
 wait for the disk. Naming too many leases only delays their calls.
@@ -40,8 +43,10 @@ class Lookahead:
         self._after = 0  # the known entries begin after this index
         self._last = 0  # the index of the last known entry
         self.unsettled: OrderedDict[int, int] = OrderedDict()
-        """The leases that announced but unapplied entries may change, each with the index of the last such entry, in
-        the order of those indexes."""
+        """The IDs of the leases that announced but unapplied entries may grant or end.
+
+        Each maps to the index of the last such entry, and they are in the order of those indexes.
+        """
 
     def clear(self) -> None:
         self._after = 0
@@ -49,6 +54,7 @@ class Lookahead:
         self.unsettled.clear()
 
     def add(self, entries: Sequence[Entry]) -> None:
+        """Note the leases that these announced entries name. After a gap in the indexes, earlier ones are forgotten."""
         if entries[0].index != self._last + 1:
             self._after = entries[0].index - 1
             self.unsettled.clear()
@@ -57,8 +63,10 @@ class Lookahead:
             self._scan(entry)
 
     def advance(self, applied: int) -> int:
-        """Forget the entries that are applied. Returns the index up to which the store is right about all leases but
-        the `unsettled` ones."""
+        """Forget the entries up to index `applied`, and return the newest index as of which leases are known.
+
+        Up to that index, no unapplied entry grants or ends a lease other than the `unsettled` ones.
+        """
         unsettled = self.unsettled
         while unsettled and next(iter(unsettled.values())) <= applied:
             unsettled.popitem(last=False)

@@ -23,7 +23,7 @@ class SessionOptions(NamedTuple):
     """Durably allocates an epoch above the given one."""
     election_ticks: int
     timeout_ticks: int
-    """The request timeout."""
+    """The number of ticks after which a client's request times out."""
     high_water: HighWater
     clock: Callable[[], float]
     """Returns monotonic seconds."""
@@ -34,7 +34,7 @@ class SessionOptions(NamedTuple):
     rng: random.Random
     """Generates the IDs of leases and members, and the secret names of client sessions."""
     feature_level: int
-    """The highest feature level of this member's proposals. --compatible-with lowers it."""
+    """The highest feature level (features.py) that this member's proposals may use. --compatible-with lowers it."""
 
 
 class Session(NamedTuple):

@@ -10,9 +10,12 @@ from kvorum import wire
 
 
 class Principal(NamedTuple):
-    """The user on whose behalf a request runs, as of this revision of the auth store. If `node` is true, a member
-    itself makes the request, with unrestricted access. If the request continues a running operation, `began` is the
-    auth revision at which this user began it (cluster/ipc/owners.py)."""
+    """The user on whose behalf a request runs, as authenticated at `auth_revision` of the users and roles.
+
+    If `node` is true, a member itself makes the request, with unrestricted access. If the request continues a long
+    operation, such as a lock call or a stream, `began` is the auth revision at which this user began it
+    (cluster/ipc/owners.py).
+    """
 
     user: str
     auth_revision: int
@@ -66,11 +69,20 @@ class Caller:
 SHORT: Final = 0
 LONG: Final = 1
 RANGED: Final = 2
-"""The lane of writes that touch a range. SHORT and LONG are the other lanes (cluster/apply/writes/write_queue.py)."""
+"""The lane of writes that touch a key range or revoke a lease.
+
+A *lane* is a class of writes with its own limit on the work in flight (cluster/apply/writes/write_queue.py). LONG is
+the lane of other transactions with many operations, and SHORT that of the rest.
+"""
 
 
 class Write:
-    """An admitted write. `session` is the session record that covers it. Writes of one `shape` have similar costs."""
+    """A client's write that has been accepted, and waits to be proposed or applied.
+
+    `session` is the record that names its client session, if it has one. `operations` is its number of operations.
+    `lane` is SHORT, LONG or RANGED, and `shape` a finer class whose writes have similar costs
+    (cluster/apply/writes/lanes.py).
+    """
 
     def __init__(
         self, caller: Caller, payload: bytes, session: wire.Record | None, operations: int, lane: int, shape: int
@@ -85,7 +97,7 @@ class Write:
 
 
 class AfterSweep(Caller):
-    """The caller of a physical compaction. It gets its response when the sweep has deleted everything."""
+    """The caller of a physical compaction. It gets its response only when the compacted history has been deleted."""
 
     __slots__ = ()
 

@@ -17,20 +17,21 @@ from storage.keyspace import Keyspace
 from storage.state import journal
 
 LIMITS: Final = 1
-"""The feature level from which members apply the limits of storage/mvcc/limits.py."""
+"""The feature level from which members limit the work of one request and one entry (storage/mvcc/limits.py)."""
 SESSIONS: Final = 2
 """The feature level from which members apply client sessions (storage/state/client_sessions.py)."""
 JOURNAL: Final = journal.LEVEL
-"""The feature level from which entries have a time, and members keep the journal (storage/state/journal.py)."""
+"""The feature level from which entries have a time, and members keep the change feed's journal
+(storage/state/journal.py)."""
 NESTED_DELETIONS: Final = 4
 """The feature level from which a nested transaction can delete a key that an earlier nested one puts."""
 
 
 class Features:
-    """Finds the feature level that all members support, from their publications.
+    """Finds the feature level that all members support, from the levels that they have published in the log.
 
-    `level_max` is the level that this member publishes. It applies at once, while the store may still have a higher one
-    from before --compatible-with was set.
+    `level_max` is the level that this member publishes. It caps `level` at once, even while the store still has a
+    higher level that this member published before --compatible-with was set.
     """
 
     def __init__(self, keyspace: Keyspace, member_id: int, level_max: int) -> None:

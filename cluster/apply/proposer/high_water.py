@@ -66,8 +66,11 @@ class HighWater:
             self.term = term
 
     def settle(self, index: int, entry_term: int, revision: int) -> None:
-        """Set the mark to this entry and revision of the store, which is known to have everything that this member has
-        revealed. A higher mark means that the log was truncated or replaced, which is logged as an error."""
+        """Set the mark to this entry and revision of the store, and declare it `exact`.
+
+        Call it when the store is known to have everything that this member has revealed. If the mark was beyond the
+        store, the log was truncated or replaced, which is logged as an error.
+        """
         if index < self.index:
             log.error(
                 f"this member had applied entry {self.index} (revision {self.revision}), and its log now ends at entry "
@@ -95,8 +98,7 @@ class HighWater:
 def open_high_water(wal_dir: str) -> HighWater:
     """Open or create the high-water mark of the member with this WAL.
 
-    A member must start on a full disk, so if the file cannot be created,
-    the mark is kept in memory and a warning is logged.
+    A member must start on a full disk. So if the file cannot be created, the mark is kept in memory, with a warning.
     """
     path = os.path.join(wal_dir, FILE_NAME)
     boot = _boot()

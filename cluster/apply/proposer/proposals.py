@@ -38,9 +38,10 @@ _TIME_AT: Final = PROPOSAL_HEAD + len(limits.MARK)
 
 
 class Load:
-    """The cost that a batch takes from its lane's window (cluster/apply/writes/write_queue.py), and its writes.
+    """A batch's expected cost and its writes, for the queue that limits the work in flight.
 
-    `writes` is keyed by the position of each write's caller in the batch.
+    `lane` is the class of writes whose limit the cost counts towards (cluster/apply/writes/write_queue.py). `writes` is
+    keyed by the position of each write's caller in the batch.
     """
 
     def __init__(self, cost: int, lane: int, writes: dict[int, Write]) -> None:
@@ -49,7 +50,7 @@ class Load:
         self.writes = writes
 
     def after(self, applied: int) -> Load:
-        """The load of the records that follow the first `applied` ones."""
+        """The load of the records that follow the first `applied` ones. It keeps the whole cost."""
         writes = {at - applied: write for at, write in self.writes.items() if at >= applied}
         return Load(self.cost, self.lane, writes)
 
@@ -58,8 +59,12 @@ _NO_LOAD: Final = Load(0, SHORT, {})
 
 
 class Pending:
-    """A batch whose result is not known yet. Times are ticks. `attempts` counts the sends that may have succeeded,
-    and `lost` those of them whose connection was replaced."""
+    """A batch whose result is not known yet.
+
+    `arrived` and `sent` are ticks. `attempts` counts the sends that may have reached the leader. `lost` counts those of
+    them whose connection has been replaced since, which do not lengthen the retry time. A batch that is proposed `once`
+    never gets a new number.
+    """
 
     __slots__ = ("arrived", "attempts", "callers", "data", "load", "lost", "number", "once", "sent")
 
@@ -79,7 +84,7 @@ class Pending:
         return self.data.startswith(limits.MARK, PROPOSAL_HEAD) and time_in(self.data, _TIME_AT) > 0
 
     def records(self) -> bytes:
-        """The batch without the records that `Proposals.add` puts before it."""
+        """The batch's own records, without the header, the limits mark and the time that `Proposals.add` puts first."""
         if self.timed:
             return self.data[_TIME_AT + TIME_BYTES :]
         return self.data[PROPOSAL_HEAD:].removeprefix(limits.MARK)
@@ -122,9 +127,9 @@ class Proposals:
         self.bytes = 0
         """The size of all pending batches."""
         self.costs = [0, 0, 0]
-        """The total cost of the pending batches, by lane."""
+        """The total expected cost of the pending batches in each lane: SHORT, LONG and RANGED (callers.py)."""
         self.counts = [0, 0, 0]
-        """The number of pending batches, by lane."""
+        """The number of pending batches in each lane: SHORT, LONG and RANGED (callers.py)."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -167,13 +172,16 @@ class Proposals:
         return number if 0 < number <= self._number else 0
 
     def is_overtaken_by(self, epoch: int, in_header: int) -> bool:
-        """Whether a batch of this member with this epoch and header number is beyond all that this process proposed."""
+        """Whether a batch of this member with this epoch and header number sorts after all batches of this process.
+
+        Such a batch is a forgotten process's. Once the store has applied it, it skips all pending batches.
+        """
         return epoch > self.epoch or (epoch == self.epoch and in_header > self._nonce + self._number)
 
     def move_to(self, epoch: int, now: int) -> None:
-        """Continue in a higher epoch, and propose the pending batches again in it.
+        """Continue in a higher epoch, and propose the pending batches again in it, except those proposed `once`.
 
-        The caller must know that all of them are overtaken. Otherwise they could be applied twice.
+        The caller must know that the store will skip all of them (`is_overtaken_by`). Else they could apply twice.
         """
         self.epoch = epoch
         for pending in list(self._pending.values()):
@@ -244,23 +252,26 @@ class Proposals:
             pending.lost = max(0, pending.attempts - 1)
 
     def follow_up(self, now: int) -> None:
-        """Propose an empty batch after raft has withheld the copies of repeated batches, unless a later batch follows.
+        """Propose an empty batch, because raft has declined to send a batch to the same leader a second time.
 
-        If the original batches are only slow, they are applied first. If they are lost, the empty batch overtakes them,
-        and they get new numbers.
+        If the first copies are only slow, they are applied before the empty batch. If they are lost, it overtakes them,
+        and they are proposed again under new numbers. Nothing is proposed if the newest batch has not been resent,
+        because that batch has the same effect.
         """
         if self.requests and next(reversed(self._pending.values())).attempts > 1:
             self.add([], [], now)
 
     def expire(self, limit: int) -> Iterable[Pending]:
-        """Remove the batches that arrived at or before tick `limit`, oldest first."""
+        """Remove and yield the batches that arrived at or before tick `limit`, in the order of their numbers."""
         for pending in [each for each in self._pending.values() if each.arrived <= limit]:
             self._remove(pending)
             yield pending
 
     def release_resendable(self) -> list[tuple[Caller, bool]]:
-        """Remove the callers that can resend their writes. Returns each, and whether its write may still be applied. A
-        batch stays pending if it has other callers."""
+        """Remove the callers whose clients can safely resend their writes to another member.
+
+        Returns each such caller, and whether its write may still be applied. A batch with other callers stays.
+        """
         released: list[tuple[Caller, bool]] = []
         for pending in list(self._pending.values()):
             callers = pending.callers

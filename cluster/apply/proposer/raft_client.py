@@ -40,7 +40,7 @@ from storage.sizes.memory import SIZES
 
 _FOR_THIS_NODE = wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, pb.ActFor(node=True).SerializeToString())
 BACKLOG_ENTRIES_MAX = 5000
-"""The limit for entries that are committed and not applied yet, as in etcd."""
+"""The number of committed but unapplied entries above which new writes are refused, as in etcd."""
 
 
 class RaftClient:
@@ -146,7 +146,10 @@ class RaftClient:
 
     def update_epoch(self) -> None:
         """Move the proposals to a higher epoch if the store would skip them as duplicates (storage/state/write_txn.py).
-        Call it only when every batch that the store has applied is completed. Raises like `next_epoch`.
+
+        That happens on an old copy of the data directory, when the log has batches of a later start of this member.
+        Call it only after `Proposals.complete` for every batch that the store has applied. This method raises whatever
+        `next_epoch` raises.
 
         A crash is harmless: the new epoch is durable before a batch has it, and the next process checks again.
         """
@@ -170,6 +173,7 @@ class RaftClient:
         self.send(Attach(self.epoch, self._keyspace.applied[0], snapshot, membership.index, membership.data))
 
     def attached(self, session: int) -> None:
+        """Begin the session that raft has granted. Ask raft to replay what this member had applied before a restart."""
         self.session = session
         self._reported_at = -REPORT_TICKS
         self.status = Status(session, 0, 0, 0, admission=self.status.admission)
@@ -200,14 +204,17 @@ class RaftClient:
         self.send(MembershipApplied(self.session, membership.index, membership.data))
 
     def change_members(self, number: int, request: bytes) -> None:
-        """Request a membership change. From now on, the cluster can have other members."""
+        """Ask raft for a membership change. From now on, this process never assumes a single-member cluster."""
         self._change_requested = True
         self._alone_since = NEVER
         self.send(ChangeMembership(self.session, number, request))
 
     def report(self, durable: int, is_impaired: bool) -> None:
-        """Send raft the applied and the durable index. This wakes raft, so unchanged values are sent only every
-        REPORT_TICKS, or if raft is silent: it may have restarted, and then responds that the session is unknown."""
+        """Send raft the store's applied and `durable` index, and whether its disk is full or it is damaged.
+
+        This wakes raft, so unchanged values are sent only every REPORT_TICKS, or if raft is silent: it may have
+        restarted, and then responds that the session is unknown.
+        """
         now = (self._keyspace.applied[0], durable, is_impaired)
         raft_is_silent = self.ticks - self._last_status_tick > 1
         if now != self._reported or raft_is_silent or self.ticks - self._reported_at >= REPORT_TICKS:
@@ -225,12 +232,11 @@ class RaftClient:
         return self.proposals.add(batch, [Caller(b"", 0, method)], self.ticks, once=once)
 
     def upgrade_format(self) -> None:
-        """Propose an empty entry that upgrades the store's format,
-        if all members allow it and no other entry is pending.
+        """Propose an empty entry that upgrades the store's format, if all members allow it and none is pending.
 
         The store changes its format at the first entry of a feature level, which a cluster without writes would never
-        get. The empty entry lets a defragmentation compress the values,
-        and keeps the format from changing at a surprising time.
+        get. The empty entry lets a defragmentation compress the values, and keeps the format from changing at a
+        surprising time.
         """
         keyspace = self._keyspace
         if keyspace.state.format >= formats.STORE_COMPRESSED or not keyspace.state.size or len(self.proposals):

@@ -31,7 +31,7 @@ class StoreHealth:
         self.stalled = False
 
     def found(self, damage: StoreDamaged) -> errors.KvorumError:
-        """Report damage. Returns the error for a read that has met it, which another member may be able to serve."""
+        """Record that the store is damaged. Returns Unavailable, so that a failed read is tried on another member."""
         if not self.damage:
             self.damage = self._record(damage)
         return errors.Unavailable(DAMAGED)

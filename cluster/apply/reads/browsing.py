@@ -75,8 +75,12 @@ class Browser:
     def _select(
         self, caller: Caller, prefix: bytes, separator: bytes, folder: bool
     ) -> tuple[Sequence[KeyRange], int, bool]:
-        """The requested ranges that the user may read, the length of the parent's name, and whether a part of the
-        parent is unreadable. Raises PermissionDenied if nothing is readable."""
+        """Find the key ranges for a List or Usage. Raises PermissionDenied if the user may read none of them.
+
+        The listed keys begin with `prefix`, followed by `separator` if `folder` is set. A folder also includes the key
+        `prefix` itself. Returns the readable ranges, the length of that common beginning, and whether some keys with it
+        are unreadable.
+        """
         parent = prefix + separator if folder else prefix
         start, end = parent or _FIRST_KEY, pages.upper_bound(parent)
         wanted: list[KeyRange] = [(prefix, prefix + b"\0"), (start, end)] if folder and prefix else [(start, end)]
@@ -90,9 +94,9 @@ class Browser:
 
 
 def _respond(body: bytes) -> Steps[bytes]:
-    """Return `body` only in the next slice.
+    """Wrap a finished response as a sliced read that pauses once, and then returns `body`.
 
-    The client's other reads wait until then, so a batch of many pages is spread over many turns.
+    The client's other reads wait during that pause, so a batch of many pages is spread over many turns.
     """
     yield
     return body

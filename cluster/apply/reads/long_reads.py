@@ -5,6 +5,9 @@
                │ ▼ no room (cluster/serving/budget.py)
               parked
 
+A *slice* is a bounded step of a read, and a *job* is a task that cluster/scheduler.py runs in such steps. A *parked*
+read waits for memory. Meanwhile one small response of its connection at a time may *pass* it.
+
 A response that has got its memory is charged to its connection until the client has read it, and is never made again. A
 read that has no room after its first slice, or turns out too large to pass others, gives up what it has and starts
 again later: a read has no effect, and any later state of the store is as good. So any number of reads can wait, and
@@ -58,7 +61,7 @@ def _response_bytes_max(caller: Caller) -> int:
 
 
 class _Group:
-    """The long reads of one client. They share one job's time, so that its short reads always get theirs."""
+    """The long reads of one client. Together they get the time of one job, so they cannot starve its short reads."""
 
     def __init__(self, client: Client) -> None:
         self.share = Share(client.share)
@@ -86,7 +89,8 @@ class _Read:
         return self._owner.step(self)
 
     def hold(self, building: int, unread: int) -> None:
-        """Set the bytes that this read charges to its connection, for an unfinished and for a finished response."""
+        """Set the bytes that this read charges to its connection: `building` for its unfinished response, and `unread`
+        for its finished one."""
         holder = self.group.holder
         holder.add_building(building - self.building)
         if self.payload is None:
@@ -115,13 +119,17 @@ class LongReads:
         calls.budget.on_refuse.append(self._refuse)
 
     def negotiate(self, caller: Caller, hello: bytes) -> None:
-        """Note whether a native client's valid Hello asks for parts."""
+        """Note whether a native client's valid Hello asks to get large responses in parts."""
         connection = self._connections.get(caller.identity)
         if connection.address and pb.HelloRequest.FromString(hello).parts:
             connection.accepts_parts = True
 
     def begin(self, client: Client, caller: Caller, payload: bytes | None, work: Result | Scan, began: float) -> None:
-        """Continue a read after its first slice or, without a `payload`, the response to a write."""
+        """Create a job that finishes and sends a response. `work` is the result of the first slice, which `began` then.
+
+        `payload` is the request of a read, or None for the response to a write. If there is no memory for a read that
+        can be repeated, `work` is dropped, and the job starts the read again later.
+        """
         group = self._groups.get(client)
         if group is None:
             group = self._groups[client] = _Group(client)
@@ -136,7 +144,7 @@ class LongReads:
             self._scheduler.wake(read.job)
 
     def drop(self, client: Client, ids: Container[int] | None) -> int:
-        """Drop the client's calls with these IDs, or all. Returns their number."""
+        """Drop the client's calls with these IDs, or all if `ids` is None. Returns how many were dropped."""
         group = self._groups.get(client)
         if group is None:
             return 0
@@ -152,10 +160,10 @@ class LongReads:
         return len(dropped)
 
     def _refuse(self, holder: Holder) -> None:
-        """Fail the parked reads of this holder with "too many requests".
+        """Fail a connection's reads that wait for memory with "too many requests". `holder` is its account of memory.
 
-        Responses to writes are exempt, because the writes have been applied. So are the parts of a RangeStream, which
-        are small enough to pass other reads.
+        The budget calls this when the client has withheld flow control for too long. Responses to writes are exempt,
+        because the writes have been applied. So are a RangeStream's parts, which are small enough to pass others.
         """
         for read in [read for group in self._groups.values() if group.holder is holder for read in group.reads]:
             if read.payload is not None and read.caller.method != Method.RANGE_STREAM and read.job in holder.parked:
@@ -165,7 +173,11 @@ class LongReads:
     # ---- the job
 
     def step(self, read: _Read) -> bool:
-        """Run one step of a read: build a slice, or send the response or a part of it. Returns whether to continue."""
+        """Run one step of a read: build a slice, or send the response or a part of it.
+
+        Returns whether the job can continue at once. It cannot if the read has ended, or waits for memory or for space
+        in the connection's output.
+        """
         work = read.work
         caller = read.caller
         connection = self._connections.get(caller.identity)
@@ -193,7 +205,8 @@ class LongReads:
     def _continue(self, read: _Read, work: Result | Scan | None, is_allowed: bool = True) -> bool:
         """Keep `work` as the read's next step, and charge its memory. Returns False if the read has ended.
 
-        A response above the size limit fails. `is_allowed` says whether the budget was asked for this work.
+        A response above the size limit fails. `is_allowed` says whether `Budget.may_build` has allowed this work, so
+        that the budget must be told when it is finished.
         """
         read.work = work
         if isinstance(work, Result):
@@ -219,6 +232,7 @@ class LongReads:
         return self._origins.accepts_parts(connection.identity, id)
 
     def _send(self, read: _Read, connection: Connection, result: Result) -> bool:
+        """Send a whole response, or its first part if the client takes parts. Returns whether more follow."""
         caller = read.caller
         if read.payload is not None:
             self._store.record(caller, result, read.began)
@@ -235,6 +249,7 @@ class LongReads:
         return self._send_part(read, connection, read.pieces, first=True)
 
     def _send_part(self, read: _Read, connection: Connection, pieces: deque[bytes], first: bool = False) -> bool:
+        """Send about PART_BYTES of `pieces`, and end the read after the last of them. Returns whether more follow."""
         caller = read.caller
         part = list[bytes]()
         size = 0

@@ -196,9 +196,10 @@ class RangeStreams:
             self._part_done(stream, result)
 
     def _part_done(self, stream: _Stream, result: Result) -> None:
-        """Send a page of keys and continue after it.
+        """Send a page of keys, and then read the next page or end the stream.
 
-        At the limit, hold it back until the remaining keys are counted.
+        If the page reaches the request's limit and more keys follow, it is the last part and must have the total count.
+        So it is kept until the remaining keys are counted.
         """
         page = stream.page
         stream.count += page.count

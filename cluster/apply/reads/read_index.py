@@ -39,13 +39,15 @@ from typing import Final, NamedTuple
 from cluster.apply.proposer.callers import Caller
 
 DISTANT_SECONDS: Final = 0.001
-"""The round trip time from which the members count as distant, if no recent read index request took less.
+"""The round trip time from which the members count as distant, so that read index requests may overlap.
 
-Unlike the mean, the minimum hardly grows with the load.
+They are distant if no request of the last RECENT_SECONDS was faster. The fastest request is used because, unlike the
+mean, it hardly slows down under load.
 """
 RECENT_SECONDS: Final = 2.0
 OVERLAP: Final = 32
-"""The threshold for overlapping read index requests: at least 1 in this many waiting reads must be new.
+"""The threshold for sending a read index request while another is in flight: at least 1 in this many waiting reads must
+have arrived since the last request.
 
 This bounds the number of requests in a round trip.
 """
@@ -79,7 +81,7 @@ class PendingReads:
         self.wants_index = True
         """Whether a read index is to be requested even if no read waits (cluster/apply/readiness.py)."""
         self.applied_request_at = -(1 << 30)
-        """The tick at which the latest request with an applied read index was sent."""
+        """The tick in which the newest request was sent whose read index has been applied. The store is that recent."""
         self.waiting = 0
         """The number of waiting reads."""
         self._clock = clock
@@ -133,10 +135,11 @@ class PendingReads:
         self._confirmed.insert(at, (upto, request))
 
     def delayed(self, context: int, bound: int) -> None:
-        """Record that the read index of request `context`, and of the overtaken ones before it,
-        will be at most `bound`.
+        """Record that the read index of request `context`, and of earlier overtaken ones, will be at most `bound`.
 
-        This allows another request, so that later lease renewals get a bound too.
+        Raft reports this when leadership is confirmed, but the read index waits for a follower's disk. The bound
+        suffices to serve lease renewals. The request then counts as overtaken, so that another can start and get a
+        bound for later renewals.
         """
         if self._in_flight is not None and self._in_flight.context == context:
             self.retry_request(self._in_flight.sent)
@@ -184,7 +187,7 @@ class PendingReads:
         return ready
 
     def confirmed_upto(self, index: int) -> list[Read]:
-        """The waiting reads whose read index is at most `index`. They keep waiting."""
+        """The waiting reads whose read index is known to be at most `index`. They are not removed."""
         requests = [request for upto, request in self._confirmed if upto <= index]
         requests += [request for request in self._overtaken if 0 < request.bound <= index]
         return [read for request in requests for read in request.reads]
@@ -198,7 +201,7 @@ class PendingReads:
         return self._remove(lists, lambda read: read.arrived <= limit)
 
     def remove(self, ids: dict[bytes, set[int]]) -> list[Read]:
-        """Remove and return the reads with these identities and IDs."""
+        """Remove and return the reads of these calls. `ids` has the call IDs by the identity of their connection."""
         return self._remove(self._lists(), lambda read: read.caller.id in ids.get(read.caller.identity, ()))
 
     def _lists(self) -> list[list[Read]]:

@@ -70,9 +70,9 @@ class Reader:
         self._gets: dict[Client, _Queue] = {}
         self._others: dict[Client, _Queue] = {}
         self._cancelled: dict[bytes, set[int]] = {}  # by identity, since the last `drop_cancelled`
-        self._started: dict[str, float] = {}  # by account: when a read last started; infinite if it does not read
+        self._started: dict[str, float] = {}  # by account: when a read last started; infinite while it is blocked
         self.queued = 0
-        """The number of reads that can start."""
+        """The number of reads that no longer wait for the store to catch up, but only for their job to start them."""
         self.now = session.clock()
         """When this turn began."""
         calls.clients.on_gone.append(lambda client: self._drop(client, None))
@@ -99,7 +99,7 @@ class Reader:
         self.add(caller, payload, serializable=True)
 
     def snapshot(self, caller: Caller, payload: bytes) -> None:
-        """Start a snapshot, which is as recent as a serializable read, or continue one."""
+        """Queue a Snapshot request. Only one that begins a snapshot waits for the store, like a serializable read."""
         if parsed(pb.SnapshotRequest, payload).snapshot:
             self.read(caller, payload)
         else:
@@ -150,7 +150,11 @@ class Reader:
     # ---- the job
 
     def step(self, queue: _Queue) -> bool:
-        """Start the next reads of a queue, as far as the client has space. Returns whether the job can continue."""
+        """Start the next reads of a queue, unless the client has too many unread responses.
+
+        A small response is sent at once, and any other read continues in LongReads. Returns whether the job can
+        continue at once.
+        """
         reads = queue.reads
         store = self._store
         connection = self._connections.get(queue.client.identity)
@@ -178,9 +182,10 @@ class Reader:
         return bool(reads)
 
     def _measure(self, account: str, caller: Caller, since: float, began: float) -> None:
-        """Record how long a read has waited in its queue, and for a Range its delay.
+        """Record how long a read has waited in its queue (from `since` to `began`), and for a Range also its delay.
 
-        The delay is the part of the wait that the member causes: for a read index, and for other accounts.
+        The delay is the wait that the member causes: for a read index, and for other accounts (users or addresses). It
+        leaves out the wait for the account's own earlier reads.
         """
         self._metrics.read_queue_seconds.observe(began - since)
         if caller.method == _RANGE:
@@ -210,7 +215,8 @@ class Reader:
     def _drop(self, client: Client, ids: Container[int] | None) -> None:
         """Drop the client's queued and running reads that have these IDs, or all if `ids` is None.
 
-        Reads that still wait for a read index are dropped later, when `Clients.tick` causes another call.
+        Reads that still wait for a read index are not affected. For a client that has gone, `Clients.tick` causes
+        another call of this method, which drops them once they are queued.
         """
         dropped = self.long.drop(client, ids)
         for queue in (self._gets.get(client), self._others.get(client)):

@@ -65,7 +65,7 @@ class Recovery:
 
     @property
     def busy(self) -> bool:
-        """Whether the next turn can accept held requests."""
+        """Whether the recovery has ended while requests are still held, so that the next turn should follow at once."""
         return self.active and bool(self._held) and not self._reads.recovering
 
     @property
@@ -79,7 +79,11 @@ class Recovery:
             raise errors.Unavailable(BEHIND)
 
     def accept(self, frames: list[ClientFrame]) -> list[ClientFrame]:
-        """Hold or release this turn's frames, after its entries were applied. Returns those to serve now, in order."""
+        """Hold or release this turn's frames, after its entries were applied. Returns those to serve now, in order.
+
+        This also ends the recovery if no leader has appeared in time, and makes the high-water mark exact once the
+        store is known to be current.
+        """
         keyspace = self._keyspace
         raft = self._raft
         mark = self._mark

@@ -31,7 +31,11 @@ class StoreReads:
         self.clock: Callable[[], float] = session.clock
 
     def start(self, caller: Caller, payload: bytes) -> Result | Scan | None:
-        """Run a read's first slice on the current state of the store. Returns None if no further response is needed."""
+        """Check that the read is allowed, and run its first slice on the current state of the store.
+
+        Returns the Result, or a Scan if more slices are needed. Returns None if the caller has been sent an error, or
+        the method's handler responds itself.
+        """
         keyspace = self._keyspace
         route = self._routes[caller.method]
         try:
@@ -59,7 +63,7 @@ class StoreReads:
         return self._routes[caller.method].read is None
 
     def step(self, scan: Scan) -> Result | Scan:
-        """Run the next slice."""
+        """Run the next slice of a scan. Returns its Result if it has ended or met damage, and otherwise the scan."""
         try:
             return scan.step() or scan
         except StoreDamaged as damage:
@@ -68,7 +72,7 @@ class StoreReads:
             return error_result(error if scan.reads else errors.TimedOut(), self._keyspace.revision)
 
     def record(self, caller: Caller, result: Result, began: float) -> None:
-        """Count a read whose first slice began at this time."""
+        """Record the duration of a finished read in the metrics. `began` is the time of its first slice."""
         self._metrics.read(caller.method, began, result.status == 0)
 
     def respond(self, caller: Caller, result: Result) -> None:

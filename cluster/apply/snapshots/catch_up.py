@@ -27,8 +27,8 @@ REPEAT_TICKS = 10
 UNNEEDED_TICKS = 10 * REPEAT_TICKS
 """The number of ticks without a Fetch message after which the files of an interrupted transfer are removed.
 
-A leader repeats every REPEAT_TICKS that a member needs a snapshot. Without that message,
-the member is catching up from a log.
+A leader repeats every REPEAT_TICKS that a member needs a snapshot. Without that message, the member is catching up from
+a log.
 """
 PAUSE_TICKS_MAX = 30 * REPEAT_TICKS
 """The longest pause before the same sources are asked again to repair a damaged store.
@@ -103,7 +103,10 @@ class CatchUp:
         self._unneeded_ticks = 0
 
     def handle(self, message: SnapshotWanted | Fetch | Install | Discard) -> None:
-        """Handle a snapshot message from raft. Raises Replaced, or Replayed."""
+        """Handle a message from raft: list the sources for another member, fetch a snapshot, install it, or discard it.
+
+        To install, it raises Replaced or Replayed, and cluster/apply/main.py replaces the store.
+        """
         if message.session != self._raft.session:
             return
         match message:
@@ -135,6 +138,10 @@ class CatchUp:
         return self._fetching or self._ready is not None
 
     def tick(self) -> None:
+        """Follow the transfer: report a ready snapshot to raft, or try the next source after a failure.
+
+        Remove the files of an interrupted transfer once no snapshot has been needed for UNNEEDED_TICKS.
+        """
         self._ticks += 1
         self._unneeded_ticks = self._unneeded_ticks + 1 if self._raft.status.leader and not self._fetching else 0
         if self._unneeded_ticks == UNNEEDED_TICKS:
@@ -171,7 +178,7 @@ class CatchUp:
     def _start(self) -> None:
         """Fetch from the next untried source.
 
-        If none is left for a damaged store, pause before they are tried again.
+        If all have failed and the store is damaged, begin a pause in which the same sources are not tried again.
         """
         if self._sources:
             self._fetching = True

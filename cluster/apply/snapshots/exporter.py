@@ -88,7 +88,7 @@ class Exporter:
         return RunningExport(reader, process, self._wake)
 
     def reap(self) -> None:
-        """Collect the exit status of the exports that have ended, and remove what a killed one might have left."""
+        """Collect the exit status of the exports that have ended, and remove the temporary files they left."""
         for process in self.children:
             if process.poll() is not None:
                 remove_copies(Path(self._store_dir), str(process.pid))
@@ -96,8 +96,11 @@ class Exporter:
 
 
 def _labels(order: ExportOptions) -> list[str]:
-    """The labels of the files that the receiver already has, as command-line arguments. HAVE_MAX of them use at most
-    half of the 2 MiB that Linux allows. Malformed labels are dropped, because they match no table."""
+    """The labels (name and content identifier) of the files that the receiver already has, as command-line arguments.
+
+    At most HAVE_MAX are returned, which use at most half of the 2 MiB that Linux allows for arguments. Malformed labels
+    are dropped, because they match no file.
+    """
     labels = [label for label in order.have if _LABEL.fullmatch(label)]
     if len(labels) > HAVE_MAX:
         log.warn(f"member {order.member:x} reports {len(labels)} existing files; only the first {HAVE_MAX} are reused")

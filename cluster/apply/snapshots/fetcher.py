@@ -121,8 +121,8 @@ class FetcherProcess:
     def discard(self) -> None:
         """Remove the ready snapshot. Its files are deleted in a thread, because that takes long for large ones.
 
-        A damaged store still needs a snapshot. The log has overtaken this one,
-        so its files are kept to shorten the next transfer.
+        If the store is damaged, this snapshot was only too old for the log, and another is needed. Then the files are
+        kept, to shorten that transfer.
         """
         replacement.discard(self._store, reuse=bool(damage.reported(self._store)))
         threading.Thread(target=replacement.remove_old, args=(self._store,), daemon=True).start()
@@ -130,8 +130,8 @@ class FetcherProcess:
     def abandon(self) -> None:
         """Remove the files of an interrupted transfer, if there are any.
 
-        Their directory is first renamed to a checkpoint copy, so a new transfer cannot race with the thread that
-        removes it. After a crash, `replacement.recover` removes all copies.
+        Their directory first gets the name of a temporary copy of the store, so a new transfer cannot race with the
+        thread that removes it. After a crash, `replacement.recover` removes all such copies.
         """
         suffix = f"abandoned{time.monotonic_ns()}"
         try:
@@ -170,8 +170,11 @@ class PeerLink:
         return records
 
     def _wait(self, deadline: float, problem: str, ms_max: int = 1 << 30) -> None:
-        """Wait for input. Raises SourceFailed after the deadline, and if the connection is lost, because the snapshot
-        belongs to it."""
+        """Wait for input, for at most `ms_max`.
+
+        Raises SourceFailed if the deadline has passed or the connection is lost, because a snapshot cannot continue on
+        a new connection. Its text is the reason why the connection was refused, if known; else `problem` for a timeout.
+        """
         if self._poller.disconnected(self._socket):
             raise SourceFailed(self._poller.refusal(self._socket) or "the connection has ended")
         left = deadline - time.monotonic()

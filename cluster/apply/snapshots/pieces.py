@@ -45,7 +45,7 @@ class _Request(NamedTuple):
 
 
 class Pieces:
-    """Requests the pieces of one snapshot, which the constructor begins with `request`.
+    """Requests the pieces of one snapshot. The constructor sends `request`, which makes the source begin it.
 
     The constructor and `next` raise SourceFailed if the source fails, or if a response takes `silence_seconds`.
     """
@@ -69,7 +69,10 @@ class Pieces:
         self._window = Window(min(WINDOW_MAX, SIZES.transfer_window // PIECE_BYTES), clock() - began)
 
     def next(self) -> bytes:
-        """The next piece, or b"" if the source has none yet. Raises SourceFailed."""
+        """Send as many requests as may be in flight, and wait for the next piece.
+
+        Returns b"" if the source has no piece yet. Raises SourceFailed.
+        """
         while len(self._in_flight) < min(self._window.size, self._left):
             self._send(pb.SnapshotRequest(snapshot=self._id), self._window.size)
         if self._clock() - self._sent_at >= HOLD_SECONDS:

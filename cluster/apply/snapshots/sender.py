@@ -40,7 +40,10 @@ from storage.snapshot.export import CHECKSUM_BYTES
 
 PIECE_BYTES = 256 << 10
 MEMBER_SNAPSHOTS_MAX = 2
-"""The limit for concurrent snapshots of members. They count separately, so that clients cannot block a catch-up."""
+"""The most snapshots that are sent to other members at once.
+
+Clients' snapshots have a separate limit, so that they cannot block a member's catch-up.
+"""
 WINDOW_MAX = 128
 """The most requests for pieces that a member may have in flight. Their 32 MiB can wait in this node's memory, and allow
 670 MB/s at a round trip of 50 ms."""
@@ -48,7 +51,7 @@ HAVE_MAX = 20_000
 """The number of files that a member can list as already present: 1 TB of tables, or 300 GB of blob files. Further ones
 are sent although the member has them."""
 WAIT_ELECTIONS = 1
-"""The number of election timeouts after which a request without data gets an empty piece, to avoid a timeout."""
+"""After how many election timeouts a request whose piece is not ready gets an empty one, to avoid its timeout."""
 SILENCE_ELECTIONS = 30
 """The number of election timeouts after which a silent client counts as gone, and a flush as failed."""
 SIZE_BYTES = 8
@@ -185,7 +188,10 @@ class Snapshots:
             self.begin(caller, request)
 
     def begin(self, caller: Caller, request: pb.SnapshotRequest) -> None:
-        """Begin a snapshot of the current state of the store."""
+        """Register a new snapshot, start the flush that it needs, and respond with its ID. Raises the caller's error.
+
+        `turn` starts the export when the flush has ended.
+        """
         if not self._flushes.possible:
             raise NO_SPACE
         self._end_abandoned()
@@ -240,7 +246,10 @@ class Snapshots:
             self._advance(id, snapshot)
 
     def tick(self, tick: int) -> None:
-        """Respond to requests that have waited too long, and end the snapshots of silent clients."""
+        """End the snapshots of silent or disconnected clients, and fail those without disk space or a timely flush.
+
+        Requests that have waited too long for their piece get an empty one.
+        """
         self._tick = tick
         self._end_abandoned()
         if not self._flushes.possible:
@@ -303,7 +312,10 @@ class Snapshots:
                 self._read(snapshot)
 
     def _read(self, snapshot: _Snapshot) -> None:
-        """Read the next piece, if possible before the client asks for it."""
+        """Fill the snapshot's buffer with the next piece, as far as the export has produced it. This does not block.
+
+        The export begins with its size, or with the reason why it has failed. A failure is recorded in the snapshot.
+        """
         while snapshot.export is not None and snapshot.failure is None:
             missing = snapshot.wanted - len(snapshot.buffer)
             data = snapshot.export.read(missing) if missing else None

@@ -70,7 +70,10 @@ class StoreRepair:
         """
 
     def open(self) -> tuple[RocksEngine, Keyspace]:
-        """Open the store or, if it is too damaged, an empty stand-in. Raises Stranded, UnknownFormat or OSError."""
+        """Open the store or, if it is too damaged, an empty stand-in. Raises Stranded, UnknownFormat or OSError.
+
+        First finish or undo an interrupted replacement of the store, and load earlier processes' records of damage.
+        """
         store = self._store
         health = self.health
         replacement.recover(store)
@@ -127,9 +130,10 @@ class StoreRepair:
         return engine, Keyspace(engine, members)
 
     def check(self, keyspace: Keyspace, flushed: int) -> None:
-        """Adopt damage that an export has reported, delete a damaged store once it is rebuilt, and update the note.
+        """Adopt damage that an export has reported, and delete a damaged store once its replacement has caught up.
 
-        The note records the `flushed` index and the number of other members. Call this regularly. Raises Stranded.
+        Also write the `flushed` index and the number of other members to a file, for a later start at which the store
+        does not open. Call this regularly. Raises Stranded.
         """
         if self._has_stand_in:
             return
@@ -155,7 +159,10 @@ class StoreRepair:
                 self._failures.warn(f"cannot record the flushed index and the members in {self._store}: {error}")
 
     def interrupted(self, found: StoreDamaged) -> None:
-        """Record damage that ends this process. Raises OSError."""
+        """Record damage that ends this process. Raises OSError.
+
+        If known damage has stopped this process within RELAPSE_SECONDS of its start, the next one runs on the stand-in.
+        """
         if not self.health.damage or (found.is_in_table and not self._knows_damaged_table()):
             self._record(found)  # the next process must know of a damaged table
         elif time.monotonic() < self._relapse_until:

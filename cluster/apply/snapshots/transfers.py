@@ -36,7 +36,10 @@ class TimedExport:
 
 
 class Transfers:
-    """Per-member transfer metrics. Non-members are not counted, because a metric set has few slots for members."""
+    """Logs and counts the snapshot transfers to and from each member.
+
+    IDs that are not in the membership get no metrics of their own, because only a few members fit in the metrics.
+    """
 
     def __init__(self, metrics: ApplyMetrics, clock: Callable[[], float], keyspace: Keyspace) -> None:
         self._metrics = metrics

@@ -79,7 +79,7 @@ class Defragmenter:
         self.sizes = ReportedSizes(keyspace, quota.quota_bytes)
         self._waiting: list[Caller] = []
         self._running: list[Caller] | None = None
-        # The most data that the files can hold.
+        # The largest size that the data has had since the last defragmentation, at first estimated from the files.
         engine = keyspace.engine
         self._peak_bytes = (engine.size_bytes() + engine.saved_table_bytes() + engine.blob_bytes().total) // 2
         # The initial peak, or 0 after the first defragmentation. The blob files' savings are known only later.
@@ -124,10 +124,14 @@ class Defragmenter:
             self._begin()
 
     def _fit_reserve(self, reserve: Reserve, *, defragments: bool, sweeps: bool) -> bool:
-        """Release the reserve file if pending work may need it, or create it again. Returns True after a release.
+        """Give up the reserve file's space if pending work may need it, or take the space back when it is free.
 
-        A defragmentation gets it in advance, because RocksDB gives up when the disk is full. That is a loan, which
-        writes may use afterwards only if they still lack space although the files have shrunk by a tenth.
+        `defragments` and `sweeps` say whether a defragmentation and the deletion of compacted history are pending.
+        Returns True if space was just given up.
+
+        A defragmentation borrows the space in advance, because RocksDB gives up when the disk is full. Afterwards the
+        file takes it back, unless it no longer fits, or writes still lack space although the store's files have shrunk
+        by a tenth.
         """
         quota = self._quota
         if reserve.held:

@@ -52,8 +52,10 @@ class Flushes:
 
     @property
     def is_overdue(self) -> bool:
-        """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that. Small writes
-        take up to four times their size in a memtable."""
+        """Whether RocksDB may soon have to flush a memtable, although the disk has no space for that.
+
+        The memtable's size is estimated as four times the bytes applied since the last flush, as for small writes.
+        """
         return 4 * self._bytes >= min(SIZES.memtable, self._quota.disk.memtable_bytes_max) and not self.possible
 
     def applied(self, size: int) -> None:

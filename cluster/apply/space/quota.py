@@ -56,14 +56,17 @@ from storage.state.costs import newest_size
 WAITING_MAX = 10_000
 """The limit for callers that wait for the alarm. More are refused at once."""
 HEADROOM_PER_BYTE_MAX: Final = 10
-"""The most disk headroom that one byte of data can use up.
+"""The most bytes by which one byte of new data can reduce the disk space that is left for writes.
 
 The worst case is a long key on a lease: four copies, and the space to rewrite them.
 """
 
 
 def operators_alarm(payload: bytes) -> bytes:
-    """Prepare a client's AlarmRequest for the log. Only members may attribute an alarm to the quota."""
+    """Remove the field `excess` from a client's AlarmRequest before it is proposed.
+
+    That field says that the quota raised the alarm, so that --auto-reclaim may clear it. Only members may set it.
+    """
     request = parsed(pb.AlarmRequest, payload)
     request.ClearField("excess")
     prepared: bytes = request.SerializeToString()
@@ -99,7 +102,10 @@ class Quota:
         self._headroom_gauge = session.metrics.disk_headroom_bytes
         self.disk = disk
         self.lent_bytes = 0
-        """The free space that belongs to the reserve file while a defragmentation has it. Writes must leave it."""
+        """The size of the reserve file (reserve_file.py) while its space is lent to a defragmentation; otherwise 0.
+
+        That space looks free, but writes must not use it.
+        """
         self.disk_free_bytes = free_bytes()
         """The free space on the store's disk, as measured at the last tick or since."""
         self._measured_data_bytes = self._keyspace.size_bytes  # at that moment
@@ -111,7 +117,7 @@ class Quota:
         self._waiting: list[tuple[Caller, int]] = []
 
     def _reserved_bytes(self) -> int:
-        """The free disk space that writes must leave: the reserve, a lent reserve file, and space for a rewrite."""
+        """The free disk space that writes must leave: a fixed margin, `lent_bytes`, and space to rewrite the store."""
         reserve = self.disk.reserve_bytes + self.lent_bytes
         if self.disk_free_bytes > 2 * REWRITE_BYTES_MAX:  # the size of the store cannot matter
             return reserve + REWRITE_BYTES_MAX
@@ -143,9 +149,10 @@ class Quota:
         return newest_size(self._keyspace.engine, key)
 
     def accepts(self, caller: Caller, growth: int) -> bool:
-        """Whether a request that adds `growth` bytes can be proposed.
+        """Whether a request that adds `growth` bytes can be proposed. If not, its caller gets the error, now or later.
 
-        If not, its caller gets the error, now or later.
+        If the disk lacks space, this lists the local alarm. If the quota is exceeded, it proposes the NOSPACE alarm,
+        and the caller's error waits for that alarm.
         """
         if growth <= self.headroom():
             return True
@@ -167,9 +174,10 @@ class Quota:
         return False
 
     def on_commit(self, commit: Commit, *, recovering: bool) -> None:
-        """Check the disk and the quota after a commit.
+        """Measure the disk again if the commit may have filled it, and raise the alarm if its puts reached the quota.
 
-        `recovering`: the entries are being replayed, so their alarms have already been raised.
+        Once the alarm is active, refuse the callers that waited for it. `recovering` means that the entries are being
+        replayed, so their alarms have already been raised.
         """
         puts = 0 if recovering else commit.operations.puts
         growth = self._keyspace.size_bytes - self._measured_data_bytes
@@ -194,6 +202,7 @@ class Quota:
         self._disk_headroom = -1 if self._raft.status.full else headroom
 
     def tick(self) -> None:
+        """Measure the disk, update the local alarms, and refuse the callers that have waited too long for the alarm."""
         self._measure_disk()
         limit = self._raft.ticks - self._timeout_ticks
         if self._leader_full is not None and self._leader_full[1] <= limit:

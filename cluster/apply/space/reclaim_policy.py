@@ -27,22 +27,23 @@ It exceeds START, so that with equal settings only the leader acts.
 """
 RESUME: Final = 0.98
 FIRST_AID: Final = 0.9
-"""The share of the resume size at which a compaction is good enough while writes are refused.
+"""The fraction of `resume_size`, the size at which the NOSPACE alarm ends, that a hurried compaction must reach.
 
-A compaction that shrinks the store this far is proposed without waiting for more savings to be counted.
+While writes are refused, a compaction that shrinks the store this far is proposed at once, without counting what a
+compaction to a later revision would free.
 """
 GAIN_MIN: Final = 0.01
 """The share of the quota that a compaction must free if it neither reaches the goal nor ends an alarm."""
 AGE_SECONDS_MIN: Final = 0.1
 """The lower bound for --auto-reclaim-min-age. It gives events the time to reach the watchers that keep up."""
 SAMPLES: Final = 200
-"""The number of samples that are kept for the minimum age, and for GROWTH_SECONDS. It sets their resolution."""
+"""The number of samples that `Ages` and `Growth` each keep over their interval. It sets their resolution in time."""
 KEEP_SECONDS: Final = 24 * 3600.0
 GROWTH_SECONDS: Final = 5.0
 """The interval over which the store's growth is measured.
 
-It is below the default minimum age, so a burst that ends with a mistake is forgotten before that
-mistake may be compacted.
+It is shorter than the default of --auto-reclaim-min-age. So if a burst of writes ends with an operator's mistake, the
+burst no longer counts as growth by the time that the history before the mistake may be compacted.
 """
 RESERVE_SECONDS: Final = 30.0
 """How long the free quota must last at the present growth. Counting, proposing and sweeping take far less."""
@@ -81,10 +82,11 @@ def reserve(quota: int, growth: int) -> float:
 
 
 def young_goal(size: int, quota: int, resume: int | None, reserved: float, start: float) -> int | None:
-    """The size to reach by compacting history younger than KEEP_SECONDS, or None if that is not necessary.
+    """The size to reach by compacting history younger than KEEP_SECONDS, or None if enough of the quota is free.
 
-    `reserved` is the result of `reserve`, and `start` is START or FOLLOWER_START. `resume` is the `resume_size` while
-    the quota's alarm is active.
+    `reserved` is the share of the quota that must be free (the result of `reserve`). `start` is START, or
+    FOLLOWER_START on a follower, which then waits a little longer. `resume` is the `resume_size` while the quota's
+    alarm is active, and otherwise None.
     """
     if resume is None and size <= quota * (1 - reserved * (1 - start) / (1 - START)):
         return None
@@ -126,7 +128,10 @@ class Savings:
         self._base = 0  # the part of the sums that is already compacted
 
     def add(self, revision: int, size: int, resolution: int) -> None:
-        """Add the next revision that frees `size` bytes. Revisions are merged until they free `resolution` bytes."""
+        """Record that a compaction to `revision` frees `size` bytes more than one to the previously added revision.
+
+        To save memory, adjacent revisions are merged into a *run* while together they free at most `resolution` bytes.
+        """
         revisions = self._revisions
         sums = self._sums
         total = (sums[-1] if sums else self._base) + size
@@ -140,9 +145,9 @@ class Savings:
         self.counted = revision
 
     def forget(self, compacted: int) -> None:
-        """Drop the savings up to the revision to which the history was compacted.
+        """Drop the savings up to revision `compacted`, which a compaction has already freed.
 
-        A run of merged revisions that contains it is dropped as a whole.
+        If `add` has merged that revision with later ones, their savings are dropped too.
         """
         runs = bisect_right(self._firsts, compacted)
         if runs:
@@ -156,10 +161,10 @@ class Savings:
         return self._sums[runs - 1] - self._base if runs else 0
 
     def oldest(self, needed: int, limit: int) -> tuple[int, int]:
-        """Find the oldest revision up to `limit` whose compaction frees `needed` bytes,
-        or else the one that frees most.
+        """Find the oldest revision up to `limit` whose compaction frees `needed` bytes.
 
-        Returns that revision and the bytes that it frees, or (0, 0) if no revision frees anything.
+        Returns that revision and the bytes that it frees. If none frees enough, it is the one that frees most, or (0,
+        0) if none frees anything.
         """
         at = min(bisect_left(self._sums, self._base + needed), bisect_right(self._revisions, limit) - 1)
         return (self._revisions[at], self._sums[at] - self._base) if at >= 0 else (0, 0)
@@ -185,8 +190,8 @@ class Decision(NamedTuple):
 def resume_size(quota: int, refused: int) -> int:
     """The size of the data at which the alarm ends after the quota has refused a write of `refused` bytes.
 
-    An alarm that ended sooner would return with the client's next attempt.
-    One oversized write cannot keep it active for good.
+    It leaves room for that write, or else the alarm would return with the client's next attempt. But it is at least
+    half of the quota, so that one oversized write cannot keep the alarm active for good.
     """
     return min(int(RESUME * quota), quota - min(refused + 1, quota // 2))
 

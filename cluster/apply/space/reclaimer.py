@@ -2,6 +2,9 @@
 
     size above the start ──▶ count what compactions would free, in slices ──▶ propose one ──▶ sweep ──▶ clear the alarm
 
+The *savings* of a revision are the bytes that a compaction to it would free. The *sweep* deletes compacted history in
+the background, and only that frees the quota.
+
 cluster/apply/space/reclaim_policy.py decides. Every member that has the setting acts for its own quota, and for that of
 any member whose alarm is active, because that member may be down. Several members can propose at once: their targets
 are about the same, and a compaction to an older revision changes nothing.
@@ -30,11 +33,14 @@ from storage.mvcc.obsolete import obsolete
 from storage.state.alarms import NOSPACE
 
 STEP_CHANGES: Final = 500
-"""The number of changes whose savings one turn counts."""
+"""How many changes of the history one turn examines, to count what a compaction would free."""
 RESOLUTION: Final = 1000
-"""The precision of the savings: revisions are merged until they free the store's size divided by this."""
+"""The precision with which savings are counted: in steps of the store's size divided by this number."""
 URGENT: Final = 0.8
-"""The share of the quota above which the sweep does not pause, unless twice the reserve is free."""
+"""The share of the quota above which the sweep runs without pauses.
+
+Without an alarm, the free quota must also be less than twice what the present growth needs (`policy.reserve`).
+"""
 STATUS_PREFIX: Final = "kvorum: no space: "
 """The start of the message in Status.errors that says why a NOSPACE alarm stays active.
 
@@ -71,7 +77,7 @@ class Reclaimer:
         self._sweeper = sweeper
         self.enabled = min_age is not None
         self.busy = False
-        """Whether the next turn has more savings to count."""
+        """Whether the count of what a compaction would free is unfinished, so that the next turn has work."""
         self._ages = Ages(min_age or 0.0)
         self._savings = Savings()
         self._kept_ages = Ages(max(min_age or 0.0, policy.KEEP_SECONDS))
@@ -132,7 +138,8 @@ class Reclaimer:
     def _measure_growth(self, size: int, *, is_leader: bool, is_in_touch: bool) -> int:
         """Sample the store's size, and return its recent growth in bytes.
 
-        A follower that was cut off or paused applies a long time's writes at once. That is not counted as growth.
+        A follower that was cut off (not `is_in_touch`) or paused applies a long backlog of writes at once. That is not
+        counted as growth.
         """
         now = self._clock()
         if not is_in_touch or now - self._turned_at > policy.GROWTH_SECONDS:
@@ -141,8 +148,11 @@ class Reclaimer:
         return self._growth.sample(now, size, counts=is_leader or now >= self._current_at)
 
     def _limits(self) -> tuple[int, int | None]:
-        """The lowest quota of this member and of those with an alarm (0 for none), and the size at which all of the
-        quota's alarms end (None if there is no such alarm)."""
+        """The quota to stay below, and the size of the data at which all alarms that a quota raised can be cleared.
+
+        The quota is the lowest of this member's and those of the members with such an alarm; 0 means none. The size is
+        None if there is no such alarm.
+        """
         quota = self._quota.quota_bytes
         resume: int | None = None
         for member, excess in self._keyspace.alarms.by_quota.items():
@@ -160,6 +170,7 @@ class Reclaimer:
     # ---- compaction
 
     def _follow_compactions(self) -> None:
+        """After a compaction, drop the savings that it has freed. Log and count it if this member proposed it."""
         compacted = self._keyspace.compacted
         proposed = self._proposed
         if compacted <= self._compacted:
@@ -182,7 +193,11 @@ class Reclaimer:
         return not is_pending and not self._keyspace.sweeping
 
     def _decide(self, size: int, quota: int, resume: int | None, young_goal: int | None) -> Decision:
-        """Choose the next action. Without a `young_goal`, only history older than KEEP_SECONDS may be compacted."""
+        """Choose the next action.
+
+        `young_goal` is the size to reach if space is so short that history younger than KEEP_SECONDS may go. If it is
+        None, only older history may be compacted. `resume` is the size at which the alarms end, or None without one.
+        """
         now = self._clock()
         newest = self._keyspace.revision
         savings = self._savings
@@ -232,8 +247,11 @@ class Reclaimer:
     # ---- alarms
 
     def _clear_alarms(self, size: int) -> None:
-        """Propose the end of each alarm for which there is space. Another member gets an election timeout to do that
-        itself, because its sweep may be behind."""
+        """Propose the end of each quota alarm for which the data, of `size` bytes, is small enough again.
+
+        For another member's alarm, first wait an election timeout. That member should clear it itself, because its own
+        sweep may not have freed the space yet.
+        """
         raft = self._raft
         active = self._keyspace.alarms.by_quota
         for ended in [member for member in self._clear_at if member not in active]:
@@ -254,7 +272,7 @@ class Reclaimer:
                 raft.propose(Method.ALARM, request, once=True)
 
     def _explain(self, action: Action) -> None:
-        """Publish why writes are still refused."""
+        """Set the status message and the gauges that say why a NOSPACE alarm stays active, and log a new reason."""
         alarms = self._keyspace.alarms
         obstacle = ""
         if action is Action.LIVE_DATA:

@@ -41,9 +41,10 @@ class ReportedSizes:
         return DbSizes(in_use + garbage, in_use)
 
     def on_defragmented(self) -> None:
-        """Stop counting the excess that remains after a defragmentation as garbage.
+        """Record by how much the files still exceed their estimated size after a defragmentation.
 
-        That excess is the error of the estimate. Reporting it would make tools defragment forever.
+        That amount is an error of the estimate, so it no longer counts as garbage. Reporting it would make tools
+        defragment forever.
         """
         self._unreclaimable_bytes = self._excess_bytes()
 

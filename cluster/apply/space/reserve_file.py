@@ -4,8 +4,8 @@ A deletion frees no space before its tombstones are flushed and compacted, and t
 deleted when that work lacks space (cluster/apply/space/defragmenter.py), and is recreated when space is free again. Its
 content is irrelevant, so a crash leaves nothing to repair.
 
-On a small disk, the file waits for the WAL's first two segments. Until they exist, their space looks free, and the file
-could take what a restored member needs for writes.
+On a small disk, the file is created only after the WAL's first two segments. Until then their space looks free, and the
+file could take what a restored member needs for writes.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ class ReserveFile:
             self._failures.warn(f"cannot reserve disk space in {self._path}: {error.strerror}")
 
     def lend(self) -> None:
-        """Free the space for a defragmentation. The empty file tells the next process to take it back."""
+        """Truncate the file, so that a defragmentation can use its space.
+
+        The empty file stays, and tells a restarted process that the space must be taken back.
+        """
         log.info(f"lending the {self.file_bytes >> 20} MiB of {self._path} to a defragmentation")
         self._path.write_bytes(b"")
         self.held = False

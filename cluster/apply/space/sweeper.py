@@ -58,7 +58,10 @@ class Sweeper:
         self._on_step = on_step
         self.sweeping = True  # the previous process might have left a sweep unfinished
         self.urgent = False
-        """Whether writes are about to be refused for lack of space. Then neither pauses nor readers delay the sweep."""
+        """Whether writes are about to be refused for lack of space.
+
+        Then the sweep does not pause, and does not wait for backups or watchers that still need the compacted history.
+        """
         self._served = False  # requests or entries were handled since the last step
         self._next = 0.0
         self._share = 1.0  # the fraction of a whole step that fits into STEP_SECONDS

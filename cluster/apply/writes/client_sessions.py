@@ -26,13 +26,17 @@ from storage.state.client_sessions import NAME_BYTES
 
 PERIOD_SECONDS = 60.0
 PUBLICATION_ELECTIONS: Final = 2
-"""For how many election timeouts the first session waits for members that have not published a feature level."""
+"""How many election timeouts the cluster's first SessionOpen waits for members that have not published their feature
+level (cluster/apply/proposer/features.py). They might run a release without sessions."""
 WAITING_MAX: Final = 10_000
-"""The limit for SessionOpen calls that wait until the feature level is known."""
+"""The most SessionOpen calls that may wait until it is known whether all members support sessions."""
 
 
 class ClientSessions:
-    """Opens and closes client sessions, and advances their time. `propose` is Reception.propose."""
+    """Opens and closes client sessions, and advances their time.
+
+    `propose` proposes a write, given its caller, its payload, and the method to log it under (0 for the caller's own).
+    """
 
     def __init__(self, session: Session, replies: Replies, propose: Callable[[Caller, bytes, int], None]) -> None:
         self._keyspace = session.keyspace
@@ -108,16 +112,17 @@ class ClientSessions:
             raise errors.SessionNotFound if impossible else errors.NoLeader
 
     def has_applied(self, name: bytes, id: int) -> bool:
-        """Whether this member knows that a write is a retry, which adds nothing to the store."""
+        """Whether the store has already applied write `id` of the session `name`, so that a retry adds no data."""
         session = self._keyspace.sessions.by_name.get(name)
         return session is not None and id <= session.highest and session.find(id) is not None
 
     # ---- time
 
     def tick(self, is_refusing: bool) -> None:
-        """Retry the waiting SessionOpen calls, fail resendable writes while `cut_off`, and advance the sessions' time.
+        """Retry the waiting SessionOpen calls, and advance the sessions' time.
 
-        `is_refusing` says whether this member refuses calls (cluster/apply/readiness.py).
+        While this member is `cut_off`, also fail the proposed writes that their clients can safely resend to another
+        member. `is_refusing` says whether this member refuses calls (cluster/apply/readiness.py).
         """
         raft = self._raft
         self._is_refusing = is_refusing
@@ -138,6 +143,7 @@ class ClientSessions:
         return False
 
     def _advance_period(self) -> None:
+        """On the leader, propose the end of the current period once it has lasted PERIOD_SECONDS."""
         raft = self._raft
         sessions = self._keyspace.sessions
         now = self._clock()

@@ -1,5 +1,8 @@
 """Collects the writes of a turn into log entries, and says whether they fit into their lane (write_queue.py).
 
+A *lane* is a class of writes (short, long, or touching a key range) with its own limit on the *cost* in flight. The
+cost estimates the work of applying a write, in units of about one operation.
+
 An entry is applied at once, so it is ended at ENTRY_COST or ENTRY_BYTES. If auth is enabled, an ActFor record precedes
 each user's writes. A client's session record becomes an InSession record, whose effect must not reach the next client's
 writes in the same entry. Pure.
@@ -19,18 +22,18 @@ from storage.state.session_writes import NO_SESSION, in_session
 
 COST_SECONDS: Final = 0.000_01
 COST_BYTES: Final = 2048
-"""The bytes of a request that count as one unit of cost. One operation or COST_SECONDS of time is also a unit."""
+"""How many bytes of a request count as one unit of cost, like one operation or COST_SECONDS of applying."""
 WINDOW = 4096
 """The limit for the total cost of each lane's writes in flight."""
 RANGED_ENTRIES = 4
-"""The most entries in flight in the ranged lane, whose cost is unknown until they are applied."""
+"""The most entries in flight with writes that touch a key range. Their cost is unknown until they are applied."""
 ENTRY_COST = 512
 ENTRY_BYTES = 1 << 20
 _CALL: Final = int(Kind.CALL)
 
 
 def act_for(principal: Principal) -> bytes:
-    """The ActFor record that precedes the writes of this user."""
+    """The encoded ActFor record, which says that the following writes of an entry are made by this user."""
     request = pb.ActFor(user=principal.user, auth_revision=principal.auth_revision, node=principal.node)
     return wire.encode(Method.ACT_FOR, Kind.CALL, 0, 0, request.SerializeToString())
 
@@ -42,8 +45,8 @@ def _in_session(caller: Caller) -> bool:
 class Entries:
     """Fills one log entry at a time with writes, and proposes it.
 
-    An entry belongs to the highest lane of its writes. In the ranged lane it has only Write objects and no encoded
-    batches, so that the writes which the store does not apply can return to the queue.
+    An entry counts towards the most expensive lane of its writes. An entry of the ranged lane takes writes only from
+    `add`, never from `add_batch`: the store may stop in the middle of it, and only Write objects can be queued again.
     """
 
     def __init__(self, raft: RaftClient) -> None:
@@ -73,6 +76,7 @@ class Entries:
         self._session = None
 
     def add(self, write: Write, cost: int) -> None:
+        """Add a write with the expected `cost`, preceded by the records that switch to its session and its user."""
         self._extend(len(write.payload), cost, alone=write.lane == RANGED and len(self._callers) > len(self._writes))
         caller = write.caller
         session = write.session
@@ -93,7 +97,11 @@ class Entries:
         self._lane = max(self._lane, write.lane)
 
     def _extend(self, size: int, cost: int, *, alone: bool) -> None:
-        """Count a write's size and cost. First propose the current entry if the write does not fit or is `alone`."""
+        """Add a write's size and cost to the totals of the entry.
+
+        First propose the current entry and begin a new one, if the write does not fit or `alone` says that it must not
+        join the writes so far.
+        """
         if alone or self._size + size > ENTRY_BYTES or self._cost + cost > ENTRY_COST:
             self.propose()
         self._size += size

@@ -1,4 +1,9 @@
-"""Sorts writes into the lanes of cluster/apply/writes/write_queue.py, by their requests alone. Pure."""
+"""Sorts writes into the lanes of cluster/apply/writes/write_queue.py, by their requests alone.
+
+A *lane* is a class of writes with its own limit on the work in flight: RANGED for those that touch a key range or
+revoke a lease, LONG for other transactions with many operations, and SHORT for the rest. A write's *shape* is a finer
+class, whose writes are expected to have similar costs. Pure.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +27,7 @@ _REVOKES = 128
 
 
 def classified(caller: Caller, payload: bytes, session: wire.Record | None, request: object) -> Write:
+    """Make the Write for a parsed request, with its number of operations, its lane and its shape."""
     if isinstance(request, Op):
         operations = _operations(request)
         shape = _shape(request)

@@ -5,6 +5,8 @@
                                ──▶ read: passed to the reader                     │
                                ──▶ write: normalized, given IDs and TTLs ─────────┘
 
+A *frame* is one message of a client: a batch of records, most of which are calls.
+
 A method's definition (kvorum/wire.py) says who may call it, and its route (cluster/apply/methods.py) what handles it.
 
 If auth is enabled, each call has a user (cluster/apply/auth/logins.py), and an ActFor record precedes that user's
@@ -62,16 +64,26 @@ _NAME_END: Final = _NAME_START + NAME_BYTES
 
 DEFER_SECONDS = 5.0
 DEFERRED_BYTES_MAX = 16 << 20
-"""The size limit for all deferred frames. Beyond it, or after DEFER_SECONDS, their tokens count as invalid."""
+"""The limit for the total size of the deferred frames.
+
+Beyond it, or after DEFER_SECONDS, frames are handled without further waiting, and a token that is still unknown counts
+as invalid.
+"""
 DEFERRED_RECORDS = 64
 """The most records in a deferred frame. Frames are kept small, because they are copied each time they are deferred."""
 _PUBLICATION: Final = -1
-"""The value of _Deferred.index that stands for the entry which publishes this member, whose index is unknown."""
+"""A special value of _Deferred.index: the frames wait for the entry that publishes this member's feature level.
+
+The index of that entry is not known in advance.
+"""
 
 
 class _Deferred(NamedTuple):
-    """A client's frames that wait for entry `index`, which creates their token. If `index` is 0, the token only waits
-    for its signature check in the next turn. If it is _PUBLICATION, they wait for the feature level."""
+    """A client's frames that wait, at most until the time `until`, for entry `index`, which creates their token.
+
+    If `index` is 0, the token only waits for its signature check in the next turn. If it is _PUBLICATION, the frames
+    wait until this member knows the cluster's feature level.
+    """
 
     index: int  # type: ignore[assignment]  # hides tuple.index
     until: float
@@ -121,7 +133,8 @@ class Reception:
         self.now = session.clock()
         """When the frames of this turn arrived."""
         self.refusal = ""
-        """The error text for reads while the member turns clients away (cluster/apply/readiness.py), else empty."""
+        """The error text for reads while the member refuses all but status calls, because it has waited too long to
+        join its cluster (cluster/apply/readiness.py). Otherwise empty."""
 
     def accept_frame(self, client: ClientFrame) -> None:
         if self._deferred and client.identity in self._deferred:
@@ -130,7 +143,10 @@ class Reception:
             self._accept_records(client)
 
     def turn(self, applied: int) -> None:
-        """Accept the deferred frames that are ready. At least one token of each client is checked."""
+        """Reset the turn's count of signature checks, and accept the deferred frames whose wait is over.
+
+        The first token of each such client is checked even beyond the turn's limit, so that no client starves.
+        """
         self._logins.checked = 0
         if self._deferred:
             now = self._clock()
@@ -151,7 +167,10 @@ class Reception:
         self._deferred_bytes += len(client.frame)
 
     def propose(self, caller: Caller, payload: bytes, method: int = 0) -> None:
-        """Propose a prepared write, or send the refusal to its caller. `method` replaces the caller's in the log."""
+        """Propose a write that a handler of this member has built, or send its caller the reason why it is refused.
+
+        If `method` is not 0, the write is logged under that method instead of the caller's.
+        """
         try:
             if self._logins.on and caller.principal is None and DEFINITIONS[caller.method].access is not Access.ANYONE:
                 raise errors.UserEmpty  # auth was enabled after the request arrived
@@ -165,8 +184,11 @@ class Reception:
             self._replies.fail(caller, error)
 
     def _accept_plain_puts(self, client: ClientFrame) -> bool:
-        """Accept a frame that has only plain puts (native/scanner.py), if all of them are within the limits. Returns
-        False if the records must be checked one by one."""
+        """The fast path: propose a frame as it is, if it has only puts that native/scanner.py recognizes as simple.
+
+        All of them must be of one user and within the limits. Otherwise nothing is proposed and the result is False:
+        the records must then be checked one by one.
+        """
         identity = client.identity
         frame = client.frame
         context = b""
@@ -212,8 +234,11 @@ class Reception:
     def _accept_records(self, client: ClientFrame, *, may_wait: bool = True) -> None:
         """Accept a frame's records one by one.
 
-        If `may_wait` is false, the frame was deferred before,
-        and is not deferred again up to and including its first token.
+        A record with a token, a session or a gateway's report updates that state. Any other is a call, which is
+        authorized and dispatched, or gets an error. If a record must wait, it is deferred with the rest of the frame.
+
+        If `may_wait` is false, the frame was deferred before, and its records up to and including its first token are
+        not deferred again.
         """
         identity = client.identity
         frame = client.frame
@@ -267,7 +292,8 @@ class Reception:
                 self._replies.fail(caller, error)
 
     def _serve_owner_call(self, identity: bytes, call: wire.Record) -> None:
-        """Respond to a gateway's call (cluster/ipc/owners.py). It is not a client's request, so it is not audited."""
+        """Respond to a gateway that asks, for a lock or election call, whose token it has or whether that user may
+        write a key (cluster/ipc/owners.py). This is not a client's request, so it is not audited."""
         status = 0
         payload = b""
         if call.method == owners.FIND_OWNER:
@@ -304,7 +330,10 @@ class Reception:
         return True
 
     def _awaits_feature_level(self, record: wire.Record) -> bool:
-        """Whether a request was refused only because this member has not applied its own publication yet."""
+        """Whether a refused request is valid at the newest feature level, and can wait to learn the cluster's level.
+
+        This member knows that level once it has applied the entry that publishes its own.
+        """
         if self._raft.features.known() or self._deferred_bytes > DEFERRED_BYTES_MAX:
             return False
         try:
@@ -327,10 +356,11 @@ class Reception:
                 self._guard.check_call(principal, record.method, record.payload)
 
     def _accept_only_inspection(self, caller: Caller, record: wire.Record) -> None:
-        """Raise the error of a member that turns clients away, unless the call only describes the member.
+        """Raise an error unless the call is Status, Hello or MemberList. Used while `refusal` is set.
 
-        A member that needs a new ID also refuses Hello and MemberList, except to the processes of its node. Its
-        cluster ID and members come from the settings, and a client that adopted them would reject the real members.
+        An empty member that waits for a cluster to add it under a new ID also refuses Hello and MemberList, except to
+        the processes of its node. Its cluster ID and members come from the settings, and a client that adopted them
+        would reject the real members.
         """
         if record.kind not in (Kind.CALL, Kind.STREAM_OPEN) or record.method == Method.STATUS:
             return
@@ -392,7 +422,10 @@ class Reception:
     def _dispatch_to_store(
         self, caller: Caller, route: Route, payload: bytes, session: wire.Record | None, cancelled: bool = False
     ) -> None:
-        """Validate a request of STORE_METHODS, and pass it to the write queue or to the reader."""
+        """Validate a request that the store handles, and pass it to the write queue or to the reader.
+
+        If its client has `cancelled` it, a read is dropped, but a write is still proposed. Raises the caller's error.
+        """
         strict = caller.method == _TXN and self._raft.features.level() < NESTED_DELETIONS
         path, payload, request = accept(caller.method, payload, self._limits, strict)
         caller.arrived = self.now
@@ -422,7 +455,11 @@ class Reception:
         self._reader.add(caller, payload, serializable=path is Path.SERIALIZABLE)
 
     def _may_propose(self, caller: Caller, payload: bytes, session: bytes | None) -> bool:
-        """Whether a write can be proposed. If this returns False, the quota responds to the caller."""
+        """Whether the quota and the disk have space for a write. If not, Quota sends the caller its error.
+
+        `session` is the name of the write's client session: a retry of an applied write needs no space. Raises
+        TooManyRequests if this member has too large a backlog.
+        """
         if self._raft.overloaded:
             raise errors.TooManyRequests
         copied = COPIED_BYTES_MAX + self._limits.max_request_bytes  # the most that ignore_value writes

@@ -55,8 +55,7 @@ class Transactions:
     def add(self, caller: Caller, payload: bytes, accept: Callable[[bool], None]) -> None:
         """Queue a transaction for its connection's job. Raises TooManyRequests.
 
-        The job calls `accept` with whether the call was cancelled meanwhile,
-        and sends any error of `accept` to the caller.
+        The job calls `accept` with whether the call was cancelled meanwhile, and sends its error to the caller.
         """
         client = self._clients.of(caller)
         size = ITEM_BYTES + len(payload)
@@ -80,6 +79,7 @@ class Transactions:
                 queue.by_id[caller.id].cancelled = True
 
     def step(self, queue: _Queue) -> bool:
+        """Pass on the oldest transaction of a queue, or fail its caller. Returns whether the queue has more."""
         call = queue.calls.popleft()
         queue.holder.add_requests(-call.size)
         if queue.by_id.get(call.caller.id) is call:

@@ -36,7 +36,7 @@ from storage.mvcc import limits
 
 
 class _Queue(Share):
-    """One client's waiting writes of one shape."""
+    """One client's waiting writes of one *shape*: a class of writes with similar costs (lanes.py)."""
 
     def __init__(self, parent: Share, client: Client, lane: int) -> None:
         super().__init__(parent)
@@ -141,7 +141,10 @@ class WriteQueue:
         return arrived
 
     def _propose(self, queue: _Queue, write: Write) -> int:
-        """Add a write to the next entry, and return its expected cost."""
+        """Add a write to the next entry, and return its expected cost.
+
+        If auth was enabled while an anonymous write waited, fail the write instead, and return 0.
+        """
         if self._keyspace.auth.on and write.caller.principal is None:  # auth was enabled while it waited
             self._replies.fail(write.caller, errors.UserEmpty())
             return 0
@@ -159,8 +162,8 @@ class WriteQueue:
     def charge(self, callers: list[Caller], writes: dict[int, Write], seconds: float, costs: dict[int, int]) -> None:
         """Charge the `seconds` that an entry took to apply to its callers' clients, and update their expected costs.
 
-        The time is divided by each write's operations and by the store's `costs`. Both `writes` and `costs` are keyed
-        by the position in `callers`.
+        Each write gets a part of the time in proportion to its operations plus its item in `costs`, which is the work
+        in bytes that the store measured for an expensive write. Both dictionaries are keyed by position in `callers`.
         """
         weight = limits.KEY_BYTES * (len(callers) - len(writes)) + sum(costs.values())
         for index, known_write in writes.items():
@@ -203,7 +206,11 @@ class WriteQueue:
     # ---- time
 
     def tick(self, *, cut_off: bool) -> None:
-        """Fail the writes that have waited too long and, on a member that is `cut_off`, those that can be resent."""
+        """Fail the writes that have waited too long, and give skipped clients another chance.
+
+        `cut_off` means that this member cannot get writes applied. Then the writes that their clients can safely resend
+        to another member fail at once.
+        """
         if not self._raft.proposals.counts[RANGED]:
             self._first_cost = 0.0
         if not self.waiting:
