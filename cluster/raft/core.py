@@ -6,7 +6,7 @@
       Leadership    leader state: the followers' progress, and replication            leadership.py
       Log           the entries, and the configurations among them                    log.py, membership.py
       Writes        what goes to the disk, and the messages that wait for it          writes.py
-      Offers        what followers may commit by themselves                           offers.py
+      Offers        a leader's permissions for followers to commit by themselves      offers.py
 
 `step` (a peer's message), `tick`, `propose`, `read_index`, `campaign`, `transfer_leadership`, `change`, `restore` and
 `appended` are the inputs. They change this object and queue the results. `ready` returns all results since the last
@@ -156,17 +156,22 @@ class Raft(ReadIndexes):
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether `appended` would have an effect now, so that a completed write should wake the process. It has none
-        for a leader that makes no offers, and whose followers have not responded yet."""
+        """Whether a write is in flight whose completion should wake the process, because `appended` would
+        then have an effect.
+
+        A leader's own write has no effect while it still needs its followers' responses for a commit, unless it lets
+        followers commit by themselves (offers.py).
+        """
         in_flight = self.writes.in_flight
         if not in_flight or self._leading is None or self._leading.offers.near:
             return bool(in_flight)
         if self.log.committed > self.log.stable_index or self._leading.waits_for_own_disk:
             return True
-        return any(append.messages for append in in_flight)  # from before it was the leader
+        return any(append.messages for append in in_flight)  # held back before this member became the leader
 
     def agreed_index(self, term: int) -> int:
-        """The index up to which this member knows by itself that its log agrees with that of the leader of `term`."""
+        """The index up to which this member's log certainly agrees with that of the leader of `term`, judged by this
+        member's own state: the term of its last entry, its commit index, and what it has acknowledged."""
         if self.log.last_term == term:
             return self.log.last_index
         acknowledged = self._acknowledged if term == self.term else 0
@@ -215,7 +220,8 @@ class Raft(ReadIndexes):
             leading.heartbeat(self._reads.round)
 
     def set_distances(self, distances: Mapping[int, float]) -> None:
-        """Tell a leader the round trips to the members that respond. Safety does not depend on them."""
+        """Record the leader's measured round trips to the members that respond, by member id, and choose the followers
+        that get offers (offers.py). A member that does not lead ignores this. Safety does not depend on the values."""
         if self._leading:
             self._leading.set_distances(distances)
             candidates = {member: distances[member] for member in distances if self._may_commit_alone(member)}
@@ -242,8 +248,9 @@ class Raft(ReadIndexes):
             raise ProposalDropped(DropReason.NO_LEADER)
 
     def resend(self, member: int) -> None:
-        """Repeat the requests for which `member` owes a response, because messages to or from it may have been lost.
-        Each is a heartbeat or a copy of an earlier message, so this is safe at any time."""
+        """Repeat the requests for which `member` owes a response, because messages to or from it may have been lost: a
+        leader's heartbeat, a follower's read index requests, or a candidate's vote request. Proposals are not repeated.
+        This is safe at any time, because Raft tolerates duplicates."""
         if self._leading:
             self._leading.resend(member, self._reads.round)
         elif member == self.leader:
@@ -331,8 +338,11 @@ class Raft(ReadIndexes):
         return restores
 
     def announce_log_start(self, to: int) -> None:
-        """Tell a member that the entry before this member's log is committed. Without a leader, that member may have
-        the entry and not know this, so its store could not become a snapshot that this log continues."""
+        """Tell member `to` that the last entry which this member has compacted away is committed.
+
+        This member needs a snapshot that reaches that entry. While there is no leader, `to` may have the entry without
+        knowing that it is committed. It would then not apply the entry, and could not provide such a snapshot.
+        """
         index = self.log.first_index - 1
         if index:
             self._send(
@@ -369,7 +379,8 @@ class Raft(ReadIndexes):
             self._take_offer()
 
     def _is_current(self, append: Append) -> bool:
-        """Whether the log still contains what was written. The index alone could belong to a replaced entry (ABA)."""
+        """Whether this member is still in the term of the completed write `append`, and its log still has the write's
+        last entry. The index alone could belong to a replaced entry (ABA)."""
         return append.term == self.term and self.log.matches(append.last_index, append.last_term)
 
     def ready(self) -> Ready:
@@ -440,6 +451,9 @@ class Raft(ReadIndexes):
         self._elapsed = 0
 
     def _on_append(self, message: Message) -> None:
+        """Append the leader's entries as far as they fit on the disk, advance the commit index, and acknowledge once
+        they are durable. If the log lacks the preceding entry, reject the append, with a hint where the logs may agree.
+        """
         self._follow(message)
         log = self.log
         entries = self.writes.entries_that_fit(message.entries)
@@ -470,8 +484,9 @@ class Raft(ReadIndexes):
             self._send(Message(MessageType.HEARTBEAT_REPLY, leader, self.id, self.term, context=context))
 
     def _reported(self) -> int:
-        """The index for a REPORT: the most that this member can have committed by itself in this term, even before a
-        crash (offers.py)."""
+        """The index that a follower reports in response to a heartbeat: its last durable entry if that is of this term,
+        or else 0. The follower cannot have committed more through the leader's offers, even before a crash (offers.py).
+        """
         stable = self.log.stable_index
         return stable if self.log.matches(stable, self.term) else 0
 
@@ -508,7 +523,8 @@ class Raft(ReadIndexes):
     # Membership
 
     def _switch_configuration(self) -> None:
-        """Use the newest committed configuration from now on."""
+        """Use the newest committed configuration from now on. If this member is no longer a voter, it stops leading or
+        campaigning. A leader that remains checks its commits and reads again, against the new majority."""
         writes = self.writes
         configurations = self.log.configurations
         writes.unproven_change = min(writes.unproven_change, configurations.next)
@@ -625,12 +641,13 @@ class Raft(ReadIndexes):
                     leading.offer(member, index)
 
     def _may_offer(self, leading: Leadership) -> bool:
-        """Whether the leader may make offers. That requires that no membership change is pending, so that the present
-        voters decide about the whole log."""
+        """Whether the leader may let followers commit by themselves (offers.py). No membership change may be pending,
+        so that the present voters are the ones whose majority counts for every entry in the log."""
         return self._may_change(leading)
 
     def _may_commit_alone(self, follower: int) -> bool:
-        """Whether `follower` may commit an offered entry by itself, because it forms a majority with the leader."""
+        """Whether `follower` and the leader together are a majority, so that the follower may commit the entries that
+        both have on disk, without waiting for the leader's commit index (offers.py)."""
         return self._confirms_alone(follower)
 
     def _durable_at_majority(self, leading: Leadership) -> int:

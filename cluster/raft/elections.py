@@ -31,8 +31,8 @@ from cluster.raft.writes import Writes
 from storage.log.entry import HardState
 
 SPLIT_TICKS: Final = 2
-"""The shortened election timeout of a candidate that hurries after a leader's crash,
-once it knows of a rival of lower rank."""
+"""The shortened election timeout that ends a split vote after a leader's crash. A candidate uses it once a rival of
+lower rank has asked for its vote."""
 
 
 class Role(IntEnum):
@@ -101,8 +101,8 @@ class Elections:
             self._campaign(pre=True)
 
     def _tick_election(self) -> None:
-        """Handle a tick of a member that does not lead: campaign after the timeout, or repeat the unanswered pre-vote
-        requests while it hurries."""
+        """Handle a tick of a member that does not lead: campaign if the election timeout has passed. During the fast
+        election after a leader's crash, also repeat the pre-vote requests that have no response."""
         self._hurry = max(0, self._hurry - 1)
         # A candidate that waits for its disk has not requested votes yet. With a slow disk, another term would only
         # make the queue of writes longer.
@@ -116,7 +116,9 @@ class Elections:
     # Terms and roles
 
     def _on_higher_term(self, m: Message) -> bool:
-        """Handle the term of a message that is above ours. Returns False if the message must be ignored."""
+        """Handle a message whose term is above this member's: become a follower in that term, unless the message is a
+        pre-vote request or a granted pre-vote. Returns False, and changes nothing, for an unforced vote or pre-vote
+        request that arrives while the leader is active. The caller must ignore that message."""
         if m.type in (MessageType.PRE_VOTE, MessageType.VOTE):
             in_lease = self.leader != 0 and self._elapsed < self.config.election_ticks
             if in_lease and not m.force:
@@ -148,8 +150,9 @@ class Elections:
         self.role = Role.FOLLOWER
 
     def _campaign(self, *, pre: bool, force: bool = False) -> None:
-        """Start a pre-vote if `pre`, or else an election in the next term. With `force`, the voters ignore their
-        leader's lease. A member that may not lead becomes a follower instead."""
+        """Start a pre-vote if `pre`, or else an election in the next term. With `force`, the voters consider the
+        request even if they have recently heard from a leader. A member that may not lead becomes a follower instead.
+        """
         if not self.eligible or self.id not in self.voters:
             self._become_follower(self.term)
             return
@@ -215,9 +218,13 @@ class Elections:
             self._send(reply)
 
     def _prevails(self, m: Message) -> bool:
-        """Whether this member is a pre-candidate that outranks the sender of a pre-vote request, and so refuses it. As
-        a side effect, a pre-candidate of lower rank withdraws, and a candidate of higher rank shortens its timeout. The
-        module docstring explains the ranks."""
+        """Break the tie between two members that campaign at once after a leader's crash. Returns whether this member
+        refuses the request `m`, which it does if both are pre-candidates and it has the higher rank (the longer log,
+        then the higher ID).
+
+        A pre-candidate of higher rank also asks the sender for its pre-vote, and one of lower rank becomes a follower.
+        A candidate that outranks a rival candidate shortens its election timeout.
+        """
         outranks = (self.log.last_term, self.log.last_index, self.id) > (m.log_term, m.index, m.sender)
         if m.type is MessageType.PRE_VOTE and self.role is Role.PRE_CANDIDATE and m.term == self.term + 1:
             if not outranks:
@@ -242,8 +249,9 @@ class Elections:
         return (m.log_term, m.index) >= (self.log.last_term, self.log.last_index)
 
     def _may_lack_change(self, m: Message, granted: bool) -> bool:
-        """Whether the candidate may have the newest membership change in its log without knowing that it is committed.
-        It would then count removed voters, which may be gone, and could never win."""
+        """Whether the candidate that sent `m` may have the newest membership change in its log without knowing that it
+        is committed. The candidate would then count removed voters, which may be gone, and could never win. `granted`
+        says whether this member grants the request."""
         if self.id not in self.voters:
             return not granted
         return m.type is MessageType.PRE_VOTE and 0 < self.log.configurations.since <= m.index

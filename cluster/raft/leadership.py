@@ -14,6 +14,10 @@ uncommitted proposals. The core queries it, and makes the decisions: when to com
 removal. A member that lacks the beginning of this log needs a snapshot, which the caller of the core transfers.
 `request_snapshot` is called once for it.
 
+An *offer* lets a follower that forms a majority with the leader commit entries by itself. It is *open* until the leader
+has committed them too (offers.py). A *round* is a numbered set of heartbeats, whose responses confirm the leadership
+for linearizable reads (reads.py).
+
 Pure.
 """
 
@@ -33,21 +37,23 @@ from cluster.raft.writes import WRITTEN_BYTES, Writes
 from storage.log.entry import Entry, EntryKind
 
 REPEATED_PROBE_BYTES_MAX = 512
-"""The largest probe that is repeated with its entries. A probe is repeated with every heartbeat, so the copies of a
-larger one could fill a slow link."""
+"""The size up to which a probe is repeated with its entries; a larger one is repeated as an empty append. A probe is
+the append that looks for the point where a member's log agrees with the leader's. It is repeated with every heartbeat,
+so the copies of a large one could fill a slow link."""
 
 
 BACKLOG_HEARTBEATS = 1
 """How many heartbeat intervals an acknowledgement may take beyond the member's round trip. A slower member counts as
 having a backlog."""
 DISTANCE_STEP = 0.01
-"""The most by which `Progress.distance_heartbeats` moves toward the measured round trip at each heartbeat. It is small,
-so that neither a new queue nor a late tick changes the estimate."""
+"""The largest step, in heartbeat intervals, by which a member's estimated round trip (`Progress.distance_heartbeats`)
+moves toward the measured one at each heartbeat. It is small, so that a queue that has just formed, or a late tick,
+hardly changes the estimate."""
 
 
 class TransferRefused(ValueError):
-    """The error for a leadership transfer that is impossible: this member is not the leader,
-    or the other one is not a voter."""
+    """The error for a leadership transfer that is impossible: this member is not the leader, or the target
+    is not a voter."""
 
 
 class Leadership:
@@ -130,7 +136,8 @@ class Leadership:
 
     @property
     def voters_keep_up(self) -> bool:
-        """Whether every voter is sent new entries at once, and so could soon close an offer."""
+        """Whether every other voter is sent new entries at once and acknowledges them in time: none is being probed,
+        needs a snapshot, has a full window or has a backlog. The leader makes offers only then."""
         for peer, progress in self._peers:
             if peer not in self._voters:
                 continue
@@ -152,7 +159,7 @@ class Leadership:
         return {peer: progress for peer, progress in self._peers if peer in self._voters.incoming}
 
     def check_quorum(self) -> bool:
-        """Whether a majority has been active since the last call."""
+        """Return whether a majority has been active since the last call, and clear the members' marks of activity."""
         active = {id: progress.recent_active or id == self._id for id, progress in self._progress.items()}
         for _, progress in self._peers:
             progress.recent_active = False
@@ -196,7 +203,8 @@ class Leadership:
     # Changes of the leader and the members
 
     def transfer(self, to: int) -> bool:
-        """Begin a transfer of the leadership. Returns False if there is nothing to do. Raises TransferRefused."""
+        """Begin to transfer the leadership to `to`. Returns False if `to` is this member, or is the target of the
+        pending transfer. Raises TransferRefused if it is not a voter."""
         if to not in self._voters.incoming:
             raise TransferRefused(f"{to} is not a voter")
         if to in (self.transferee, self._id):
@@ -254,8 +262,9 @@ class Leadership:
         return grown
 
     def _on_reject(self, peer: int, progress: Progress, m: Message) -> None:
-        """Go back to where the two logs may agree, but not before the beginning of our log. If the member rejects even
-        that, it needs a snapshot. (If the rejection was stale, the next heartbeat's append will show it.)"""
+        """Handle a member's rejection of an append: move its `next` back to where the two logs may agree, but not
+        before the beginning of the leader's log. If it has rejected an append at that beginning, request a snapshot for
+        it. If that rejection was stale, the append that follows the next heartbeat will show it."""
         released = self._log.first_index - 1
         if progress.state is not ProgressState.REPLICATE and m.index == progress.next - 1 == released:
             progress.become_snapshot()
@@ -279,8 +288,9 @@ class Leadership:
             progress.next = max(progress.next, self._log.first_index)
 
     def on_report(self, m: Message) -> bool:
-        """Treat a REPORT as an acknowledgement of the offered entries that its sender may have committed. Returns
-        whether the sender's match index has advanced."""
+        """Handle a REPORT, a heartbeat response with the sender's last durable index. It counts as an acknowledgement
+        up to that index, but not beyond what the sender was offered. Returns whether the sender's
+        match index has advanced."""
         progress = self._progress.get(m.sender)
         if progress is None:
             return False
@@ -317,8 +327,8 @@ class Leadership:
 
     def _check_backlog(self, progress: Progress) -> None:
         """Update the member's estimated round trip, and mark it as having a backlog if its acknowledgements are
-        overdue. The mark lasts for an election timeout,
-        because offers that resumed sooner would bring the backlog back."""
+        overdue. The leader makes no offers while a voter has this mark. The mark lasts for an election timeout, because
+        offers that resumed sooner would bring the backlog back."""
         if progress.read_round:
             unanswered = len([round for round, _ in self._heartbeats if round > progress.read_round])
             distance = progress.distance_heartbeats or float(unanswered)
@@ -348,10 +358,13 @@ class Leadership:
             self.finish_transfer()
 
     def request_confirmation(self, round: int) -> None:
-        """Send the heartbeats of a new round of reads, to just enough voters for a majority. Those that have
-        confirmed the newest round come first, and among them the nearest. If one of them does not respond, the reads
-        wait for the next periodic heartbeat, and the next round goes to another voter. While an offer is open, all
-        voters are asked."""
+        """Send the heartbeats that confirm the leadership for round `round` of reads, to just enough
+        voters for a majority.
+
+        The voters that have confirmed the most recent round are preferred, and among them the nearest. If one does not
+        respond, the reads wait for the next periodic heartbeat, and the next round goes to another voter. While an
+        offer is open, all voters are asked.
+        """
         voters = [(peer, progress) for peer, progress in self._peers if peer in self._voters]
         order = [
             (-progress.read_round, progress.distance, not progress.recent_active, peer) for peer, progress in voters
@@ -392,6 +405,9 @@ class Leadership:
         )
 
     def _replicate(self, peer: int, progress: Progress) -> None:
+        """Send one member what is due. A member that is being probed or needs a snapshot gets a single append. Any
+        other gets as many new entries as its window allows, an append that detects a loss if one is due, and then the
+        commit index, if it has not been sent that yet."""
         if progress.state is not ProgressState.REPLICATE:
             empty = progress.large_probe_sent or progress.state is ProgressState.SNAPSHOT
             entries = self._send_append(peer, progress, empty=empty)
@@ -411,12 +427,13 @@ class Leadership:
             progress.sent_commit = commit
             if commit <= progress.match:
                 self._send(Message(MessageType.COMMIT, peer, self._id, self._term, commit=commit))
-            else:  # the member may lack the entry, so it must compare
+            else:  # the member may lack the entry, so send its term for the member to check
                 term = self._log.term(commit)
                 self._send(Message(MessageType.COMMITTED, peer, self._id, self._term, index=commit, log_term=term))
 
     def _send_append(self, peer: int, progress: Progress, *, empty: bool = False) -> tuple[Entry, ...]:
-        """Send the entries from `next` on; none if `empty`, or if the window is full."""
+        """Send one append with the entries from `progress.next` on, up to the size limit, and return those entries. It
+        has none if `empty`, or if the member's window is full."""
         log = self._log
         prev = progress.next - 1
         entries: tuple[Entry, ...] = ()

@@ -236,7 +236,8 @@ class Log:
             self.committed = index
 
     def next_unsaved_entries(self) -> list[Entry]:
-        """Return the entries that are to be written, each once. The first may replace an entry returned before."""
+        """Return the entries that have not been handed out for writing yet, and mark them as handed out. After a
+        truncation, the first can have the index of an entry that an earlier call returned, and replaces it."""
         entries = self._tail[self._unsaved - self._tail_first :]
         self._unsaved = self.last_index + 1
         return entries

@@ -63,7 +63,8 @@ class ChangeRefused(ValueError):
 
 
 NEVER: Final = 1 << 61
-"""An index after every entry that a log can have. Compiled code compares it without creating an object."""
+"""An index after every entry that a log can have, which stands for "no such entry". It is small enough for compiled
+code to treat it as a machine integer."""
 
 
 class Configurations:
@@ -86,8 +87,8 @@ class Configurations:
 
     @property
     def known_committed(self) -> int:
-        """The index of the second newest configuration, or of the only one. It is committed, or the leader would not
-        have appended the newest. See the module docstring."""
+        """An index that is certainly committed: that of the second newest configuration, or of the only one. A leader
+        appends a configuration only after the previous one is committed."""
         return self._from[-2] if len(self._from) > 1 else self._from[0]
 
     def at(self, index: int) -> Configuration:

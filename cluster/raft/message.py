@@ -43,7 +43,8 @@ class MessageType(IntEnum):
     """The response to PRE_VOTE. If it is granted, `term` is the requested term. If it is rejected, `term` is the
     voter's own."""
     VOTE = 3
-    """Requests a vote in `term`. With `force`, the leader asked for this election, so voters ignore its lease."""
+    """Requests a vote in `term`. With `force`, the leader asked for this election, so voters consider the request even
+    if they have recently heard from that leader."""
     VOTE_REPLY = 4
     APPEND = 5
     """Replicates `entries`, which follow `index`@`log_term`. The leader has committed up to `commit`."""
@@ -51,11 +52,12 @@ class MessageType(IntEnum):
     """Acknowledges that the sender has everything up to `index` on disk. With `reject`, its log doesn't match at
     `index`; it may match at or before `hint`, where it has `log_term`."""
     HEARTBEAT = 7
-    """Asserts the sender's leadership, and commits entry `commit`, which the receiver has. `context` is the newest
-    round of reads, 0 for none. `force` asks for a REPORT as the response."""
+    """Asserts the sender's leadership, and commits entry `commit`, which the receiver has. The response returns
+    `context`, the number of the newest round of linearizable reads (reads.py), 0 for none. `force` asks for a REPORT as
+    the response."""
     HEARTBEAT_REPLY = 8
-    """The response to HEARTBEAT.
-    `force` means that a REPORT was requested, which the sender's release does not know."""
+    """The response to HEARTBEAT. `force` shows that the sender runs a release before 0.7.0: it was asked for a REPORT,
+    which it does not know, and has returned the flag unread."""
     COMMIT = 9
     """Tells a follower that entry `commit`, which it has acknowledged, is committed. There is no response."""
     TIMEOUT_NOW = 10
@@ -78,8 +80,8 @@ class MessageType(IntEnum):
     REPORT = 17
     """A HEARTBEAT_REPLY that also has `index`: the last entry on the sender's disk if it is of this term, or else 0."""
     READ_BOUND = 18
-    """Tells a follower that `index` is a read index for its request `context` once it has committed that entry. A
-    READ_INDEX_REPLY follows."""
+    """An early response to the READ_INDEX request `context`: the follower may use `index` as the read index as soon as
+    it has committed that entry itself (offers.py). The regular READ_INDEX_REPLY follows."""
 
 
 class DropReason(StrEnum):
@@ -166,8 +168,8 @@ _FORCE_IN_CONTEXT: Final = 1 << 63
 
 
 class _Layout:
-    """The binary layout of the head of one message type.
-    `fields` and `flags` have a bit for each one that the type has."""
+    """The binary layout of the head of one message type. `fields` is a bit mask of the type's optional numbers (_INDEX
+    to _CONTEXT), and `flags` a mask of the flags that it may set (_REJECT, _FORCE)."""
 
     def __init__(self, type: MessageType, fields: int, flags: int = 0) -> None:
         self.type = type

@@ -1,4 +1,4 @@
-"""A follower of three commits by itself, one round trip before the leader could tell it.
+"""Offers: with three voters, a follower commits by itself, one round trip before the leader could tell it to.
 
     leader     append ─────▶ own sync ──▶ OFFER(index) ─┐
     follower          └────▶ own sync ──────────────────┴──▶ commits what both have on disk
@@ -64,13 +64,14 @@ class Offers:
         self._reported[member] = max(round, self._reported.get(member, 0))
 
     def on_old_member(self, member: int) -> None:
-        """Stop all offers, because this member runs a release that sends no reports."""
+        """Stop the offers to all followers, because `member` runs a release before 0.7.0, which sends no REPORT. They
+        resume when it sends one, or is removed."""
         self._old_members.add(member)
         self.on_reconnected(member)
 
     def on_reconnected(self, member: int) -> None:
-        """Stop the offers to this member until it reports again,
-        because it may have gone back to an earlier release."""
+        """Stop the offers to `member` until its next REPORT, because it may have restarted with a release that does not
+        know offers."""
         self._reported.pop(member, None)
 
     def on_removed(self, member: int) -> None:
@@ -84,7 +85,8 @@ class Offers:
         return self._offered.get(member, 0)
 
     def reported_round(self, committed: int, newest: int) -> int:
-        """The last round, up to `newest`, in which all members with an open offer have reported."""
+        """The newest round of reads, at most `newest`, to which every member with an open offer has responded with a
+        REPORT. `committed` is the leader's commit index."""
         for member, index in self._offered.items():
             if index > committed:
                 newest = min(newest, self._reported.get(member, 0))

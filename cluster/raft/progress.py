@@ -86,7 +86,8 @@ class Progress:
     paused: bool = False
     """Whether an append was sent and has no response yet. Used in the states PROBE and SNAPSHOT."""
     large_probe_sent: bool = False
-    """Whether the entries from `next` on were sent, and are too large to repeat. Used in the state PROBE."""
+    """Whether a probe with the entries from `next` on was sent, and was so large that its repetitions are sent without
+    entries. Used in the state PROBE."""
     snapshot_requested: bool = False
     """Whether a snapshot was requested, and `Raft.snapshot_ended` has not been called yet.
     Used in the state SNAPSHOT."""
@@ -94,8 +95,8 @@ class Progress:
     """Whether an append must be sent, even an empty one, whose response shows whether an earlier one was lost. Used in
     the state REPLICATE."""
     heartbeat_acknowledged: bool = True
-    """Whether the member has responded to the latest periodic heartbeat. Only the first response makes an append due,
-    because reads cause many heartbeats."""
+    """Whether the member has responded since the latest periodic heartbeat. Only its first response makes the leader
+    check for lost appends, because linearizable reads cause many additional heartbeats."""
     distance_heartbeats: float = 0.0
     """The member's round trip without queueing, in heartbeat intervals and rounded up; 0 until it has responded."""
     backlog_heartbeats: int = 0
@@ -106,16 +107,20 @@ class Progress:
     silent_ticks: int = 1 << 30
     """The ticks since this voter last responded."""
     steady_ticks: int = 0
-    """For how long this voter has been fit to lead without a break (cluster/raft/succession.py)."""
+    """For how many ticks in a row this voter has responded, kept up with the log, and reported no problem. A leader
+    yields to a voter of higher priority only after enough of them (succession.py)."""
     sent_commit: int = 0
-    """The highest commit index that was sent to this member and that it could use."""
+    """The highest commit index that was sent to this member, capped at the last entry that it had been sent by then.
+    The leader uses it to tell whether a new commit index needs a message."""
     read_round: int = 0
-    """The newest round of reads that this member has confirmed."""
+    """The number of the newest heartbeat to which this member has responded. The response confirms the leadership for
+    the linearizable reads of that round and of all earlier ones (reads.py)."""
     distance: float = math.inf
     """The round trip to this member; infinite if it has not responded lately."""
 
     def maybe_update(self, index: int) -> bool:
-        """Record that the member's log is durable up to `index`. Returns whether `match` has grown."""
+        """Record that the member's log is durable up to `index`: free the window up to there, and enter REPLICATE if
+        this shows where the logs agree. Returns whether `match` has grown."""
         grown = index > self.match
         self.match = max(self.match, index)
         self.inflight.free_to(index)
@@ -142,8 +147,9 @@ class Progress:
             self.become_probe(max(min(index, probe + 1), self.match + 1))
 
     def suspect_loss(self, last_index: int) -> None:
-        """Make another append due if the member lacks entries. It is alive, so appends that it has not acknowledged may
-        be lost."""
+        """Allow another append to a member whose unacknowledged appends may be lost. In PROBE and SNAPSHOT, this ends
+        the wait for a response. In REPLICATE, it makes an append due if `match` is below `last_index`, the end of the
+        leader's log."""
         self.paused = False
         self.append_due = self.state is ProgressState.REPLICATE and self.match < last_index
 

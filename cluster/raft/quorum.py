@@ -27,7 +27,7 @@ class Voters:
 
     def __init__(self, ids: tuple[int, ...], outgoing: tuple[int, ...] = ()) -> None:
         self.incoming = tuple(sorted(set(ids)))
-        """The voters of the new configuration."""
+        """The voters, without those that only belong to the outgoing half of a joint configuration."""
         self._majority = len(self.incoming) // 2 + 1
         self._outgoing = Voters(outgoing) if outgoing else None
         self.joint = bool(outgoing)
@@ -45,7 +45,8 @@ class Voters:
 
     @property
     def enough_others(self) -> int:
-        """How many other voters any voter needs for a majority."""
+        """How many other voters are certainly a majority together with any one voter. In a joint configuration, all
+        others are counted as needed."""
         return len(self._all) - 1 if self.joint else len(self._all) // 2
 
     def quorum_value(self, values: dict[int, int]) -> int:

@@ -1,5 +1,8 @@
-"""A member's part in linearizable reads: it requests, confirms and returns read indexes. reads.py keeps the reads that
-wait and explains the protocol, and offers.py explains bounds.
+"""A member's part in linearizable reads: it requests, confirms and returns read indexes.
+
+A leader confirms its leadership for a batch of reads with one *round* of heartbeats (reads.py). In a small cluster it
+may also *offer* a follower to commit entries by itself (offers.py). While the leader has not committed them too, the
+offer is *open*, and a read may have to wait for the highest offered index, which is the read's *bound*.
 
 `ReadIndexes` is the base class of `Raft` (core.py). Pure.
 """
@@ -93,6 +96,12 @@ class ReadIndexes(Elections):
                 self._send(m)
 
     def _on_read_index(self, m: Message) -> None:
+        """Handle another member's request for a read index.
+
+        If the sender and this leader are a majority, the request itself confirms the leadership. The leader then
+        responds at once, or sends the bound in advance if an offer is open. A request that is not finished by this
+        waits for the next round. It is rejected if this member does not lead, or has too many reads.
+        """
         leading = self._leading
         if leading and self._confirms_alone(m.sender) and self._committed_in_term():
             bound = self.read_bound
@@ -107,7 +116,8 @@ class ReadIndexes(Elections):
             self._reject_read(m)
 
     def _confirms_alone(self, follower: int) -> bool:
-        """Whether the leader and this follower form a majority. See reads.py."""
+        """Whether the leader and `follower` together are a majority. The follower's request for a read index then
+        confirms the leadership, without a round of heartbeats."""
         return self.voters.enough_others == 1 and follower in self.voters
 
     def _reject_read(self, m: Message) -> None:

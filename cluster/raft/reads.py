@@ -10,7 +10,9 @@ sent after all of its reads had arrived. Rounds have ascending numbers. A heartb
 response confirms that round and all earlier ones. A read never joins a round that is already open. The heartbeats of a
 round go only to enough members for a majority (leadership.py).
 
-If followers commit by themselves, a round begins with a *bound* instead of the commit index (offers.py).
+A leader may *offer* followers to commit entries by themselves (offers.py), so they can be ahead of its commit index. A
+round therefore begins with a *bound*: the highest index that is committed or offered. An offer is *open* until the
+leader has committed it too.
 
 There are no lease-based reads, which trust a clock: a process that was paused would return stale data.
 
@@ -79,7 +81,8 @@ class Reads:
         return bool(self._rounds)
 
     def add(self, sender: int, context: int) -> bool:
-        """Add a read to those that wait for a round or a request. Returns False if there are too many reads already."""
+        """Queue a read of member `sender` for the leader's next round, or for a follower's next request to the leader.
+        Returns False if there are too many reads already."""
         if self._count >= READS_MAX:
             return False
         self._count += 1
@@ -158,7 +161,8 @@ class Reads:
         return expired
 
     def drop(self, id: int) -> list[int]:
-        """Remove all reads. Returns the contexts of the local member, whose id is `id`."""
+        """Remove all reads. Returns the contexts of those that the local member `id` has made itself, so that the
+        caller can report them as failed."""
         dropped = [context for forwarded in self._forwarded.values() for context in forwarded.contexts]
         for round in self._rounds:
             dropped += [read.context for read in round.reads if read.sender == id]

@@ -28,9 +28,11 @@ READY_ENTRIES: Final = 1000
 PROMPT_HEARTBEATS: Final = 2
 """The heartbeat intervals within which a healthy member responds, and acknowledges a committed entry."""
 PROBATION_ELECTIONS: Final = 5
-"""How long a member must be steady before the first attempt to yield the leadership to it, in election timeouts."""
+"""The initial probation, in election timeouts: how long a voter of higher priority must have responded and kept up
+without a break before the leader yields to it."""
 MEMORY_ELECTIONS: Final = 600
-"""The election timeouts without an attempt after which a member's probation returns to its initial length."""
+"""How long a member's doubled probation is remembered after the last attempt to yield the leadership to it, in election
+timeouts. After that, the probation has its initial length again."""
 
 
 class Succession:
@@ -65,8 +67,9 @@ class Succession:
         progress.steady_ticks = 0
 
     def best(self, voters: Mapping[int, Progress], transferee: int) -> int:
-        """The successor of a leader that cannot continue, even if that is an unhealthy voter. A healthy `transferee`
-        remains the choice."""
+        """The highest ranked voter that has responded within an election timeout, even an unhealthy one. A leader that
+        cannot continue hands over to it. `transferee`, the target of a pending transfer, ranks first
+        while it is healthy."""
         return self._first(voters, transferee, self.priorities)
 
     def nearest(self, voters: Mapping[int, Progress]) -> int:
@@ -93,8 +96,9 @@ class Succession:
         self._attempts[id] = (self._ticks, 2 * self._probation_ticks(id))
 
     def on_handed_over(self, leader: int) -> None:
-        """Reset the probation of a former leader that handed over in good order. A failing leader reports its problem
-        before it hands over, so one without a report has not failed."""
+        """Reset the probation of `leader`, which has just asked this member to take over, unless it has reported that
+        it can't lead. A failing leader reports that before it hands over, so a handover without a report is a planned
+        one, as for a restart."""
         if leader not in self.unable:
             self._attempts.pop(leader, None)
 

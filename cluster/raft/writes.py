@@ -70,7 +70,8 @@ class Writes:
         The caller sets it before each turn's inputs; new entries reduce it."""
         since = log.configurations.since
         self.unproven_change = since if max(hard_state.commit, log.first_index - 1) < since else NEVER
-        """The index of the first membership change that is in force but not covered by the commit index on disk."""
+        """The index of the first membership change that is in force but not covered by the commit index on disk; NEVER
+        if there is none. The store must not apply it yet."""
 
     def hold(self, m: Message) -> None:
         """Send `m` when everything that has happened until now is durable. An acknowledgement replaces an earlier one
@@ -141,17 +142,19 @@ class Writes:
         return append.messages
 
     def restore(self, snapshot: SnapshotMetadata) -> None:
-        """Restart the log after this snapshot, whose configuration is known to be committed."""
+        """Make the next write restart the log on disk after `snapshot`. The snapshot's configuration is known to be
+        committed, so it needs no write of the commit index."""
         self._snapshot = snapshot
         self.unproven_change = NEVER
 
     @property
     def is_restoring(self) -> bool:
-        """Whether the log begins after a snapshot, and the disk does not know that yet."""
+        """Whether a snapshot has replaced the log in memory, and the write that records this is not durable yet."""
         return self._snapshot is not None or any(append.snapshot is not None for append in self.in_flight)
 
     def entries_that_fit(self, entries: tuple[Entry, ...]) -> tuple[Entry, ...]:
-        """The longest prefix of `entries` that fits on the disk."""
+        """Return the longest prefix of `entries` that fits on the disk, and subtract its size from `free_bytes`. Empty
+        entries, and those that the log already has, always fit."""
         size = sum(written_bytes(entry) for entry in entries)
         if size <= self.free_bytes:
             self.free_bytes -= size
