@@ -42,8 +42,8 @@ from storage.sizes.memory import SIZES
 
 
 def _first_attach(process: Process, link: RaftLink) -> Attach | None:
-    """Wait for the apply process, because only the store has the membership.
-    Returns None if the process is stopping."""
+    """Wait for the apply process to attach, and return its Attach message. The core cannot be built earlier, because it
+    needs the membership, which only apply's store has. Returns None if the process is stopping."""
     while not process.stopping:
         link.wait(idle=True, disk=False)
         for item in link.receive():
@@ -59,7 +59,10 @@ def _core(node: NodeConfig, wal: WriteAheadLog, found: Recovered, attach: Attach
     configuration, _ = decode(attach.data, joins=True)
     first = found.prev[0] + 1
     if attach.applied < first - 1 and configuration.voters == (node.member_id,):
-        configuration = Configuration()  # it may be outdated, and a sole voter would follow no leader
+        # The store ends before the log begins, so its membership may be outdated, and the cluster may have grown. A
+        # core that takes itself for the only voter times out at every tick, and would keep forgetting the real leader.
+        # So start without a configuration. The process restarts with the real one once the store has caught up.
+        configuration = Configuration()
     log = Log(
         wal,
         prev=found.prev,
@@ -81,7 +84,7 @@ def _core(node: NodeConfig, wal: WriteAheadLog, found: Recovered, attach: Attach
 
 
 def _changes(wal: WriteAheadLog, first: int, last: int) -> list[Entry]:
-    """The entries of kind CONFIG that the store has not applied yet."""
+    """The log's entries of kind CONFIG (membership changes) from index `first` to `last`."""
     changes: list[Entry] = []
     while first <= last:
         entries = wal.read(first, last, SLICE_BYTES)
@@ -115,7 +118,11 @@ def _build(
 
 
 def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink, raftd: Raftd) -> int:
-    """Run the loop until the process is stopping, or must end. Returns the exit code."""
+    """Run the loop until the process is asked to stop, or a fault ends it. Returns the exit code.
+
+    Besides the turns, this records the member's admission to its cluster in the data directory, once. While a restored
+    member waits for its admission, it also checks that the peers have not formed a cluster without it.
+    """
     process.freeze_heap()
     heap = Heap()
     restore_check = RestoreCheck(node)
@@ -152,7 +159,8 @@ def _serve(process: Process, node: NodeConfig, opened: OpenedLog, link: RaftLink
 
 
 def _refuse(process: Process, own_log: OwnLog, lost: LogLost) -> int:
-    """Refuse to run, and record the refusal if it came from a peer. Returns the exit code."""
+    """Report the lost log as a fatal error, and return the exit code. If only a peer could detect the loss, first
+    record it in the data directory, so that later starts are refused too."""
     if lost.by_peers:
         try:
             own_log.record_refusal(str(lost))

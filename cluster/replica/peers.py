@@ -24,7 +24,8 @@ from storage.log.configuration import decode
 
 
 class KnownMembership(NamedTuple):
-    """A membership: the index of its entry (`base`), and the peer URLs of each member, separated by commas."""
+    """A decoded membership. `base` is the index of its log entry, and `data` is that entry's data. `urls` and `removed`
+    map the IDs of the present and of the removed members to their peer URLs, separated by commas."""
 
     base: int
     data: bytes
@@ -33,7 +34,7 @@ class KnownMembership(NamedTuple):
     urls: dict[int, str]
     removed: dict[int, str]
     forced_ms: dict[int, int]
-    """The members that --force-new-cluster has removed, with the Unix time of that."""
+    """The Unix time, in milliseconds, at which --force-new-cluster removed a member, by the member's ID."""
 
     @property
     def ids(self) -> set[int]:
@@ -81,6 +82,8 @@ class Peers:
         return True
 
     def _merge(self) -> None:
+        """Recompute `urls` and `removed` from the two memberships, and forget the contacts with other members. Members
+        that only the store still lists are left out as far as they would exceed the limit on connections."""
         both = self.store.urls | self.newest.urls
         departed = [id for id in both if id not in self.newest.urls]
         unlinked = {self._own, *departed[LINKS_MAX - len(self.newest.urls) :]}

@@ -11,7 +11,8 @@ from collections.abc import Mapping
 from cluster.runtime import log
 
 LINES = 20
-"""The most log lines that flapping members cause in SECONDS."""
+"""The limit on log lines within a period of `SECONDS`, so that flapping members cannot flood the log. Lines about the
+leader and lines about peers are counted separately."""
 SECONDS = 60.0
 
 

@@ -7,8 +7,8 @@ from collections import deque
 from typing import Final
 
 SAMPLES_MAX: Final = 3600
-"""How many commit times are kept, at most one a second. So a lag of more than an hour can be reported as less, but
-never as less than an hour."""
+"""How many samples are kept. At most one is taken per second, so they cover at least an hour. A lag that reaches back
+beyond the oldest sample is reported as that sample's age."""
 
 
 class CommitTimes:

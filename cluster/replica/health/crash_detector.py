@@ -28,8 +28,9 @@ from cluster.raft.message import Message, MessageType
 from cluster.raft.quorum import VoteResult
 
 REFUSALS: Final = 3
-"""How many attempts to connect must find the leader's port closed before it counts as crashed. They take 35 ms
-(cluster/ipc/sockets.py), in which a failure of all links would show on the other links too."""
+"""How many attempts to connect must find the leader's port closed before it counts as crashed. The attempts take 35 ms
+(cluster/ipc/sockets.py). That is long enough for a failure of this member's own network to show on its connections to
+the other members too."""
 
 
 class CrashDetector:
@@ -39,8 +40,9 @@ class CrashDetector:
         self._led_term = core.term if core.vote == core.id and core.log.last_term == core.term else 0
 
     def on_message(self, m: Message) -> None:
-        """Observe a message before the core gets it. A pre-vote request of the leader shows that it leads no longer,
-        and any other message of the leader clears the evidence of a crash."""
+        """Observe a message before the core gets it. A pre-vote request from the leader shows that it no longer leads,
+        so this member campaigns at once. Any other message from the leader, or any message while there is no leader,
+        clears the evidence of a crash."""
         core = self._core
         if m.sender == core.leader and m.type is MessageType.PRE_VOTE and m.term > core.term:
             core.replace_leader()

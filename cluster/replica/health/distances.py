@@ -29,7 +29,8 @@ class Distances:
         self._heartbeats: deque[_Heartbeat] = deque(maxlen=core.config.election_ticks)  # the newest first
 
     def tick(self) -> None:
-        """Give the core the distances. Call this after the core's tick, whose heartbeats are about to leave."""
+        """At a leader, give the core each member's shortest recent round trip, and start timing the new heartbeat. Call
+        this after the core's tick, whose heartbeats are about to be sent."""
         core = self._core
         if core.leader != core.id:
             self._heartbeats.clear()

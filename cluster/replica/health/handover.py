@@ -58,11 +58,13 @@ class Handover:
     def update_eligibility(
         self, *, participates: bool, serves: bool, is_impaired: bool, write_ticks: int, free_bytes: int
     ) -> bool:
-        """Determine whether this member can lead. Returns whether `problem` has changed.
+        """Determine whether this member can lead, and set `problem` and the core's `eligible`. A nearly full disk or an
+        impaired store is a problem, but the member may still campaign. Returns whether `problem` has changed.
 
         Args:
+          participates: it has been admitted to its cluster.
           serves: its apply process is serving clients.
-          is_impaired: its store is damaged, or that disk is full.
+          is_impaired: its store is damaged, or the store's disk is full.
           write_ticks: how long the oldest WAL write has been in flight.
           free_bytes: the WAL's guaranteed free space, in bytes.
         """
@@ -98,7 +100,8 @@ class Handover:
             self._succession.on_disconnected(progress)
 
     def transfer_if_due(self) -> int:
-        """Transfer the leadership if this member leads and should not. Returns the successor, or 0."""
+        """Begin a leadership transfer if this member leads, and has a problem, is stopping, or should yield to a voter
+        of higher priority. Returns the successor; 0 if no transfer is due, or no voter is suitable."""
         core = self._core
         if core.role is not Role.LEADER:
             return 0

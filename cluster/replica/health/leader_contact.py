@@ -21,7 +21,8 @@ from cluster.raft.core import Raft
 from cluster.raft.message import Message, MessageType
 
 SILENCE_TICKS: Final = 3
-"""How long a majority must be silent before the leader reports that, at every tick. A report is valid for as long."""
+"""How long a majority must be silent before the leader tells the other members so, which it then does at every tick.
+After such a report, a follower does not count the leader's messages as contact for the same number of ticks."""
 
 
 class LeaderContact:
@@ -50,10 +51,11 @@ class LeaderContact:
         return min(self._now - self._contact_at, NEVER_IN_TOUCH)
 
     def is_overtaken(self, ticks: int, *, is_leader_healthy: bool) -> bool:
-        """Whether the store has lacked committed entries for `ticks` without applying any, while another member serves.
+        """Whether this member's store is stuck while the cluster goes on: it has lacked committed entries for `ticks`
+        without applying any.
 
-        An entry that stops every store must not count. So the leader must be healthy, or else further entries must have
-        been committed, which only a working apply process proposes.
+        An entry that stops the stores of all members must not count. So unless the leader is healthy, the time counts
+        only up to the last new commit, because only a working apply process proposes new entries.
         """
         return (self._now if is_leader_healthy else self._commit_at) - self._applied_at >= ticks
 
@@ -71,7 +73,7 @@ class LeaderContact:
                 self._contact_at = self._now
 
     def check_election(self) -> None:
-        """Count the votes as a response of a majority, if this member has just been elected."""
+        """If this member has just been elected, record that as contact with a majority, whose votes it has received."""
         core = self._core
         if core.leader == core.id and core.term != self._led_term:
             self._led_term = core.term
@@ -93,8 +95,9 @@ class LeaderContact:
             self._applied_at = self._now
 
     def tick(self) -> int:
-        """Advance the time. Returns the ticks of a majority's silence that a leader must report to the other members,
-        or 0."""
+        """Advance the time, and update the evidence of contact and of the store's progress. If this member leads and no
+        majority has responded for at least SILENCE_TICKS, returns the length of that silence, which the caller reports
+        to the other members. Otherwise returns 0."""
         core = self._core
         self.check_election()
         self._now += 1

@@ -21,8 +21,8 @@ from cluster.runtime.metrics import RaftMetrics
 from storage.sizes.disk import HANDOVER_BYTES
 
 LARGE_BYTES = 8 << 20
-"""The unit of entry size for apply's grace time: it may be unresponsive for one more election timeout per LARGE_BYTES
-of the entry that it is applying."""
+"""The entry size that earns the apply process extra time. While it applies large entries, it may be silent for one more
+election timeout per this many bytes before this member counts as unable to lead."""
 
 
 class Vitals(NamedTuple):
@@ -37,7 +37,7 @@ class Vitals(NamedTuple):
     write_ticks: int
     """How long the oldest WAL write has been in flight."""
     largest_bytes: int
-    """The size of the largest slice of entries that apply has yet to apply."""
+    """The size of the largest batch of committed entries that was sent to apply, and is not applied yet."""
 
 
 class Health:
@@ -110,7 +110,8 @@ class Health:
         self._contact.on_applied(index)
 
     def on_stopping(self) -> None:
-        """Hand the leadership over, now and whenever this member gets it."""
+        """Record that the node is shutting down. It hands the leadership over now if it leads, and again if it is
+        elected later."""
         self._handover.is_stopping = True
         self._handover.transfer_if_due()
 
@@ -139,8 +140,8 @@ class Health:
         return True
 
     def tick(self) -> int:
-        """Advance the time, after the core's tick. Returns the silence of a majority that this leader must report to
-        the other members, or 0."""
+        """Advance the time; call this after the core's tick. If this member leads and no majority responds, returns for
+        how many ticks that has lasted, which the caller reports to the other members. Otherwise returns 0."""
         self._distances.tick()
         self._crashes.campaign_after_restart()
         return self._contact.tick()
@@ -168,7 +169,7 @@ class Health:
             core.leader,
             core.commit,
             full=int(self._reporter.full),
-            # No other member and no applicant can ask for a change.
+            # Alone only if neither another member nor a node with --auto-join can request a membership change.
             alone=int(core.alone and not self._peers.urls and not self._identity.accepts_applicants),
             out_of_touch=max(self._contact.out_of_touch, vitals.silent_ticks - REPORT_TICKS),
             is_voter=int(core.id in self._peers.newest.voters),
@@ -183,15 +184,17 @@ class Health:
         )
 
     def _apply_patience(self, vitals: Vitals) -> int:
-        """For how many ticks apply may be silent. A very large entry keeps the apply processes of all members busy, so
-        no other member would do better then."""
+        """For how many ticks apply may be silent before this member counts as unable to lead. The limit grows with the
+        size of the pending entries: a very large one keeps apply busy on every member, so a handover would not help."""
         return REPORT_TICKS - 1 + self._election_ticks * (1 + vitals.largest_bytes // LARGE_BYTES)
 
     def _trouble(self, vitals: Vitals) -> int:
-        """The value of `Status.trouble`.
+        """The reason why this member cannot serve clients, for `Status.trouble`: DISK_FULL, BEHIND or WAL_STALLED;
+        NO_TROUBLE if there is none.
 
-        Clients are moved before the WAL is full, so that their writes in flight are still applied here. A silent apply
-        process gets one more election timeout, in which the others report whether theirs are silent too.
+        DISK_FULL begins shortly before the WAL is full, so that the writes in flight are still applied here when the
+        clients move. A silent apply process counts as BEHIND one election timeout after it has made this member unable
+        to lead. In that time, the other members report whether their apply processes are silent too.
         """
         if self._reporter.full or self._wal.free_bytes() < HANDOVER_BYTES:
             return DISK_FULL

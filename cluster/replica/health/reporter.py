@@ -26,10 +26,12 @@ class Wal(Protocol):
 
 
 def _observe(histogram: Histogram, before: list[int], after: list[int], seconds: float) -> None:
-    """Add the observations that the WAL's buckets have gained, which took `seconds` in total."""
+    """Add to `histogram` the WAL operations between two readings of the WAL's latency buckets, `before` and `after`.
+    `seconds` is the total duration of those operations."""
     for i, count in enumerate(after):
         fresh = count - before[i]
-        if fresh:  # off by 2.4 %: the WAL's buckets end at powers of 2 us, these at multiples of 1 ms
+        if fresh:
+            # The WAL's bucket i ends at 2**i us. Counting 1024 us as 1 ms fits the histogram's bounds, within 2.4 %.
             histogram.add(2**i / 1.024e6, fresh, seconds)
             seconds = 0.0
 

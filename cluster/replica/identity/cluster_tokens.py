@@ -43,7 +43,8 @@ class ClusterTokens:
         self._add(set(known))
 
     def learn(self, data: bytes) -> bytes:
-        """Take the tokens from a peer's encoded membership, and return it without them. Raises UnusableDataDir."""
+        """Add the tokens in a peer's encoded membership to the known ones, and store the set if it has grown. Returns
+        the membership without the tokens. Raises UnusableDataDir."""
         if self.field and data.endswith(self.field):
             return data.removesuffix(self.field)
         text = pb.Membership.FromString(decode(data, joins=True)[1]).tokens
@@ -61,8 +62,8 @@ class ClusterTokens:
 
 
 def load(node: NodeConfig) -> ClusterTokens:
-    """The tokens that tokens.json records for this member, and its own if that is a founder's.
-    Raises UnusableDataDir."""
+    """Load the cluster's tokens that tokens.json records for this member. The member's own token is added if the
+    cluster is known to have been founded with it. Raises UnusableDataDir."""
     owner = f"{node.history_id:x}/{node.member_id:x}"  # 0.6.0 leaves the file behind when it discards a member
 
     def decode_own(content: dict[str, Any]) -> list[str]:
@@ -82,8 +83,9 @@ def load(node: NodeConfig) -> ClusterTokens:
 
 
 def _has_founders_token(node: NodeConfig) -> bool:
-    """Whether the node's token is known to be a founder's: the member was restored, or its ID derives from the token. A
-    member that has got its ID from the cluster may have any token, even if it is a founder that started late."""
+    """Whether the cluster is known to have been founded with the node's token: the member was restored from a snapshot,
+    or its ID derives from the token. A member that has got its ID from the running cluster may have any token, even if
+    it is a founder that started late."""
     identity = member_file.read(node.data_dir, files.MEMBER)
     is_restored = identity is not None and identity.adopted is not None
     return is_restored or ownership.derives_id(ownership.own_entry(node), node.initial_cluster_token)

@@ -111,7 +111,9 @@ def decide(evidence: Evidence, settings: Settings) -> Decision:
 
 
 def needs_new_id(evidence: Evidence, settings: Settings) -> bool:
-    """Whether it is final that a member with --auto-join cannot participate under its present ID."""
+    """Whether a member with --auto-join can never participate under its present ID, whatever evidence follows: it is
+    barred from that ID, or it has derived the ID from --initial-cluster although it is told to
+    join an existing cluster."""
     return settings.auto_join and (evidence.is_barred or (settings.is_founder and settings.expects_cluster))
 
 
@@ -122,8 +124,11 @@ def campaigns_first(decision: Decision, evidence: Evidence, own: int) -> bool:
 
 
 def _refusal(evidence: Evidence) -> Decision | None:
-    """The refusal if the member has provably lost data; otherwise None. A member with data keeps running when a peer
-    from its own history knows another log of it, because stopping would not bring the lost log back."""
+    """The decision to refuse, if the evidence proves that the member has lost data; otherwise None.
+
+    There is one exception. A member that has data keeps running if a peer that its store lists knows another log of it,
+    because stopping would not bring the lost log back.
+    """
     for peer, response in evidence.responses.items():
         if response.verdict is Verdict.REPLACED:
             if evidence.is_empty or response.is_from_unknown_peer:
@@ -151,7 +156,8 @@ def _join(evidence: Evidence, settings: Settings) -> Decision:
 
 
 def _counts_on_no_silent_peer(settings: Settings) -> bool:
-    """Whether the member must assume that a silent peer has data. With --auto-join, wiping a member is routine."""
+    """Whether the member must assume that a peer which has not responded has data. That holds for a founder with
+    --auto-join, where wiping a member is routine, so an empty majority is no sign of a new cluster."""
     return settings.auto_join and settings.is_founder
 
 
@@ -205,8 +211,11 @@ def cluster_in_the_way(evidence: Evidence, settings: Settings) -> Reason | None:
 
 
 def doubts(evidence: Evidence) -> list[Sighting]:
-    """The sighted clusters that may be this member's own. A cluster counts as gone when fellow founders run at the
-    addresses of all its members, so a new cluster can replace one of any release host after host."""
+    """The sighted clusters that may or may not be this member's own, and so keep it from founding one.
+
+    A cluster is left out once this member and the other founders occupy the addresses of all its members, because it
+    must be gone then. So a new cluster can replace an old one, of any release, one host at a time.
+    """
     unknown = [cluster.sighting for cluster in evidence.clusters if cluster.relation is Relation.UNKNOWN]
     return [sighting for sighting in unknown if not _is_replaced(sighting, evidence.founder_addresses)]
 

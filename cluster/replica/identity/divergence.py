@@ -22,7 +22,8 @@ from cluster.replica.peers import KnownMembership
 
 
 def is_foreign(core: Raft, store: KnownMembership, received: KnownMembership) -> bool:
-    """Whether `received` can't be part of this member's history. The core must know all changes after `store`."""
+    """Whether the peer's membership `received` can't be part of this member's history, by the three rules in the module
+    docstring. `store` is the membership in this member's store, and the core's log must have all later changes."""
     configurations = core.log.configurations
     if received.base <= store.base:
         return received.base > 0 and bool(received.ids - store.ids)

@@ -2,7 +2,11 @@
 
 participation.py, lookout.py and auto_join/applicant.py add to the evidence, and none of them clears a finding. Two
 kinds of field can still lose information. A peer's newer response replaces its last one, and `clusters` has a limit.
-And `connections`, `empty_majority_ticks` and `founder_addresses` are readings of the present. Pure.
+And `connections`, `empty_majority_ticks` and `founder_addresses` are readings of the present.
+
+A member is *admitted* when the decision lets it participate in Raft. It is *provisional* until then, and until its
+cluster has begun. A *founder* has its ID from --initial-cluster. An *introduction* tells a peer the ID of the member's
+log. A *sighting* is a message that shows a running cluster (cluster/ipc/sighting.py). Pure.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ class Settings(NamedTuple):
       listen_ticks_min, listen_ticks_max: how long a founder listens for a cluster before it founds one.
       is_founder: the member's ID comes from --initial-cluster, and not from a running cluster.
       expects_cluster: --initial-cluster-state is existing.
-      may_found: False if the member expects a cluster, unless it was restored or is not provisional.
+      may_found: the member may begin a new cluster. False if it expects one, is provisional and was not restored.
       auto_join: the member has --auto-join and is provisional, so it can apply for a new ID.
     """
 
@@ -72,7 +76,8 @@ class Evidence:
     is_admitted: bool = False
     """Whether the member has begun to participate since this process started."""
     is_barred: bool = False
-    """Whether the member must never participate under its present ID. Stored in refused.json."""
+    """Whether the member must never participate under its present ID, because it has found that its cluster already
+    runs and cannot admit it with an empty log. Stored in refused.json."""
 
     # ---- the newest membership that it knows
 
@@ -89,23 +94,26 @@ class Evidence:
     responses: dict[int, Response] = field(default_factory=dict)
     """Each peer's last response to this member's introduction."""
     was_contacted: bool = False
-    """Whether a member with data has sent this provisional founder a message under its present ID.
-    Stored in peers.json."""
+    """Whether a member with data has sent a message to this member's present ID while this one was provisional. The
+    cluster then exists, and must not be founded again. Stored in peers.json."""
     has_heard_of_change: bool = False
     """Whether a message has shown that the cluster has changed its members, and so has been founded."""
     outsider: int | None = None
-    """The ID of a member that has this one in its cluster under the present ID, but is none of its peers."""
+    """The ID of a member that has sent a message to this member's present ID, but is not among its known peers. That
+    shows that the cluster has grown."""
 
     # ---- clusters that do not know its ID
 
     clusters: list[Contact] = field(default_factory=list)
     """The running clusters that the member has sighted, also at earlier starts. Stored in contacts.json."""
     displaced_by: Sighting | None = None
-    """A sighting of the member's own cluster, which has no member with the present ID."""
+    """A sighting which shows that the member's own cluster runs, but has no member with the present
+    ID; None without one."""
     other_sighted_at: int | None = None
     """The tick of the last sighting of a cluster that is not known to be the member's own."""
     founder_addresses: set[str] = field(default_factory=set)
-    """The addresses of this founder, and of those others that had responded by the last tick."""
+    """The peer addresses of this member, and of the other members in --initial-cluster that had responded to its
+    introduction by the last tick."""
 
     # ---- time
 
@@ -137,7 +145,8 @@ class Evidence:
         return is_majority and not self.started and not self.has_objection
 
     def use_members(self, peers: Iterable[int], voters: Collection[int], *, has_changed: bool) -> None:
-        """Record the newest membership. `voters` is empty if they are unknown."""
+        """Record the newest membership. `voters` is empty if they are unknown. `has_changed` says that it is not the
+        cluster's first membership."""
         self.peers = sorted(peers)
         self.voters = [peer for peer in self.peers if peer in voters or not voters]
         self.knows_voters = bool(voters)

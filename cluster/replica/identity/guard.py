@@ -1,4 +1,9 @@
-"""The entry point of this package: all that the loop asks about this member's place in its cluster."""
+"""The entry point of this package: all that the loop asks about this member's place in its cluster.
+
+A member *participates* in Raft only after its *admission*: the decision that it has not lost an earlier log, with votes
+or entries that others rely on. For that, it sends its peers an *introduction* with the random ID of its log, and they
+respond whether they know another one. With --auto-join, an empty member can become an *applicant* for a new member ID.
+"""
 
 from __future__ import annotations
 
@@ -36,12 +41,13 @@ from cluster.runtime.metrics import RaftMetrics
 
 
 class GuardOptions(NamedTuple):
-    """The inputs of the checks and exchanges other than the admission.
+    """The inputs of `IdentityGuard` that do not concern the admission.
 
     Attributes:
-      policy: how it responds to applicants.
+      store: the state of the store when the process started.
+      policy: how this member responds to applicants.
       strict_reconfig: --strict-reconfig-check.
-      tokens: None if it sends no tokens.
+      tokens: the fingerprints of the cluster's tokens, which this member sends with its membership; None to send none.
     """
 
     store: StoreAtStart
@@ -94,12 +100,13 @@ class IdentityGuard:
 
     @property
     def has_begun(self) -> bool:
-        """Whether this member participates, other than as a founder that waits for the first election."""
+        """Whether this member participates in a cluster that has begun. False for the founder of a new cluster until
+        the first election starts."""
         return self._participation.has_begun
 
     @property
     def waits_for_peers(self) -> bool:
-        """Whether this member has waited an election timeout for its admission."""
+        """Whether this member is still not admitted, after waiting for at least an election timeout."""
         return self._participation.waits
 
     @property
@@ -136,7 +143,12 @@ class IdentityGuard:
     # ---- the peers
 
     def screen(self, message: Message) -> Message | None:
-        """What the core may get of a peer's message: all of it, a harmless part, or nothing."""
+        """The message that the core may get in place of a peer's `message`.
+
+        It is None before this member's admission, for a sender that neither the store lists nor has responded to the
+        introduction, and for a message that no correct peer could have sent. If this member may have lost entries, it
+        is a harmless substitute (lost_entries.py). Otherwise it is `message` itself.
+        """
         if not self._participation.participates:
             self._participation.on_early_message(message)
             return None
@@ -204,11 +216,13 @@ class IdentityGuard:
         self._second_cluster.tick(self._peers, has_leader=self._core.leader != 0)
 
     def campaign_if_first(self) -> None:
-        """Campaign, if this member is the first of those that have just founded a cluster."""
+        """Start the first election, if this member has just founded a cluster and has the lowest ID of the founders
+        that have responded."""
         self._participation.campaign_if_first()
 
     def seek_admission(self) -> None:
-        """Gather evidence and decide, unless this member participates and all its peers are confirmed."""
+        """Until this member is admitted, gather evidence for another tick and decide. After that, repeat the
+        introduction to the peers that the store does not list and that have not responded."""
         self._participation.tick()
 
     def introduce(self) -> None:
@@ -220,5 +234,5 @@ class IdentityGuard:
         self._link.send_members(self._peers.newest.base, self._exchange.membership_to_send())
 
     def promote_self(self) -> None:
-        """Ask for the promotion, if this member is a learner with --auto-join."""
+        """Ask the leader to make this member a voter, if it is a learner with --auto-join."""
         self._sponsor.promote_self()

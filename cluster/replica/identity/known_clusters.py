@@ -1,8 +1,11 @@
-"""The running clusters that an empty node has seen, also at earlier starts, and what they are to it now.
+"""The running clusters that an empty node has seen, also at earlier starts, and whether each is its own.
 
-A cluster's relation to the node stands while the token stays. Under another token the sighting is judged again, so
-correcting a mistyped token recognizes the cluster that seemed foreign. If that leaves a doubt, but the cluster had the
-node's earlier token, the operator has asked for a new cluster. Pure.
+A *sighting* is what one message shows of a cluster. A *contact* is a stored sighting, with the cluster's *relation* to
+the node: its own, foreign or unknown (cluster/ipc/sighting.py).
+
+A relation stands as long as the node keeps its --initial-cluster-token. Under another token the sighting is judged
+again, so correcting a mistyped token recognizes the cluster that seemed foreign. If the relation is then unknown, but
+the cluster had the node's earlier token, the contact is ignored: the operator has asked for a new cluster. Pure.
 """
 
 from __future__ import annotations
@@ -55,7 +58,9 @@ class KnownClusters:
         return list(self._present.values())
 
     def _judge_again(self, contact: Contact) -> Contact | None:
-        """A stored contact, with its relation judged for the present settings; None if it does not concern them."""
+        """A stored contact, with its relation judged for the present settings. None if the contact must be ignored: the
+        node found that cluster through addresses that it no longer lists, or has since changed its token to
+        begin a new cluster."""
         config = self._config
         sighting = contact.sighting
         if not sighting.receiver and not has_listed_address(config, sighting):  # a mistaken list has led to it
@@ -68,7 +73,8 @@ class KnownClusters:
         return contact._replace(relation=judgement)
 
     def _improve(self, contact: Contact) -> bool:
-        """Keep the contact if it tells more than the last one with its cluster. Returns whether it does."""
+        """Make `contact` the present one for its cluster, unless the existing one is at least as informative. Returns
+        whether it did."""
         last = self._present.get(contact.sighting.history_id)
         if last is not None and _detail(contact) <= _detail(last):
             return False

@@ -41,7 +41,8 @@ class StoreAtStart(NamedTuple):
 
 
 class LogCheck:
-    """Checks each store that attaches, and goes on checking while that store has a gap."""
+    """Checks that the log continues each store that attaches. While a store ends before the log begins, it keeps
+    checking that some member could provide a snapshot to close that gap."""
 
     def __init__(self, core: Raft, link: Link, peers: Peers, settings: Settings, store: StoreAtStart) -> None:
         self._core = core
@@ -54,7 +55,9 @@ class LogCheck:
         self._snapshot = 0
 
     def on_attach(self, applied: int, snapshot: int, ticks: int) -> None:
-        """Check a store with this applied index and this ready snapshot. Raises LogLost or MembersFound."""
+        """Check a store that has applied the entries up to `applied`. `snapshot` is the last index of a snapshot that
+        is ready to replace it, or 0. Raises LogLost if the log does not continue it, or MembersFound if it closes the
+        gap that the store had when this process started."""
         self._is_attached = True
         self._applied = applied
         self._snapshot = snapshot
@@ -75,10 +78,11 @@ class LogCheck:
         check_log(log.first_index, log.last_index, self._applied, self._snapshot, alone=alone)
 
     def _awaits_others(self, ticks: int) -> bool:
-        """Whether members that the store does not list may yet appear with a snapshot.
+        """Whether members that the store does not list may yet appear, and provide a snapshot.
 
-        A lost store has only the initial membership, and the cluster may have grown since. So the member listens before
-        it gives up. If the store is damaged, it waits for good: apply exits if that store had no other members.
+        A store that was lost and created again has only the initial membership, and the cluster may have grown since.
+        So the member listens for such members before it gives up. If the store was damaged, the member waits
+        indefinitely, because apply itself exits if the damaged store listed no other members.
         """
         if not self._store.has_gap:
             return False

@@ -28,10 +28,10 @@ from cluster.replica.identity.refusals import BEGIN_AGAIN, how_to_join, without_
 from cluster.replica.links.interface import Logger
 
 ROUND_TICKS: Final = 2
-"""The time between two inquiries."""
+"""The ticks between two rounds of JOIN requests, which ask other nodes for their cluster's membership."""
 QUIET_TICKS: Final = 15
-"""How long a reason for waiting must last before it is logged. It is then repeated every REPEAT_TICKS. A cluster that
-seems to be another one has sent its membership and its token by then."""
+"""How long a reason for waiting must last before it is logged. The delay gives a cluster that seems foreign the time to
+send its membership and tokens, which may show that it is the node's own. The line is repeated every REPEAT_TICKS."""
 REPEAT_TICKS: Final = 600
 _CONTACTED: Final = "a member of its cluster has contacted it, so it begins no new cluster. Start the other members"
 
@@ -55,12 +55,13 @@ class Contacts(Protocol):
 
 
 class Lookout:
-    """Acts for a founder with an empty log, until it is admitted. It begins by adding what earlier starts have stored
-    to `evidence`.
+    """Watches for running clusters on behalf of a founder with an empty log, until that is admitted, and adds its
+    findings to `evidence`. It begins with the findings that earlier starts have stored.
 
     Args:
-      silence_ticks: see `Settings`.
-      is_provisional: see cluster/datadir/provisional.py. Otherwise the member has helped to found its cluster.
+      silence_ticks: for how long after a sighting another cluster counts as running.
+      is_provisional: the member has not been part of a cluster that has begun (cluster/datadir/provisional.py).
+        Otherwise it has helped to found its cluster.
     """
 
     def __init__(
@@ -105,8 +106,9 @@ class Lookout:
         return sighting.history_id == self._config.history_id and self._config.member_id in sighting.urls
 
     def recognizes(self, sighting: Sighting) -> bool:
-        """Record the sighting, and return whether the cluster is this node's own. Founders that have not begun count as
-        another cluster, and are not stored."""
+        """Record the sighting, and return whether the cluster is this node's own. With --initial-cluster-state
+        existing, every cluster that has begun counts as its own. Founders that still wait for their first election
+        count as another cluster, and their sighting is not stored on disk."""
         if sighting.has_begun:
             relation = self._known.add(sighting)
             self._evidence.clusters = self._known.present
@@ -127,8 +129,9 @@ class Lookout:
             self._urls[sender] = sighting.urls[sender]
 
     def tick(self, *, has_waited: bool) -> list[Sighting]:
-        """Make the inquiries that are due, and return the responses. `has_waited`: the listed members have had time to
-        respond to the introduction."""
+        """Forget the members that were not sighted lately, send the JOIN requests that are due, and return the
+        sightings from the responses that have arrived. `has_waited` says that the members in --initial-cluster have had
+        time to respond to the introduction, so that the silent ones are asked too."""
         evidence = self._evidence
         silent = evidence.silent
         evidence.founder_addresses = _addresses_of(member for member in self._config.members if member.id not in silent)
@@ -151,7 +154,8 @@ class Lookout:
         members = [urls for id, urls in self._urls.items() if id in self._callers]
         members += [urls for sighting in unknown for urls in sighting.urls.values()]
         addresses = [peer_address(url) for urls in members for url in urls.split(",")]
-        if has_waited or unknown:  # an inquiry is a connection, for which a peer that has just started listens longer
+        # Don't ask the listed members early: a founder that sees an unexplained connection delays the founding.
+        if has_waited or unknown:
             silent = [member for member in self._config.peers if member.id in self._evidence.silent]
             addresses = [address for member in silent for address in member.addresses] + addresses
         return [address for address in dict.fromkeys(addresses) if address not in self._own.addresses]

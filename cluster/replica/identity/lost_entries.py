@@ -43,8 +43,12 @@ class LostEntries:
         self._overwritten.applied = applied
 
     def screen(self, m: Message) -> Message:
-        """The message that the core may get in place of `m`: `m` itself, or a harmless version if entries may be lost.
-        `m` must be valid, except that its commit index can be beyond the log."""
+        """Look for signs of lost entries in `m`, and return the message that the core may get in its place.
+
+        That is a mere `sign_of_life` if `m` assumes entries that the log lacks, or contradicts committed ones. It is
+        `m` without its commit index if that covers entries not yet compared with the leader's. Otherwise it is `m`. `m`
+        must be valid, except that its commit index can be beyond the log.
+        """
         core = self._core
         if m.term >= core.term and self._overwritten.withholds(m):
             return sign_of_life(m)
@@ -98,6 +102,6 @@ class LostEntries:
 
 
 def sign_of_life(m: Message) -> Message:
-    """A message that only tells the core who leads, and gets no response. A member that has lost entries must not help
-    to replace the leader, which has them."""
+    """A substitute for the leader's message `m` that only tells the core who leads, and causes no response. It keeps
+    the member from campaigning: one that has lost entries must not help to replace the leader, which has them."""
     return Message(MessageType.COMMIT, m.to, m.sender, m.term)

@@ -73,7 +73,8 @@ class MemberChanges:
         return refusal
 
     def changed(self) -> None:
-        """Check whether the newest known membership removes this member."""
+        """Handle a new membership: if it omits this member, start the countdown to the shutdown. If it lists this
+        member, cancel the countdown, unless a peer has confirmed the removal."""
         if self._peers.was_removed:
             self._removed_at = self._removed_at or self._ticks or 1
         elif not self._removal_known:  # an added or force-restarted member replays memberships that omit it
@@ -88,7 +89,12 @@ class MemberChanges:
         self._survivors.add(sender)
 
     def on_removed(self, sender: int, base: int) -> None:
-        """Handle a peer's report that this member was removed. It counts only if the peer has a newer membership."""
+        """Handle a peer's report that this member was removed. `base` is the index of the peer's membership.
+
+        If this member already knows of its removal, the report confirms that a remaining member knows too. Otherwise
+        the report is believed only if the peer's membership is newer, and this member has had no leader for
+        LEADERLESS_ELECTIONS election timeouts.
+        """
         if sender in self._survivors and not self._peers.was_removed:
             return
         is_leaderless = self._ticks - self._led_at > LEADERLESS_ELECTIONS * self._election_ticks

@@ -96,7 +96,8 @@ class MemberExchange:
             self._link.send_removed(member, peers.newest.base)
 
     def _use_members(self) -> None:
-        """Connect to the currently known members."""
+        """Pass the currently known members on to the admission, the metrics, the connections and the check for this
+        member's removal."""
         peers = self._peers
         self._participation.on_members_changed()
         self._metrics.keep(peers.urls)

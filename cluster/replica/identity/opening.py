@@ -1,4 +1,8 @@
-"""Opens the log, reads what the data directory records about it, and derives the guard's inputs from both."""
+"""Opens the log, reads what the data directory records about it, and derives the inputs of guard.py from both.
+
+The guard decides about the member's *admission*: whether it may take part in Raft with this log. A *founder* has its ID
+from --initial-cluster. A member is *provisional* until it is admitted and its cluster has begun.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,8 @@ class OpenedLog:
         self.wal = wal
         self.found = found
         self.records = OwnLog(node.data_dir, wal.log_id, is_new=_is_new(found), may_apply=self.may_apply)
-        if self.is_provisional and _is_late_founder(node, found):  # a contact, which a start as "new" must not forget
+        if self.is_provisional and _is_late_founder(node, found):
+            # Record that the cluster exists, so that a later start with --initial-cluster-state new founds no other.
             self._peer_logs.record(node.member_id, wal.log_id)
 
     def candidacy(self) -> Candidacy:
@@ -78,7 +83,8 @@ class OpenedLog:
         return Applicant(self._node, evidence, calls, self.records, logger, new_id=self.wal.log_id or 1)
 
     def _lookout(self, evidence: Evidence, settings: Settings) -> Lookout | None:
-        """A lookout, unless the member has data of its own, or has got its ID from its cluster."""
+        """The `Lookout`, which watches for running clusters so that an empty founder does not begin a second one. None
+        if the member has data of its own, or has got its ID from a running cluster."""
         node = self._node
         has_data = not self.is_provisional and not _is_new(self.found)
         if has_data or _is_late_founder(node, self.found) or node.joined:
@@ -123,13 +129,15 @@ class OpenedLog:
 
 
 def after_listening(candidacy: Candidacy, node: NodeConfig, seconds: float) -> Candidacy:
-    """The candidacy of a member whose peer port has been open for `seconds` before its first tick."""
+    """`candidacy`, with the ticks for which a founder must still listen for a running cluster before it founds one. The
+    peer port has been open for `seconds` before the first tick, which counts toward that time."""
     ticks = math.ceil((LISTEN_SECONDS - seconds) * 1000 / node.heartbeat_ms)
     return candidacy._replace(settings=candidacy.settings._replace(listen_ticks_min=ticks))
 
 
 def _open_log(node: NodeConfig, peer_logs: PeerLogs, *, is_provisional: bool) -> tuple[WriteAheadLog, Recovered]:
-    """Open or create the WAL, and resume an earlier attempt of this member (cluster/datadir/attempts.py)."""
+    """Open or create the WAL. A provisional member that has run with the same identity before, and was then discarded,
+    gets back the log ID and the peers' log IDs that it had then (cluster/datadir/attempts.py)."""
     identity = Identity.of(node)
     attempt = attempts.find(node.data_dir, identity) if is_provisional else None
     log_id = attempt.log_id if attempt else None
@@ -148,8 +156,12 @@ def _is_new(found: Recovered) -> bool:
 
 
 def _is_late_founder(node: NodeConfig, found: Recovered) -> bool:
-    """Whether a running member has told this empty one that it is among the founders (cluster/ipc/join.py).
-    With a valid list, the start discards any other provisional founder that has these settings."""
+    """Whether this empty member is a founder that starts after the others: it has asked to join an existing cluster,
+    and a running member has responded that it is among the first members (cluster/ipc/join.py).
+
+    The settings suffice to tell, because the start discards any other provisional founder that has
+    --initial-cluster-state existing and a valid --initial-cluster.
+    """
     has_list = bool(node.initial_cluster_text) and not node.initial_cluster_error
     has_asked = node.initial_cluster_state == "existing" and has_list and not node.auto_join
     return has_asked and _is_new(found) and not node.joined

@@ -32,7 +32,9 @@ class OverwrittenEntries:
         self._suspected_ticks = 0
 
     def withholds(self, m: Message) -> bool:
-        """Whether the core must not get this message, which is of the present term or a later one."""
+        """Update the suspicion with the message `m`, and return whether the core must not get it. An append that
+        contradicts a committed entry starts a suspicion, and a heartbeat that commits that entry ends it. Meanwhile,
+        appends and the leader's read indexes are withheld. `m` must be of the present term or a later one."""
         if m.type is MessageType.APPEND:
             if not self._index or m.term != self._term:
                 self._term = m.term
@@ -48,7 +50,8 @@ class OverwrittenEntries:
         return m.type in (MessageType.READ_INDEX_REPLY, MessageType.READ_BOUND) and m.sender == self._core.leader
 
     def _other_term(self, m: Message) -> int:
-        """The index of the last committed entry that the append covers, if it has another term there; otherwise 0."""
+        """The index of the last committed entry that the append `m` covers, if its term in `m` contradicts this
+        member's log; otherwise 0."""
         log = self._core.log
         committed = min(max(log.committed, self.applied), log.last_index)
         if m.index > committed:

@@ -85,7 +85,8 @@ class Participation:
         self._greeted: set[int] = set()  # peers that were sent an introduction in return since the last tick
         self._campaigns = False
         self.unconfirmed: set[int] = set()
-        """Peers that the store does not know and that have not responded. The core must not get their messages."""
+        """The peers that the store's membership does not list, and that have not responded to this member's
+        introduction. The core must not get their messages."""
 
     @property
     def participates(self) -> bool:
@@ -94,12 +95,13 @@ class Participation:
 
     @property
     def has_begun(self) -> bool:
-        """Whether this member participates, other than as a founder that waits for the first election."""
+        """Whether this member participates in a cluster that has begun. False for the founder of a new cluster until
+        the first election starts."""
         return self.participates and (self._evidence.cluster_exists or not self._is_empty)
 
     @property
     def waits(self) -> bool:
-        """Whether this member has waited an election timeout for its admission."""
+        """Whether this member is still not admitted, after waiting for at least an election timeout."""
         return not self.participates and self._evidence.ticks >= self._core.config.election_ticks
 
     @property
@@ -150,7 +152,7 @@ class Participation:
         if evidence.is_admitted or decision.action not in (Action.CONTINUE, Action.JOIN, Action.FOUND):
             return
         evidence.is_admitted = True
-        # The other founders would listen longer for these connections, and so delay the first election.
+        # Close these connections: other founders would take them for a running cluster's, and delay the first election.
         if self._lookout is not None:
             self._lookout.close()
         if self._applicant is not None:
@@ -193,7 +195,7 @@ class Participation:
         if self._lookout is not None:
             for sighting in self._lookout.tick(has_waited=self.waits):
                 self.on_sighting(sighting)
-            if not self.needs_new_id:  # otherwise the applicant knows better
+            if not self.needs_new_id:  # otherwise the applicant logs why the member waits
                 self._lookout.report(cluster_in_the_way(evidence, self.settings))
         decision = self._decide()
         self._admit_if(decision)
@@ -214,7 +216,9 @@ class Participation:
             self._link.send_introduction(peer, self._log_id)
 
     def on_introduction(self, introduction: Introduction, held: int) -> None:
-        """Respond to a peer's introduction. `held` is the last known durable index of its store."""
+        """Record the log ID in a peer's introduction, unless one is known for that peer, and respond with the verdict.
+        The response includes `held`, the last known durable index of the peer's store, by which the peer can detect
+        that it runs on an old copy of its data."""
         sender, log_id = introduction
         if not self._is_log_checked:  # this member's log may be the wrong one, so its verdict would be worthless
             return
@@ -235,7 +239,8 @@ class Participation:
             self._link.send_introduction(sender, self._log_id)
 
     def on_introduced(self, message: Introduced) -> None:
-        """Handle a peer's response to an introduction."""
+        """Add a peer's response to this member's introduction to the evidence, and decide again. That can admit this
+        member, or raise LogLost."""
         sender, log_id, verdict, held = message
         if log_id != self._log_id:  # it is about an earlier log of this member
             return
@@ -268,16 +273,21 @@ class Participation:
         self._record_contact()
 
     def on_outsider(self, sender: int) -> None:
-        """Handle a message from an unknown member that has this one in its cluster. It matters only if the log is
-        empty, for a single founder also between its admission and its first campaign."""
+        """Handle a message to this member's ID from a sender that it does not know, which shows that its cluster has
+        grown. It matters only while the log is empty: before the admission, and for a single founder until its first
+        campaign. Raises LogLost if the member lists only itself."""
         if self._is_empty and not self._evidence.cluster_exists:
             self._evidence.outsider = sender
             self._decide()
             self.on_sign_of_change()
 
     def on_early_message(self, message: Message) -> None:
-        """Handle a message for the core that arrives before the admission. A peer's verdict says more, if it has given
-        one. An empty founder sends only pre-votes, which have the next term."""
+        """Handle a Raft message that arrives before the admission, and that the core does not get.
+
+        A higher term shows that the sender has data, so this member must not found a cluster. A pre-vote counts with
+        the term before its own, because an empty founder sends those too. A sender that has responded to the
+        introduction is judged by that response instead.
+        """
         is_pre_vote = message.type in (MessageType.PRE_VOTE, MessageType.PRE_VOTE_REPLY)
         term = message.term - 1 if is_pre_vote else message.term
         if term > self._core.term and message.sender in self._evidence.silent:
@@ -300,8 +310,9 @@ class Participation:
 
 
 def _empty_term(core: Raft) -> int:
-    """The term that the core keeps for as long as its log is empty; -1 if it is not. An empty log begins at 0 or after
-    RESTORED, and every write raises the term."""
+    """The core's present term if the member has never voted or stored an entry; otherwise -1. Its first vote or entry
+    raises the term, so the member is empty for as long as the core has the returned term. A log that was just restored
+    from a snapshot counts as empty, although it begins after the entry RESTORED."""
     log = core.log
     has_no_entry = log.last_index < log.first_index and log.last_index in (0, RESTORED[0])
     return core.term if has_no_entry and not core.vote and core.term == log.last_term else -1

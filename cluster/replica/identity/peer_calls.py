@@ -15,7 +15,9 @@ from native.poller import Poller
 
 
 class PeerCalls:
-    """Implements the `Calls` of an applicant or the `Inquiries` of a lookout. It never blocks."""
+    """Sends requests to the peer ports of other nodes, and collects the responses, without blocking. `ask` and
+    `responses` carry the applications of --auto-join (auto_join/applicant.py). `inquire` and `sightings` ask for a
+    running cluster's membership (lookout.py)."""
 
     def __init__(self, tls: PeerTls, network: PeerNetwork) -> None:
         self._network = network

@@ -23,7 +23,8 @@ class LogLost(Exception):
     another one.
 
     `by_peers`: only a peer could detect it, so the refusal must be recorded for later starts
-    (cluster/datadir/own_log.py). `blames_settings`: the member lists others, but their cluster lacks its ID.
+    (cluster/datadir/own_log.py). `blames_settings`: the likely cause is a wrong --initial-cluster, because the other
+    members that it lists form a cluster without this member's ID.
     """
 
     def __init__(self, reason: str, by_peers: bool = False, *, blames_settings: bool = False) -> None:

@@ -19,7 +19,8 @@ from cluster.runtime.last_quorum import UNKNOWN, LastQuorum
 from kvorum import etcd_pb2 as pb
 
 SILENCE_TICKS = 50
-"""How long a member of a second cluster is still reported after its last message."""
+"""For how many ticks after its last message a member of a second cluster stays in the list that
+is passed to `record`."""
 
 
 class SecondCluster:
@@ -61,12 +62,17 @@ class SecondCluster:
         return pb.Membership(now_ms=self._now_ms(), led_ms=self._led_ms).SerializeToString()
 
     def on_lost_member(self, peers: Peers, sender: int) -> int:
-        """Handle a message from a member that this cluster has removed by force. Returns the removal's age in ms."""
+        """Log a second cluster, because `sender` still runs although this cluster has removed it with
+        --force-new-cluster. Returns how many milliseconds ago it was removed."""
         self._report(sender, peers.newest.removed[sender], "was removed by --force-new-cluster, and still runs")
         return max(self._now_ms() - peers.newest.forced_ms[sender], 0)
 
     def on_forced_out(self, peers: Peers, sender: int, age_ms: int) -> None:
-        """Handle a survivor's report that it removed this member `age_ms` ago. Raises MemberRemoved."""
+        """Handle the report of `sender` that it removed this member with --force-new-cluster `age_ms` ago.
+
+        Raises MemberRemoved if this member has had no leader since then, and the remaining voters are too few to have
+        had one without it. Otherwise the member continues, and logs that there are two clusters.
+        """
         voters = peers.newest.voters
         others = voters.intersection(peers.present) - {sender}
         if 0 < self._led_ms < self._now_ms() - age_ms and len(others) <= len(voters) // 2:

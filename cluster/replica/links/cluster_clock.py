@@ -25,7 +25,7 @@ class _Reading(NamedTuple):
     low: int
     high: int
     chosen: int | None
-    """The offset of the cluster's clock as the peer knows it."""
+    """The offset of the cluster's clock that the peer has chosen; None if it has chosen none."""
 
 
 class ClusterClock:
@@ -41,8 +41,9 @@ class ClusterClock:
         self._readings = {id: reading for id, reading in self._readings.items() if id in self._peers}
 
     def observe(self, peer: int, sent: int, received: int, wall: int, cluster: int) -> None:
-        """Record a reading of a peer's clocks. Between the monotonic times `sent` and `received`, its own clock showed
-        `wall`, and its cluster's clock `cluster` (0: none)."""
+        """Record a reading of a peer's clocks, from a ping that was sent and answered at this machine's monotonic times
+        `sent` and `received`. `wall` is the peer's wall clock, and `cluster` is the cluster's time according to the
+        peer, or 0 if it has none."""
         low, high = wall - received, wall - sent
         known = self._readings.get(peer)
         if known is not None and known.low <= high and low <= known.high:  # a slow pong must not widen the bounds

@@ -36,5 +36,6 @@ class ForwardedProposals:
         self._newest = request_id
 
     def forget(self) -> None:
-        """Allow copies again, because the connection has ended or the member has refused a proposal."""
+        """Forget the proposals that were sent, so that they may be sent again. Call this when the connection has ended,
+        or the member has refused a proposal."""
         self._term = 0

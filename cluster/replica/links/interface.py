@@ -83,7 +83,8 @@ class Link(Protocol):
         ...
 
     def stuck_peers(self) -> Sequence[int]:
-        """The members with which entries cannot be exchanged, even if some of their messages arrive."""
+        """The members whose connection for entries has gone silent, even if their heartbeats still
+        arrive on another one."""
         ...
 
     def send(self, messages: Sequence[peer.Message]) -> None:
@@ -95,7 +96,8 @@ class Link(Protocol):
     def send_quorum_silence(self, ticks: int) -> None: ...
 
     def require_sessions(self) -> None:
-        """From now on, send the core's messages in a form that only releases with client sessions accept."""
+        """From now on, send the core's messages with the type RAFT_WITH_SESSIONS. Releases without client sessions
+        (exactly-once writes) drop that type, so they get no entries that they would apply wrongly."""
         ...
 
     def send_request(self, to: int, number: int, body: bytes) -> None:
@@ -145,7 +147,8 @@ class Link(Protocol):
         ...
 
     def reply(self, message: Message) -> None:
-        """Send to the apply process whose message is being handled, even if it is not attached."""
+        """Send to the apply process that sent the message which is being handled, even if that
+        process is not attached."""
         ...
 
 

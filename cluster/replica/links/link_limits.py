@@ -13,9 +13,10 @@ from storage.log.configuration import MEMBERS_MAX
 LINKS_MAX: Final = MEMBERS_MAX + 8
 """The limit on members that the raft process connects to. They include all members of the newest membership."""
 EXPRESS_PEERS_MAX: Final = LINKS_MAX // 2
-"""The most peers at which each may also have an express connection. With more, the Poller has no slots for those."""
+"""The largest number of peers at which each gets a second, express connection for heartbeats (peer_connections.py).
+With more peers, none gets one, because the Poller would run out of slots."""
 REMOVED_LINKS_MAX: Final = 8
-"""The limit on connections to removed members."""
+"""The limit on connections to removed members, which are opened to notify them of their removal."""
 FETCHERS_MAX: Final = 4
 """The limit on members whose snapshot requests are relayed at one time. It exceeds MEMBER_SNAPSHOTS_MAX
 (cluster/apply/snapshots/sender.py). A further fetcher evicts the one that has been idle longest."""

@@ -5,10 +5,14 @@
     (peer_connections.py) ◀─────────────────────────────────────────────────────────────────── (return_path.py)
                        it has ended, or it has delivered all data and the dialled one is confirmed
 
-One of the two is the *carrier*, which takes all messages that do not go express. It is left only when it has failed or
-is empty, because a message that overtakes entries or proposals causes copies of them. Dialling and probing continue
-meanwhile, so messages return to the member's URL once it is right again and the load has a gap. An open connection that
-stays unconfirmed is dialled again, which resolves the name again.
+This member opens the *dialled connection* to the other's peer URL. It is *confirmed* once the other member has answered
+a *probe*, a PING with a random number. The *return path* is the connection that the other member has dialled, used in
+the opposite direction. Heartbeats and other small, urgent messages have a third, *express* connection.
+
+One of the first two is the *carrier*, which takes all messages that do not go express. It is left only when it has
+failed or is empty, because a message that overtakes entries or proposals causes copies of them. Dialling and probing
+continue meanwhile, so messages return to the member's URL once it is right again and the load has a gap. An open
+connection that stays unconfirmed is dialled again, which resolves the name again.
 
 Only responses show that a connection works. The sockets end one that stays silent (cluster/ipc/sockets.py), whichever
 member has dialled it. A path can also pass probes and stop at the first large message. So if the dialled connection
@@ -69,7 +73,7 @@ class MemberLink:
         self._incoming_ids = HEAD.pack(VERSION, 0, node.history_id, id, node.member_id)[_IDS]
         self.raft_head = self.head(raft_type)
         self.identity = b""
-        """The connection at the peer port that last brought a message of this member."""
+        """The ZeroMQ identity of the connection at the peer port on which the last message of member `id` arrived."""
         self.sent = 0
         """The bytes sent to the member since the last tick."""
         self.received = 0
@@ -80,8 +84,8 @@ class MemberLink:
         self._dialled_failed = False  # a send on it has failed since the last tick
         self._heard_at = 0.0
         self.is_stuck = False
-        """Whether a connection with entries, to or from the member, has gone silent,
-        and no other has replaced it yet."""
+        """Whether the carrier, or the connection on which the member sends its entries, has gone silent, and no working
+        connection has replaced it yet."""
         self._was_suspect = False  # whether the dialled connection was suspect at the last tick
         self._stuck_at: float | None = None  # when the dialled connection was last lost while suspect
         self._avoid_until = 0.0
@@ -91,7 +95,7 @@ class MemberLink:
         self._offered_at: float | None = None  # when the member last offered a new connection
         self.proposals = ForwardedProposals()
         """The proposals that were sent on the carrier, the connection now in use."""
-        self._probed_on: dict[int, bytes] = {}  # the connections of the member's last probes, by their OFFERS_RETURN
+        self._probed_on: dict[int, bytes] = {}  # the connection of the member's last probe, by its OFFERS_RETURN bit
         self._peer_has_reconnected = False
         self.connections = self._dial()
 
@@ -111,7 +115,12 @@ class MemberLink:
 
     @property
     def awaits_empty_return(self) -> bool:
-        """Whether the dialled connection takes over once a timed PING shows that the return path has no data left."""
+        """Whether messages still go over the return path, although the dialled connection works again.
+
+        The link switches back only when all data that it has sent on the return path has arrived, so that nothing
+        overtakes that data. While this is true, the caller pings the member at every tick, and `on_timed_pong` makes
+        the switch.
+        """
         return self._uses_return and not self._wants_return()
 
     def send(self, head: bytes, body: bytes, express: bool) -> bool:
@@ -140,8 +149,12 @@ class MemberLink:
         self.proposals.forget()
 
     def resume(self, now: float) -> bool:
-        """Probe the dialled connection, choose the carrier, and announce lost messages to the member. Returns whether
-        pending messages must be sent again now. Call this when a connection may have changed."""
+        """Bring the link up to date after a connection may have opened or ended: probe the dialled connection if it is
+        unconfirmed, choose the carrier, and send the RECONNECTED notice if messages may have been lost.
+
+        Returns whether the caller must repeat its pending requests to the member, because either side
+        has replaced a connection.
+        """
         connections = self.connections
         if not connections.probe.confirmed and connections.probe.tick(connections.main, now):
             self._dialled_sent = True
@@ -154,7 +167,8 @@ class MemberLink:
         return must_resend
 
     def _choose_carrier(self, now: float) -> None:
-        """Switch between the dialled connection and the return path, if the one in use has failed."""
+        """Leave the return path if it has ended. Switch to it if it is open, and the dialled connection is closed, is
+        being avoided, or has stayed unconfirmed for too long."""
         if self._uses_return and not self._return.is_open():
             self._on_return_ended()
         if self._uses_return or not self._wants_return() or not self._return.is_open():
@@ -167,22 +181,27 @@ class MemberLink:
             self._on_carrier_lost()
 
     def on_timed_pong(self, sent_ns: int) -> None:
-        """Handle the response to a PING that was sent at `sent_ns`, behind all earlier messages. If that shows the
-        return path to be empty, go back to the confirmed dialled connection."""
+        """Handle the response to a PING that this member sent at the monotonic time `sent_ns`.
+
+        A PING queues behind the earlier messages of its connection. So if it was sent after the last data on the return
+        path, that data has arrived. The dialled connection then becomes the carrier again, provided that it works.
+        """
         self.has_ponged = True
         if self.awaits_empty_return and sent_ns > self._returned_data_ns:
             self._uses_return = False
 
     def respond_to_probe(self, identity: bytes, probe: Ping) -> bool:
-        """Send the response back on the connection that the member has offered, where it waits behind none of this
-        member's data. Returns whether that was possible."""
+        """Send the PONG for `probe` back on the connection `identity`, on which the probe arrived. On the dialled
+        connection, it could wait behind this member's entries. Returns whether it was sent."""
         kind, head, body = encode_pong(probe, 0, 0)  # without the clocks, because the caller may be anybody
         return self._is_two_way() and reply_briefly(
             self._sockets, self._listener, identity, self.head(kind) + head, body
         )
 
     def on_probe(self, identity: bytes, number: int) -> None:
-        """Note whether this PING shows that the member has replaced a connection."""
+        """Check whether the member's PING with this `number`, which arrived on the connection `identity`, shows that
+        the member has replaced a connection: it is a RECONNECTED notice, or a probe on a new connection. If so, the
+        next `resume` returns True."""
         if number == protocol.RECONNECTED:
             self._peer_has_reconnected = True
             return
@@ -192,16 +211,21 @@ class MemberLink:
         self._probed_on[kind] = identity
 
     def receive(self) -> list[list[bytes]]:
-        """The member's messages on the dialled connection, with an empty identity as their first frame. Whoever is at
-        that address cannot speak for other members."""
+        """Read the member's messages from the dialled connection. Each gets an empty identity as its first frame, to
+        have the shape of a message at the peer port. Messages with another sender, receiver or cluster in their header
+        are dropped, so that whoever is at the dialled address cannot speak for other members."""
         arrived = self._sockets.receive(self.connections.main)
         messages = [[b"", *frames] for frames in arrived if frames[0][_IDS] == self._incoming_ids]
         self._has_used_return |= bool(messages)
         return messages
 
     def loss(self, now: float) -> PeerLost | None:
-        """The failure of the dialled connection since the last call, if any. There is none to report while the member
-        works over the connections that it has dialled."""
+        """Handle an end or a refusal of the dialled connection since the last call. Returns the event to report, or
+        None.
+
+        While the member is connected to this member's peer port, only the end of the carrier is reported, and without
+        the refusals, because those would be taken for a sign of a crash.
+        """
         poller = self._sockets.poller
         main = self.connections.main
         has_ended = poller.disconnected(main)
@@ -217,7 +241,8 @@ class MemberLink:
         self._has_used_return = False
         if not self.is_at_port():
             return PeerLost(self._id, refusals)
-        return PeerLost(self._id, 0) if has_lost_carrier else None  # a closed port only shows that it has moved
+        # The member is still connected, so a closed port at its URL shows that it has moved, not that it has crashed.
+        return PeerLost(self._id, 0) if has_lost_carrier else None
 
     def _on_stuck(self, now: float) -> None:
         """Record that the dialled connection was lost after falling silent.
@@ -228,15 +253,18 @@ class MemberLink:
         self._was_suspect = False
 
     def is_at_port(self) -> bool:
-        """Whether the member has a connection at the peer port."""
+        """Whether the connection that member `id` has dialled to this member's peer port is open."""
         return self._sockets.address(self._listener, self.identity) is not None
 
     def is_only_on_return_path(self) -> bool:
-        """Whether the member is heard without a connection at the peer port."""
+        """Whether the member sends on the connection that this member has dialled, which is its return path, and has no
+        connection of its own to this member's peer port."""
         return self._has_used_return and not self.is_at_port()
 
     def on_offer(self, identity: bytes, now: float) -> None:
-        """Handle a probe that offers its connection as the return path."""
+        """Handle a probe by which the member offers the connection `identity` as the return path. A new connection
+        replaces the previous return path. If the dialled connection is closed, ask the member at once to introduce
+        itself on the new one, which proves that the connection is the member's."""
         if self._is_two_way() and self._return.on_offer(identity):
             self._offered_at = now
             if self._uses_return:
@@ -246,9 +274,11 @@ class MemberLink:
                 self._ask_for_introduction()
 
     def _doubt_if_moved(self, now: float) -> None:
-        """Require a new confirmation if the dialled connection falls silent when the member makes a new one. That may
-        come from a new address, while the old connection still looks open. One that responds is not probed again,
-        because the probe would wait behind its backlog."""
+        """Probe the dialled connection again if it falls silent soon after the member has offered a new return path.
+
+        The member may have moved to a new address, while the connection to its old one still looks open. A connection
+        that is not silent stays confirmed, because a probe would wait behind its backlog.
+        """
         if self._offered_at is None:
             return
         if self.connections.has_missed_heartbeats():
@@ -269,15 +299,18 @@ class MemberLink:
         return self.head(protocol.PING) + encode_control(protocol.PING, number)[1]
 
     def introduce(self, log_id: int) -> None:
-        """Send the introduction that the member has asked for. It goes on the dialled connection, because it counts
-        only there."""
+        """Send the ID of this member's log, which the other member has asked for before it uses the connection that
+        this one has dialled as its return path. The introduction goes on that connection, because it proves only the
+        connection on which it arrives."""
         kind, number, _ = encode_control(protocol.INTRODUCTION, log_id)
         self.connections.send(self.head(kind) + number, b"")
 
     def announce(self, members: Encoded) -> None:
-        """Send the membership on the dialled connection while that is unconfirmed, because another node may be at the
-        member's URL. An empty node needs it before this cluster stops,
-        or it can never tell whose cluster it has seen (lookout.py)."""
+        """Send the encoded membership on the dialled connection, if that is unconfirmed.
+
+        A node without data may have taken over the member's URL. It must get the membership while this cluster still
+        runs, or it can never tell whether the cluster that called it was its own (cluster/replica/identity/lookout.py).
+        """
         if not self.connections.probe.confirmed:
             kind, number, body = members
             self.connections.send(self.head(kind) + number, body)
@@ -287,15 +320,25 @@ class MemberLink:
             self._return.on_introduction(identity, log_id)
 
     def on_verdict(self, log_id: int, head: bytes, body: bytes, *, is_recorded: bool) -> None:
-        """Accept or reject the return path that has claimed the log `log_id`. `is_recorded` says whether that log is
-        the member's. Call this before the INTRODUCED message `head` and `body` is sent."""
+        """Record the result of checking the member's introduction, which named the log `log_id`, and choose the carrier
+        again. `is_recorded` says whether that is the log known for the member. If so, a return path on which the
+        introduction arrived may be used.
+
+        `head` and `body` are the INTRODUCED response, which the caller sends after this call. A rejection is also sent
+        on the return path if the dialled connection is unconfirmed, so that the member learns of it.
+        """
         is_claimed = self._return.on_verdict(log_id, is_recorded=is_recorded)
         if is_claimed and not is_recorded and not self.connections.probe.confirmed:
             self._return.send_verdict(head, body)
         self._choose_carrier(time.monotonic())
 
     def tick(self, now: float) -> None:
-        """Probe the connections, and dial again if the address has failed. Call this before `received` is cleared."""
+        """Do the link's periodic work. Call this before `received` is cleared.
+
+        It logs a failure to connect, probes the dialled connection, and asks the member to prove its return path if
+        that is needed. It dials again if sends keep failing or the connection stays unconfirmed. Finally it updates
+        `is_stuck` and the express connection.
+        """
         if self.received:
             self._heard_at = now
         self._avoids_dialled = now < self._avoid_until

@@ -66,8 +66,8 @@ class Pong(NamedTuple):
 
 
 class VerifyTicket(NamedTuple):
-    """Asks whether this node issued `ticket`, which a snapshot fetcher has presented to the sender. If so, this node
-    sends `number` back."""
+    """Asks whether the receiver's node has issued `ticket`, which a caller has presented to `sender` to fetch a
+    snapshot in the receiver's name (snapshot_relay.py). If so, the receiver returns `number` in a TicketVerified."""
 
     sender: int
     number: int
@@ -122,8 +122,8 @@ def decode(kind: int, sender: int, to: int, head: bytes, body: bytes) -> FromPee
 
 
 def decode_sighting(kind: int, history_id: int, sender: int, to: int, head: bytes, body: bytes) -> Sighting | None:
-    """The sighting of a cluster that a message for another history or member gives. None unless the message has a type
-    that only an admitted member sends."""
+    """Decode a message that is meant for another cluster or member into a `Sighting`: evidence that a running cluster
+    has this node's address. Returns None for the types that a member also sends before it participates in a cluster."""
     if kind not in _AFTER_ADMISSION:
         return None
     item = decode(kind, sender, to, head, body)

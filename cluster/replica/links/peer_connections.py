@@ -41,7 +41,7 @@ _NONE: Final = -1
 
 
 def is_suspect(network: PeerNetwork, sockets: Sockets, socket: int, identity: bytes = b"") -> bool:
-    """Whether this connection is open, and has been silent for longer than a working one."""
+    """Whether this connection is open, but has received nothing for `network.suspect_ms`, and so is probably stuck."""
     return (sockets.poller.silence_ms(socket, identity) or 0) >= network.suspect_ms
 
 
@@ -58,14 +58,16 @@ class PeerConnections:
         self._sockets = sockets
         self._dealer = dealer
         self.probe = Probe(sockets, ping_head, 0 if dealer.discard_input else OFFERS_RETURN)
-        """The probe of the main connection. The owner sends it."""
+        """The probe that confirms that the main connection leads to the intended member.
+        `MemberLink` calls its `tick`."""
         self._express_probe = Probe(sockets, ping_head)
         self.main = sockets.add(dealer)
         """The socket of the main connection, which also reports failures."""
         self.wants_express = False
-        """Whether an express connection should be opened. The owner sets it at each message of the peer's core."""
+        """Whether an express connection should be opened. `RaftLink` sets it at each Raft message from the peer."""
         self.has_lost_messages = False
-        """Whether a connection has ended with messages that may not have arrived. The owner clears it."""
+        """Whether a connection has ended with messages that may not have arrived. `MemberLink` clears it once it has
+        told the peer."""
         self._express = _NONE
         self._has_used_express = False
         self._has_failed = False  # until the main connection is confirmed again
@@ -88,7 +90,8 @@ class PeerConnections:
         return self._sockets.poller.silence_ms(self.main) is not None
 
     def has_missed_heartbeats(self) -> bool:
-        """Whether the main connection is open, and has been silent for at least half the time that makes it suspect."""
+        """Whether the main connection is open, but has received nothing for at least half of `suspect_ms`, not even the
+        socket's own heartbeats."""
         return 2 * (self._sockets.poller.silence_ms(self.main) or 0) >= self._network.suspect_ms
 
     def check_express(self) -> bool:
@@ -109,13 +112,14 @@ class PeerConnections:
         self._express_probe.on_pong(number)
 
     def doubt(self) -> None:
-        """Require a new confirmation of both connections."""
+        """Mark both connections as unconfirmed, until new probes show that they still lead to the member."""
         self.probe.reset()
         self._express_probe.reset()
 
     def tick(self, now: float, *, is_stuck: bool) -> None:
-        """Open, probe or give up the express connection. `is_stuck` says whether the connection that carries the
-        entries is suspect, which restarts the probation."""
+        """Open the express connection once the main one has passed its probation, probe it, and close it if it stays
+        unconfirmed. `is_stuck` says that the connection which carries the entries has gone silent,
+        which restarts the probation."""
         if self._has_failed or is_stuck:
             self._probation_until = now + self._network.probation_seconds
         if self.probe.confirmed:

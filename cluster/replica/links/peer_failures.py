@@ -14,7 +14,8 @@ from cluster.runtime import log
 
 REPEAT_SECONDS = 300.0
 LINES = 5
-"""The most log lines that a flapping connection causes in SECONDS."""
+"""The limit on log lines about one member within a period of `SECONDS`, so that a flapping connection
+cannot flood the log."""
 SECONDS = 60.0
 
 

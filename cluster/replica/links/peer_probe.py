@@ -18,8 +18,8 @@ RETRY_SECONDS: Final = 0.3
 """The interval between probes until one is confirmed. A member drops the probes of a peer that it does not know yet,
 and may have no way to respond."""
 REPEAT_SECONDS: Final = 5.0
-"""The interval between probes on a confirmed connection.
-They renew the offer of a return path, which the peer may have forgotten."""
+"""The interval between probes on a confirmed connection. They remind the peer that it may also send on this connection
+(return_path.py), which it may have forgotten."""
 
 
 class Probe:

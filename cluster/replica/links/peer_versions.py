@@ -68,8 +68,9 @@ class PeerVersions:
             self._without_sessions_since.pop(peer, None)
 
     def without_sessions(self, peer: int, address: str) -> None:
-        """Warn about a peer that keeps sending RAFT messages, although the store has format 5. A peer of this release
-        stops that as soon as it gets a response."""
+        """Warn about a peer that keeps sending the message type RAFT, although this cluster's data has client sessions
+        and needs RAFT_WITH_SESSIONS. A peer that supports sessions switches as soon as it gets a response, so one that
+        has not switched after SILENT_SECONDS runs an older release."""
         now = self._clock()
         if now >= self._without_sessions_since.setdefault(peer, now) + SILENT_SECONDS and self._may_warn(peer):
             log.warn(

@@ -112,8 +112,8 @@ class RaftLink:
         self._attached = b""
         self._sender = b""
         self.is_applying = False
-        """Whether this member may be applying for a new ID (--auto-join). Silent peers and messages for another member
-        are then expected, and not logged."""
+        """Whether this member has no data, and may be asking its cluster for a new member ID (--auto-join). Silent
+        peers and messages for another member are then expected, and not logged."""
         self._malformed = log.RateLimited()
         self._foreign = log.RateLimited()
         self._bad_tickets = log.RateLimited()
@@ -166,6 +166,12 @@ class RaftLink:
         return self._sockets.readable(self._disk)
 
     def receive(self) -> Iterator[Input]:
+        """Yield all input that has arrived, in this order: the peers' messages, lost and replaced connections, apply's
+        messages, and a Tick if one is due.
+
+        Pings and snapshot requests are handled here, and not yielded. Before a Tick, the link does its own periodic
+        work: it maintains the connections, pings the peers, and updates the clock and the metrics.
+        """
         arrived = self._sockets.receive(self._listener)
         losses: list[PeerLost] = []
         links_may_have_changed = False
@@ -245,7 +251,8 @@ class RaftLink:
         return [PeerReconnected(id) for id, other in self._peers.items() if other.resume(now)]
 
     def connections(self) -> int:
-        """The number of connections at the peer port, and of members that are heard without one."""
+        """The number of connections at the peer port, plus the number of members that have none there, but send on the
+        connection that this member has dialled."""
         returning = sum(other.is_only_on_return_path() for other in self._peers.values())
         return self._sockets.poller.connections(self._listener) + returning
 
@@ -262,7 +269,8 @@ class RaftLink:
             self._malformed.warn("dropped a message at the peer port that no member of this cluster sends")
 
     def _report_version(self, frames: list[bytes]) -> bool:
-        """Log a dropped message that is for this member and has another version. Returns whether it is one."""
+        """Log a dropped message if it is for this member, but has another version of the peer protocol. Returns whether
+        that is the case."""
         if len(frames) < 2 or len(frames[1]) < _HEAD_BYTES:
             return False
         version, _, _, sender, to = _unpack_head(frames[1])
@@ -274,8 +282,9 @@ class RaftLink:
         return True
 
     def _outsider(self, frames: list[bytes]) -> FromOutsider | Sighting | None:
-        """What a dropped message shows about a cluster that has this peer address
-        (cluster/replica/identity/lookout.py)."""
+        """The evidence that a dropped message gives of a running cluster that has this node's address: FromOutsider if
+        an unknown member of this cluster sent it, a Sighting if it is for another cluster or member ID, or None. A
+        member without data must not found a cluster then (cluster/replica/identity/lookout.py)."""
         if len(frames) < 2 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, kind, history, sender, to = _unpack_head(frames[1])
@@ -312,8 +321,12 @@ class RaftLink:
                     break
 
     def _ping(self) -> None:
-        """Ping all peers periodically, and when this machine's clock steps: after a suspension, the readings of theirs
-        are outdated. A peer that has just appeared is pinged at once, and so is one whose link waits for that."""
+        """Send the PINGs that measure the round trips and read the peers' clocks.
+
+        All peers are pinged every PING_SECONDS, and when this machine's wall clock steps: after a suspension, the
+        readings of their clocks are outdated. A peer is also pinged at every tick if it sends messages but has never
+        answered a ping, or if its link needs a response to switch connections (`MemberLink.awaits_empty_return`).
+        """
         now = time.monotonic()
         own = _own_offset()
         is_due = now >= self._ping_at or abs(own - self._own_offset) > AGREEMENT
@@ -351,6 +364,13 @@ class RaftLink:
             )
 
     def _on_ping(self, ping: Ping, identity: bytes) -> None:
+        """Respond to a PING that arrived on the connection `identity`, which is empty for one that
+        this member has dialled.
+
+        A PING that asks for an introduction gets that. A probe that offers its connection as a return path gets its
+        PONG on that connection, if possible. Any other gets an ordinary PONG, with this member's clocks if
+        it asks for them.
+        """
         if ping.number & protocol.ASKS_INTRODUCTION and not identity:
             if self._log_id is not None:
                 self._peers[ping.sender].introduce(self._log_id)
@@ -387,7 +407,7 @@ class RaftLink:
         if not 2 <= len(frames) <= 3 or len(frames[1]) < _HEAD_BYTES:
             return None
         version, kind, history, sender, to = _unpack_head(frames[1])
-        # An applicant that was added also takes a membership that is meant for another member at its URL.
+        # A newly added member with --auto-join also accepts a membership that is addressed to another ID at its URL.
         if version != VERSION or (
             to != self._id and not (self.is_applying and self._node.joined and kind == protocol.MEMBERS)
         ):
@@ -482,8 +502,8 @@ class RaftLink:
         self._notify_removed(to, protocol.REMOVED, base)
 
     def _notify_removed(self, to: int, kind: int, number: int) -> None:
-        """Send a notice to a removed member, both on its own connection and to its URL. The URL may no longer lead to
-        it, but earlier releases read only what arrives there."""
+        """Send a notice to a removed member in two ways: on the connection that brought its last message, and to its
+        peer URL. The URL may no longer lead to it, but earlier releases read only what arrives at their peer port."""
         notice = self._head(kind, to) + encode_control(kind, number)[1]
         reply_briefly(self._sockets, self._listener, self._removed_callers.get(to, b""), notice)
         socket = self._removed_sockets.pop(to, None)

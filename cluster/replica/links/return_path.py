@@ -33,7 +33,9 @@ def reply_briefly(sockets: Sockets, listener: int, identity: bytes, head: bytes,
 
 
 class ReturnPath:
-    """The latest connection at the peer port `listener` that one member has offered."""
+    """The return path to one member: the latest connection that the member has dialled to the peer port `listener`, and
+    has offered for messages in the opposite direction. It is *proven* once the member has sent the right log ID on it.
+    """
 
     def __init__(self, sockets: Sockets, listener: int) -> None:
         self._sockets = sockets
@@ -67,7 +69,8 @@ class ReturnPath:
         return is_suspect(network, self._sockets, self._listener, self._identity)
 
     def ask(self, head: bytes) -> None:
-        """Send `head`, a request for an introduction, on the offered connection, unless that has a verdict already."""
+        """Send `head`, a request for an introduction, on the offered connection, unless an introduction on it has
+        already been accepted or rejected."""
         if self._identity and not self._has_verdict:
             reply_briefly(self._sockets, self._listener, self._identity, head)
 
@@ -78,8 +81,8 @@ class ReturnPath:
             self._use(b"")
 
     def on_verdict(self, log_id: int, *, is_recorded: bool) -> bool:
-        """Record the verdict on the log `log_id`, if this connection has claimed that log. Returns whether it has.
-        `is_recorded` says whether the log is the member's, which proves the connection."""
+        """Record whether the log ID `log_id` is the one known for the member (`is_recorded`), which proves the
+        connection. Returns False, and changes nothing, if `log_id` is not the ID that was sent on this connection."""
         if log_id != self._claimed_log:
             return False
         self._has_verdict = True
@@ -87,8 +90,8 @@ class ReturnPath:
         return True
 
     def send_verdict(self, head: bytes, body: bytes) -> None:
-        """Send the verdict although the connection is unproven. A member that has lost its log cannot prove anything,
-        but must learn of the loss."""
+        """Send the INTRODUCED response that rejects the member's log ID, although the connection is unproven. A member
+        that has lost its log cannot prove a connection, but must learn of the loss."""
         reply_briefly(self._sockets, self._listener, self._identity, head, body)
 
     def send(self, head: bytes, body: bytes) -> bool:

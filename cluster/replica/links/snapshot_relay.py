@@ -33,8 +33,9 @@ _SLOT = 1
 WAITING_MAX = 16
 """The limit on fetchers whose tickets are not verified yet."""
 CALL_BYTES_MAX = 1 << 20
-"""The size limit of the first request, which is held until its ticket is verified. It can list the member's tables
-(HAVE_MAX in cluster/apply/snapshots/sender.py)."""
+"""The size limit of a fetcher's first request, which is held in memory until its ticket is verified. The request can be
+large, because it lists the store's files that the member already has (HAVE_MAX in cluster/apply/snapshots/sender.py).
+"""
 
 
 class Sockets(Protocol):
@@ -67,7 +68,8 @@ class _Waiting(NamedTuple):
 
 
 class SnapshotRelay:
-    """Gives each fetcher a connection of its own to apply, because a snapshot belongs to a connection."""
+    """Relays the fetchers' requests to apply. Each fetcher gets its own socket, because apply ties a snapshot transfer
+    to the connection that began it."""
 
     def __init__(self, own: Sockets, path: str, token: bytes = b"") -> None:
         self._sockets = own
@@ -80,8 +82,11 @@ class SnapshotRelay:
         The most recently active one comes last."""
 
     def on_request(self, identity: bytes, member: int, ticket: bytes, frame: bytes) -> Challenge | None:
-        """Forward a request. The first one of a connection is held instead,
-        and the challenge to send to the member is returned."""
+        """Handle a request on the connection `identity`, which claims to come from `member`.
+
+        If the connection is verified, forward the request to apply. Otherwise hold it, and return the challenge that
+        the caller must send to `member`. A request that is too large, or whose ticket has the wrong size, is dropped.
+        """
         if identity in self.fetchers:
             self._forward(identity, frame)
             return None

@@ -46,8 +46,8 @@ class ApplyFeed:
 
     @property
     def largest_bytes(self) -> int:
-        """The size of the largest slice that is sent but not applied yet. Only a very large entry makes it much more
-        than SLICE_BYTES."""
+        """The size of the largest batch of entries that is sent but not applied yet. A batch has at most about
+        SLICE_BYTES, unless a single entry is larger."""
         return max([size for _, size in self._slices]) if self._slices else 0
 
     @property
@@ -72,7 +72,8 @@ class ApplyFeed:
             self._link.to_apply(Committed(self._session, entries))
 
     def announce(self, last: int) -> None:
-        """Show apply one slice of the entries up to `last` that it cannot apply yet."""
+        """Send apply a preview (`Upcoming`) of the next entries up to index `last`, which it must not apply yet. Each
+        call sends at most one batch, of entries that were not sent or previewed before."""
         if self._announced_term != self._core.term:
             self._announced_term = self._core.term
             self._announced = 0

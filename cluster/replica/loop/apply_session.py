@@ -1,7 +1,10 @@
 """The session with this node's apply process: which process may send, and the responses to its requests.
 
-cluster/ipc/message_types.py explains sessions. A response reaches only the process that has made the request
-(request_ids.py).
+Apply opens a numbered *session* when it attaches, and again after either process has restarted. Each apply process has
+a higher *epoch* than the one before it. A sender with an outdated session or epoch is *fenced*: it gets the response
+`Fenced`, after which it attaches again, or exits if it has a successor (cluster/ipc/message_types.py).
+
+A response reaches only the process that has made the request (request_ids.py).
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ class ApplySession:
         self.number = first
         self.is_attached = False
         self.silent_ticks = 0
-        """The ticks since apply's last report. `has_old_members` and `is_store_impaired` are from that report."""
+        """The ticks since apply's last `Applied` report, which also serves as its heartbeat."""
         self.has_old_members = False
         self.is_store_impaired = False
 
@@ -85,9 +88,12 @@ class ApplySession:
         return self._ids.id_of(number)
 
     def is_repeat(self, number: int) -> bool:
-        """Whether this leader's log has apply's batch `number`, or a later one, uncommitted. Apply repeats a batch that
-        takes long. Such a copy could never be applied (cluster/apply/proposer/proposals.py),
-        and would slow the link."""
+        """Whether apply's proposal `number` is a repetition that can be dropped: this member, as the leader, has
+        already appended it or a later one, and that entry is not committed yet.
+
+        Apply repeats a proposal that takes long. A second copy in the log could never be applied
+        (cluster/apply/proposer/proposals.py), and would only slow down replication.
+        """
         term, session, last_number, index = self._appended
         is_appended = number <= last_number and term == self._core.term and session == self.number
         return is_appended and index > self._core.commit
@@ -106,7 +112,8 @@ class ApplySession:
     # ---- responses
 
     def respond(self, ready: Ready) -> None:
-        """Pass on the core's read indexes and rejections."""
+        """Send apply the read indexes, failed reads and rejected proposals in `ready`. Those of an earlier apply
+        process are dropped."""
         for context, index in ready.reads:
             if number := self._ids.number_of(context):
                 self._link.to_apply(ReadReady(self.number, number, index))
@@ -119,7 +126,8 @@ class ApplySession:
                 self._link.to_apply(Rejected(self.number, number, reason))
 
     def report_delay(self, context: int, bound: int) -> None:
-        """Tell apply that a read index waits for a follower's disk."""
+        """Tell apply that its read index request `context` waits for a follower's disk, and that the result will be at
+        most `bound`."""
         if number := self._ids.number_of(context):
             self._link.to_apply(ReadDelayed(self.number, number, bound))
 

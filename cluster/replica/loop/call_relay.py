@@ -19,7 +19,8 @@ from cluster.replica.loop.apply_session import ApplySession
 from cluster.replica.peers import Peers
 
 RELAYS: Final = 2
-"""How many members get a RelayRequest. One of them may be the leader that this member has just lost."""
+"""How many other members are asked to pass a RelayRequest on to the leader. One would not do, because it could be the
+former leader, which this member can no longer reach."""
 
 
 class CallRelay:

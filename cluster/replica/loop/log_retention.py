@@ -33,8 +33,8 @@ class LogRetention:
         return True
 
     def rewind(self, applied: int) -> None:
-        """Lower this member's durable index to at most `applied`.
-        A replacement can be older than the store before it."""
+        """Lower this member's durable index to at most `applied`, the applied index of a store that has just attached.
+        A store that replaces a damaged one can be older than it."""
         self._durable[self._own] = min(self.durable(self._own), applied)
 
     def up_to(self, *, active: Collection[int], excess: int, keep: bool = False) -> int:

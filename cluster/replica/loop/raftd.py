@@ -92,7 +92,8 @@ LOG_BYTES_MAX = 128 << 20
 SLOW_TICKS = 2
 """For how many ticks a WAL write must be in flight before the disk counts as slow."""
 REACH_TICKS = 3 * DURABLE_INDEX_TICKS
-"""The time without a message after which a member is unreachable. Followers send each other only `DurableIndex`."""
+"""The ticks without a message after which a member counts as unreachable. They span three `DurableIndex` reports,
+because followers send each other no heartbeats."""
 
 
 _OF_A_SESSION: Final = (
@@ -163,7 +164,8 @@ class Raftd:
         for item in self.link.receive():
             self.handle(item)
         self._collect_syncs()
-        # 2. and 3. Send committed entries to apply, and messages to the peers: first to where a client waits.
+        # 2. and 3. Send committed entries to apply, and messages to the peers. The member that made the newest proposal
+        # is served first, because its client waits.
         if not self._proposer:
             self._feed.send()
         ready = self.core.ready()
@@ -175,7 +177,7 @@ class Raftd:
         # 4. Append to the WAL.
         if ready.append is not None:
             self._save(ready.append)
-        # The rest claims nothing about this disk.
+        # Snapshot requests, responses to apply and the status do not depend on the write.
         for member, index in ready.snapshots:
             self._snapshots.on_wanted(member, index)
         if self._apply.is_attached:
@@ -227,7 +229,8 @@ class Raftd:
             self._from_peer(item)
 
     def _step(self, received: peer.Message) -> None:
-        """Pass as much of a peer's message to the core as the guard allows."""
+        """Pass a peer's Raft message to the core and the health monitor. The identity guard screens it first, and may
+        drop it or replace it by a harmless one."""
         self._peers.record_contact(received.sender, self._ticks)
         message = self.identity.screen(received)
         if message is None:
@@ -348,8 +351,12 @@ class Raftd:
             self._release()
 
     def _release(self) -> None:
-        """Release the entries that this member's store has applied durably, but none above the commit index, which can
-        lag after a restart. Without a spare segment, free space matters more than keeping entries for other members."""
+        """Compact the log, in the core and in the WAL, as far as log_retention.py allows.
+
+        Only entries that this member's store has applied durably are released. They must also be known to be committed,
+        and the commit index can lag after a restart. If the disk is short of space, no entries are
+        kept for other members.
+        """
         active = self.active_peers()
         bytes_max = LOG_BYTES_MAX if self.wal.free_bytes() >= RELEASE_BYTES else 0
         up_to = self._retention.up_to(active=active, excess=self.wal.excess(bytes_max), keep=self._snapshots.damaged)
@@ -362,7 +369,13 @@ class Raftd:
     # ---- the tick
 
     def _tick(self) -> None:
-        """Advance the time: first the reasons to stop or not to lead, then the core, then what follows from both."""
+        """Do the periodic work, in this order:
+
+        - Check whether this member must exit, and whether it can lead.
+        - Tick the core, and then start the campaign or the handover that is due.
+        - Seek this member's admission. Once it participates, send its periodic reports, and compact the log.
+        - Repeat snapshot requests, show apply the entries that wait for a disk, and publish the status and the metrics.
+        """
         self._ticks += 1
         self._apply.silent_ticks += 1
         self.identity.check(self._ticks)
@@ -370,7 +383,7 @@ class Raftd:
             self._send_durable_index()
         self.core.tick()
         silence = self._health.tick()
-        if silence and not self._apply.has_old_members:  # they would count the message as a failure
+        if silence and not self._apply.has_old_members:  # old releases would count the message as malformed
             self.link.send_quorum_silence(silence)
         self.identity.campaign_if_first()
         self._health.hand_over_if_due()
@@ -387,8 +400,9 @@ class Raftd:
         self._health.report(self._ticks, self.link.stuck_peers(), self._retention.durable)
 
     def _look_ahead(self) -> None:
-        """Show apply the entries that wait for a disk, so that it can renew leases (cluster/apply/leases/lookahead.py)
-        and save watches from a compaction (cluster/apply/watch_feed.py)."""
+        """Send apply a preview of the entries that a slow disk holds up, whether a follower's or this member's. Apply
+        needs it to keep renewing leases (cluster/apply/leases/lookahead.py), and to warn watches of a coming compaction
+        (cluster/apply/watch_feed.py)."""
         delayed = self.core.delayed_reads() if self.core.leader == self.core.id else []
         if delayed:
             context, bound = delayed[-1]

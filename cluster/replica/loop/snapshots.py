@@ -64,7 +64,8 @@ class Snapshots:
         self.damaged = False
         self._stalled = False
         self.installing = NEVER
-        """The index of the snapshot that apply was told to install in this session."""
+        """The index of the snapshot that apply was told to install in this session; NEVER if there is none. The log
+        must keep the entries after it."""
         self._requested: dict[int, int] = {}  # members that need a snapshot, and the tick of the request
         self._restoring = False  # the restart of the log is being written
         self._ticks = 0
@@ -102,8 +103,9 @@ class Snapshots:
         return self.damaged or self._host.store_has_gap
 
     def _find_store(self) -> None:
-        """Have apply replace its store: by the empty one if the log is complete,
-        or else by a snapshot of an active peer."""
+        """Have apply replace a store that is damaged, or that ends before the log begins. If the log still begins at
+        entry 1, and the member has peers, apply starts again from an empty store. Otherwise it fetches a snapshot from
+        the active peers, trying the leader last."""
         core = self._host.core
         peers = self._peers
         index = core.log.first_index - 1
@@ -138,7 +140,8 @@ class Snapshots:
             self._link.to_apply(SnapshotWanted(session, member, index, core.id if source in (0, member) else source))
 
     def resend(self, member: int) -> None:
-        """Let the core request another snapshot for `member`, because the offer of the last one may be lost."""
+        """Let the core request another snapshot for `member`, because the message that told it where to fetch the last
+        one may be lost."""
         if self._requested.pop(member, None) is not None:
             self._host.core.snapshot_ended(member)
 
@@ -154,8 +157,12 @@ class Snapshots:
             self._link.to_apply(Fetch(session, message.index, message.sources))
 
     def on_ready(self, message: SnapshotReady, snapshot: SnapshotMetadata) -> None:
-        """Decide about a complete snapshot: restart the log after it, install it, or discard it. Apply repeats its
-        report until it gets a response."""
+        """Decide what to do with a snapshot that apply has downloaded.
+
+        If the log lacks its last entry, restart the log after it; `durable` then installs it. If the log has that entry
+        and the store needs a replacement, install it once the entry is committed and durable here. Otherwise discard
+        it. Apply repeats its report until it gets a response, so this method may leave one unanswered.
+        """
         core = self._host.core
         if self._restoring:
             return

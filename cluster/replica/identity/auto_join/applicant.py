@@ -1,4 +1,9 @@
-"""An empty member's side of --auto-join: it asks the members, counts their consent, and says why it waits."""
+"""An empty member's side of --auto-join: it asks the members, counts their consent, and says why it waits.
+
+The member sends all members an *application* to be added under a new ID. Once a majority of the voters consents, with
+the leader among them, it marks the application as *approved*, and the leader changes the membership. Before that, the
+member is *barred*: it records durably that it must never participate under its present ID.
+"""
 
 from __future__ import annotations
 
@@ -85,21 +90,27 @@ class Applicant:
         self._reason_since = 0
 
     def on_membership(self, membership: KnownMembership) -> None:
-        """Handle the membership that a running member sends to all others. It can name members that the settings lack,
-        because the cluster has grown."""
+        """Handle the membership that a running member sends to all others. If it is not the cluster's first one, bar
+        this member, and remember the URLs as further addresses to apply to: the cluster may have members that the
+        settings lack."""
         if membership.base > 0:
             self._announced = membership.urls
             self._bar()
 
     def on_cluster(self, sighting: Sighting) -> None:
-        """Handle a sign of this node's cluster, which has no member with the present identity."""
+        """Handle a sighting of this node's own cluster, which has no member with the present ID: bar this member, and
+        remember the cluster and its members' URLs."""
         self._own_histories.add(sighting.history_id)
         self._announced = sighting.urls or self._announced
         self._bar()
 
     def tick(self, *, must_apply: bool) -> None:
-        """Send the application to the members, and act on their responses. `must_apply` says that the decision is to
-        apply. Otherwise the application is approved only if the responses show that the present ID is outdated."""
+        """Act on the members' responses, log why the member waits, and send the application every ROUND_TICKS.
+
+        If the newest membership lists the new ID as a learner, record the new identity, under which the node restarts.
+        Otherwise approve the application if enough members consent, and the member needs a new ID. It needs one if
+        `must_apply`, or if the responses show that its present ID is outdated.
+        """
         self._ticks += 1
         if self._is_accepted:
             return
@@ -141,16 +152,18 @@ class Applicant:
         return [response for _, response in recent.values()]
 
     def _is_own(self, response: Response) -> bool:
-        """Whether the response comes from this node's own cluster. Consent does not show that: a member without a token
-        would consent, even if this node is meant to replace its cluster."""
+        """Whether the response comes from this node's own cluster. Consent does not show that: a member without an
+        --initial-cluster-token consents to any applicant, even to one that is meant to begin a new cluster in place of
+        the member's."""
         history_id = response.cluster_id ^ response.snapshot_id
         membership = response.membership
         sighting = Sighting(response.sender, history_id, 0, membership.urls, membership.removed)
         return history_id in self._own_histories or is_own_cluster(self._config, sighting)
 
     def _is_outdated(self, newest: Response) -> bool:
-        """Whether the cluster has no place for the present identity. A founder's is valid only as long as the cluster
-        has its first members, because later ones have not recorded its log."""
+        """Whether the cluster in the response `newest` cannot admit this member under its present ID. An ID from
+        --initial-cluster is valid only while the cluster has its first membership, because members that were added
+        later have not recorded this member's log."""
         config = self._config
         membership = newest.membership
         if (newest.cluster_id, newest.snapshot_id) != (config.cluster_id, config.snapshot_id):
@@ -158,8 +171,9 @@ class Applicant:
         return config.member_id not in membership.urls if config.joined else membership.base > 0
 
     def _bar(self) -> None:
-        """Record that a cluster with data exists, so that this member founds no other when that one falls silent. The
-        bar is also durable before an approval is sent, after which the present ID may be removed at any time."""
+        """Record durably that this member must not participate under its present ID, because its cluster already runs.
+        The member then founds no second cluster if that one falls silent. This must also precede an approval, after
+        which the leader may remove the present ID at any time."""
         if not self._evidence.is_barred:
             self._records.record_refusal(
                 f"member {self._config.member_id:x} is empty, and has found its cluster running. Start it with "
@@ -171,8 +185,8 @@ class Applicant:
             hit("autoJoinAfterBar")
 
     def _approve(self, newest: Response) -> tuple[int, int]:
-        """The value of `Application.approved` for this membership. It first moves on to another new ID if the cluster
-        has already used this one."""
+        """Return the value for `Application.approved`: the cluster's ID and the index of the membership in `newest`. If
+        the cluster has already used this member's new ID, choose another one first."""
         while self._new_id in newest.membership.ids:  # an operator has removed the learner
             self._new_id = (self._new_id + 1) % (1 << 64) or 1
         return newest.cluster_id, newest.membership.base

@@ -49,7 +49,9 @@ class Sponsor:
         self._logger = logger
 
     def on_application(self, application: Application, tick: int) -> Response:
-        """Judge the application. If it is approved for the present membership, the leader proposes its next step."""
+        """Return this member's response to an application, with its consent or objection. If this member leads and
+        consents, and the applicant has a majority's consent for the present membership, also propose the next change:
+        remove the silent member at the applicant's URL, or else add the applicant as a learner."""
         policy = self.policy
         core = self._core
         membership = self._peers.newest
@@ -62,8 +64,8 @@ class Sponsor:
         return Response(*ids, consent, is_leader, membership)
 
     def promote_self(self) -> None:
-        """Ask for the promotion, if this member is a learner whose store has applied its own addition. The leader
-        checks that its log has caught up."""
+        """Ask the leader to make this member a voter, if it has --auto-join, and is a learner whose store has the
+        newest membership. The leader checks that its log has caught up."""
         core = self._core
         peers = self._peers
         if self.policy.is_enabled and core.leader and peers.up_to_date and core.id in peers.store.learners:
@@ -110,7 +112,8 @@ class Sponsor:
             self._logger.warn(f"an empty member at {urls} asks to join (--auto-join): {step} {member.ID:x}")
 
     def _request(self, kind: ChangeKind, member: pb.Member) -> ChangeRequest:
-        """The request that adds, replaces or removes this member's entry in the newest membership."""
+        """The request that gives `member` the role `kind`, or removes it. It is based on the newest membership, and
+        carries the resulting list of members."""
         membership = self._peers.newest
         before = pb.Membership.FromString(decode(membership.data)[1])
         members = [other for other in before.members if other.ID != member.ID]
