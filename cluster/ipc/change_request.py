@@ -42,8 +42,9 @@ class Refusal(IntEnum):
 
 
 class ChangeRequest(NamedTuple):
-    """A request to give `member` the role `kind`, based on the membership of entry `base`. With `kind` None, only the
-    context changes: a member's URL."""
+    """A request to give `member` the role `kind`, based on the membership of log entry `base`. `context` is the encoded
+    list of members, with their URLs, after the change. With `kind` None no role changes, only that list, as when a
+    member gets new peer URLs."""
 
     base: int
     kind: ChangeKind | None

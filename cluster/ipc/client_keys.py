@@ -53,12 +53,12 @@ class ClientKeys:
         self._unusable: dict[str, str] = {}  # the reason, by path
         self._check_at = 0.0
         self.failures: dict[str, str] = {}
-        """Why the last reload failed, or "", by the path of the cluster's key file and of the key directory. After a
-        failure the previous keys stay in use."""
+        """The error of the last reload, or "" if it succeeded, for two paths: the cluster's key file, and the directory
+        of allowed keys. After a failure the previous keys stay in use."""
         self._allowed = self._read(self._scan())
         self.users = self._users()
-        """The allowed keys, each with its user, or "". The cluster's own keys are included: the status pages of other
-        members use them."""
+        """The allowed public keys, each with the name of its user, or "" if it has none. The cluster's own keys are
+        included, because the status pages of other members connect with them."""
 
     def refresh(self) -> bool:
         """Read the files that have changed or were unusable. Returns whether `users` or `own` has changed."""
@@ -105,7 +105,9 @@ class ClientKeys:
         return stamps
 
     def _read(self, found: dict[str, _Stamp]) -> dict[bytes, str]:
-        """Read the key files. An unusable one is retried even if unchanged: descriptors might have run out."""
+        """Read the new and changed key files among `found`, and return each public key with its user. An unusable file
+        is logged and skipped. It is retried even if it is unchanged, because the cause may have been a
+        lack of file descriptors."""
         known = {}
         unusable = {}
         for path, stamp in sorted(found.items()):
@@ -122,7 +124,8 @@ class ClientKeys:
 
 
 class GuardedPort:
-    """One of kvorum's own sockets, on which clients need an allowed key. A client without CURVE gets `advice`."""
+    """Keeps the allowed CURVE keys of one of kvorum's own listening sockets up to date, and maps its clients to users.
+    `advice` is the response for a client that connects without CURVE."""
 
     def __init__(self, poller: Poller, socket: int, keys: ClientKeys, advice: bytes) -> None:
         self._poller = poller
@@ -130,7 +133,8 @@ class GuardedPort:
         self._keys = keys
         self._removed: dict[bytes, str] = {}
         self._install()
-        poller.advise(socket, advice, counted=not keys.is_node_key)  # every client finds a node key through the advice
+        # If the port uses the node's own key, every client learns of it from the advice, so that is not a refusal.
+        poller.advise(socket, advice, counted=not keys.is_node_key)
 
     def tick(self) -> None:
         before = self._keys.users
@@ -166,8 +170,8 @@ class SubscriberKeys:
         self.tick(0)  # the descriptor reports requests only after a first attempt to read
 
     def tick(self, failed: int) -> None:
-        """Serve the ZAP requests. `failed` counts the handshakes that failed before a ZAP request was made. libzmq
-        reports no address for those."""
+        """Answer the pending ZAP requests, and count and log the refusals. `failed` is the number of handshakes since
+        the last call that failed before a ZAP request was made. libzmq reports no address for those."""
         while int(self._zap.EVENTS) & zmq.POLLIN:  # drain it: the descriptor is edge-triggered
             version, request, _, address, _, _, key = self._zap.recv_multipart(zmq.NOBLOCK)
             verdict = [b"200", b"OK"]

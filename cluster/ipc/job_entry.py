@@ -10,7 +10,8 @@ from cluster.runtime.child import die_with_parent
 
 
 def enter(argv: Sequence[str], name: str = "") -> NodeConfig:
-    """Tie this process to the node's life, memory limit and log. Returns the node's settings.
+    """Set up a job process: make it exit when its parent does, apply the node's memory limit, and log to the node's
+    log. Returns the node's settings.
 
     Args:
       argv: the arguments (NODE_JSON).

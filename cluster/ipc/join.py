@@ -82,7 +82,8 @@ def join(config: NodeConfig) -> NodeConfig:
 
 
 def is_running(cluster_id: int, addresses: Sequence[str], config: NodeConfig) -> bool:
-    """Whether a member of this cluster responds at one of these addresses, in `presence_seconds`."""
+    """Whether a member of the cluster `cluster_id` responds at one of these addresses. Blocks for up to the peer
+    network's `presence_seconds`."""
     deadline = time.monotonic() + config.peer_network.presence_seconds
     for response in _responses(addresses, config):
         if response is not None and response.cluster_id == cluster_id:
@@ -93,8 +94,9 @@ def is_running(cluster_id: int, addresses: Sequence[str], config: NodeConfig) ->
 
 
 def running_cluster(config: NodeConfig) -> JoinResponse | None:
-    """The first response of a member in --initial-cluster that runs this node's cluster, in `presence_seconds`. A
-    member responds only after it has bootstrapped."""
+    """Ask the other members in --initial-cluster, and return the first response that shows this node's own cluster
+    running. None if there is none within the peer network's `presence_seconds`. A member responds only
+    after it has bootstrapped."""
     if not config.peers:
         return None
     deadline = time.monotonic() + config.peer_network.presence_seconds
@@ -119,8 +121,9 @@ def lists_members(config: NodeConfig, response: JoinResponse) -> bool:
 
 
 def rosters(config: NodeConfig, addresses: Sequence[str]) -> Iterator[tuple[int, pb.Membership]]:
-    """The ID and the response of each member with this cluster's ID and snapshot ID at these addresses. It ends when
-    each address has responded or refused the connection, or after `presence_seconds`."""
+    """Ask these addresses for their membership, and yield (member ID, membership) for each response that has this
+    node's cluster ID and snapshot ID. The iteration ends when each address has responded or refused the connection, or
+    after the peer network's `presence_seconds`."""
     poller = Poller()
     deadline = time.monotonic() + config.peer_network.presence_seconds
     dealers = [_dealer(address, config) for address in addresses[:ADDRESSES_MAX]]
@@ -162,7 +165,9 @@ def restore_conflict(config: NodeConfig) -> str:
 
 
 class RestoreCheck:
-    """Runs `restore_conflict` once, in a thread, while a member with a history of its own waits for its peers."""
+    """Checks in a background thread whether the peers of a member that was restored from a snapshot have formed a
+    cluster without it. `begin` starts the check, at most once. `conflict` is "" until it has found that, and then the
+    error message."""
 
     def __init__(self, config: NodeConfig) -> None:
         self._config = config
@@ -185,7 +190,9 @@ def _peer_addresses(config: NodeConfig) -> list[str]:
 
 
 def _match(config: NodeConfig, members: Mapping[int, set[str]]) -> dict[int, Member]:
-    """The entry in --initial-cluster of each member, given by id and addresses. Raises CannotJoin or NoResponse."""
+    """Match each of the cluster's `members` (addresses by ID) to its entry in --initial-cluster, and return the entries
+    by ID. Addresses match if they are equal, or resolve to the same ones. If the two lists differ, raises CannotJoin,
+    or NoResponse if a name did not resolve."""
     written = {frozenset(entry.addresses): entry for entry in config.members}
     matched = {id: written.pop(frozenset(urls)) for id, urls in members.items() if frozenset(urls) in written}
     differences = []
@@ -214,7 +221,8 @@ def _joined(config: NodeConfig, response: JoinResponse) -> NodeConfig:
     matched = _match(config, members)
     named = tuple(sorted(Member.at(id, entry.name, members[id]) for id, entry in matched.items()))
     own = next(member.id for member in named if member.name == config.name)
-    # An added member learns the voters from a change of the membership. If there was none, this one is a late founder.
+    # If the membership has never changed, this node was not added: it is one of the first members, and starts late.
+    # Otherwise it has joined, and learns the voters from a change of the membership.
     joined = bool(response.roster.proposer or response.roster.removed)
     return config._replace(
         cluster_id=response.cluster_id, member_id=own, members=named, joined=joined, snapshot_id=response.snapshot_id
@@ -238,7 +246,7 @@ def _responses(addresses: Sequence[str], config: NodeConfig) -> Iterator[JoinRes
         next_round = time.monotonic() + RETRY_SECONDS
         unasked = list(open)
         while (left := next_round - time.monotonic()) > 0:
-            unasked = [socket for socket in unasked if poller.send(socket, JOIN_REQUEST)]  # it is not connected yet
+            unasked = [socket for socket in unasked if poller.send(socket, JOIN_REQUEST)]  # an error: not connected yet
             ready = poller.wait(every, POLL_MS if unasked else int(left * 1000) + 1)
             for socket in open:
                 more = bool(ready >> socket & 1)

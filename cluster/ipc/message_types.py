@@ -60,7 +60,8 @@ class FromRemoved(NamedTuple):
 
 
 class FromOutsider(NamedTuple):
-    """Stands in for any message that an unknown member of this history has sent to this member."""
+    """Stands in for any message to this member whose sender has the same cluster (NodeConfig.history_id), but is in no
+    membership that this member knows."""
 
     sender: int
 
@@ -69,9 +70,12 @@ class FromOutsider(NamedTuple):
 
 
 class Attach(NamedTuple):
-    """Open a session for the apply process with this `epoch`, which needs all entries after `applied`. The store has
-    the membership of entry `base`; `data` is as in an entry of kind CONFIG (storage/state/membership.py). `snapshot` is
-    the last entry of a snapshot that is ready to replace the store, 0 without one."""
+    """Asks raft to open a session with the apply process that has this `epoch`, a number that grows with each start.
+
+    The store has applied the entries up to `applied`, and needs all later ones. `data` is its membership, encoded as in
+    an entry of kind CONFIG (storage/state/membership.py), and `base` is the index of that entry. `snapshot` is the last
+    index of a snapshot that is ready to replace the store, 0 without one.
+    """
 
     epoch: int
     applied: int
@@ -108,7 +112,8 @@ class ChangeMembership(NamedTuple):
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class Propose:
-    """Append `data` to the log. A Rejected carries the same `number`. `data` identifies the proposer."""
+    """Asks raft to append `data`, a batch of writes that also names its proposer, to the log. `number` identifies the
+    batch in a Rejected response."""
 
     session: int
     number: int
@@ -185,7 +190,8 @@ class ForwardRequest(NamedTuple):
 
 
 class RelayRequest(NamedTuple):
-    """A request to the leader's apply process that goes through other followers, which pass it on to their leader."""
+    """A request to the leader's apply process, for a member that cannot reach the leader itself. Raft sends it to other
+    followers, which pass it on to their leader."""
 
     session: int
     number: int
@@ -202,7 +208,8 @@ class ForwardResponse(NamedTuple):
 
 
 class SnapshotOffer(NamedTuple):
-    """The response to SnapshotWanted: where `member` can get the snapshot (cluster/apply/snapshots/catch_up.py)."""
+    """The response to SnapshotWanted: asks raft to tell `member` that it can fetch a snapshot with entry `index` from
+    the members in `sources` (cluster/ipc/snapshot_sources.py)."""
 
     session: int
     member: int
@@ -249,20 +256,24 @@ class Committed:
 
 
 NEVER_IN_TOUCH = 1 << 31
-"""The `out_of_touch` of a process that has not heard of a leader since it started."""
+"""The value of `Status.out_of_touch` and `Status.leaderless`, in ticks, for a process that has had no contact with a
+leader since it started."""
 
 NO_TROUBLE: Final = 0
 BEHIND: Final = 1
-"""Trouble that is expected to pass: the member catches up or repairs its store, or a process hangs."""
+"""The `trouble` of a member that cannot serve for now, but should recover by itself: it catches up or repairs its
+store, or one of its processes hangs."""
 DISK_FULL: Final = 2
-"""Trouble that needs an operator: a disk has no space for the next entries."""
+"""The `trouble` of a member that has no disk space for the next entries. It needs an operator."""
 WAL_STALLED: Final = 3
-"""Trouble that is expected to pass: both processes work, but a write to the WAL has been pending for too long."""
+"""The `trouble` of a member whose raft and apply processes work, but whose write to the WAL has been pending for too
+long. It is expected to pass."""
 WAITING: Final = 4
-"""Trouble of a member that has just started and has nothing to serve, whatever the state of the others: it is not
-admitted, or its store lacks the entry that added it. Clients may wait with it."""
+"""The `trouble` of a member that has just started and has no data to serve yet: its peers have not admitted it, or its
+store lacks the entry that added it. Its clients may stay and wait, whatever the state of the other members."""
 WAITING_LONG: Final = 5
-"""Trouble of a member that has nothing to serve, as with WAITING, but for which clients should not wait."""
+"""The `trouble` of a member that has no data to serve yet, like WAITING, but that is not expected to have any soon. It
+turns clients away."""
 
 ADMITTED: Final = 0
 """The admission state of a member that participates in Raft (cluster/replica/identity/participation.py)."""
@@ -274,18 +285,26 @@ AWAITS_NEW_ID: Final = 2
 
 
 class Status(NamedTuple):
-    """The state of this member's core, sent when it changes and every tick. `leader` is 0 if there is none. `commit`
-    can be ahead of the entries that Committed has delivered. `full` is 1 while the disk of the log is full, and `alone`
-    is 1 while this is a single-member cluster according to both the core and the store. `out_of_touch` is in
-    ticks (cluster/replica/health/leader_contact.py). `is_voter` and `is_learner` describe this member in the newest
-    membership that raft has heard of; both are 0 until a new member has heard of its own addition.
+    """The state of this member's raft process, sent at every tick, and when the term or the leader changes.
 
-    For cluster/serving/availability.py: `leaderless` counts the ticks since the last contact with a leader that has a
-    majority, and `age` those since this raft process started. `others_can_serve` is 1 unless the other voters that can
-    lead are too few for a majority. `is_overtaken` is 1 while the others commit entries that this member does not
-    apply. `trouble` is NO_TROUBLE, BEHIND, DISK_FULL or WAL_STALLED.
+    Attributes:
+      leader: 0 if none is known.
+      commit: can be ahead of the entries that Committed has delivered.
+      full: 1 while the disk of the log is full.
+      alone: 1 while this is a single-member cluster, according to both the core and the store.
+      out_of_touch: the ticks since this member could last both learn of new commits and apply them
+        (cluster/replica/health/leader_contact.py).
+      is_voter, is_learner: this member's role in the newest membership that raft has heard of. Both are 0 until a new
+        member has heard of its own addition.
+      leaderless: the ticks since the last contact with a leader that has a majority.
+      others_can_serve: 1 unless the other voters that can lead are too few for a majority.
+      is_overtaken: 1 while the other members commit entries that this one does not apply.
+      trouble: why this member cannot serve: BEHIND, DISK_FULL or WAL_STALLED; otherwise NO_TROUBLE.
+      age: the ticks since this raft process started.
+      admission: ADMITTED, AWAITS_PEERS or AWAITS_NEW_ID.
 
-    `admission` is ADMITTED, AWAITS_PEERS or AWAITS_NEW_ID."""
+    cluster/serving/availability.py decides by these fields when clients should move to another member.
+    """
 
     session: int
     term: int
@@ -306,8 +325,9 @@ class Status(NamedTuple):
 
 
 class Upcoming(NamedTuple):
-    """Entries that wait for a slow disk, so they must not be applied (cluster/apply/leases/lookahead.py and
-    cluster/apply/watch_feed.py). Unless the term changes, Committed brings them again."""
+    """A preview of entries that a slow disk holds up. Apply must not apply them, but uses them to keep renewing leases
+    (cluster/apply/leases/lookahead.py) and to foresee a compaction (cluster/apply/watch_feed.py). Unless the term
+    changes, Committed brings them again."""
 
     session: int
     entries: list[Entry]
@@ -321,8 +341,9 @@ class Resend(NamedTuple):
 
 
 class Withheld(NamedTuple):
-    """Tells apply that a repeated batch was not sent, because the leader has got it before, or will get it. The leader
-    may have refused that batch without apply's knowledge, so apply proposes a later one (`Proposals.follow_up`)."""
+    """Tells apply that raft did not forward a repeated proposal, because the original is already on the connection to
+    the leader. The leader may have refused the original without apply's knowledge. So apply proposes an empty batch
+    after it, whose result settles the fate of the earlier ones (`Proposals.follow_up`)."""
 
     session: int
 
@@ -431,8 +452,9 @@ class WatchAttach(NamedTuple):
 
 
 class WatchAck(NamedTuple):
-    """Acknowledges all changes up to `sequence`. Sent at least every tick. `needed` is the oldest revision that a
-    current watcher might still be sent, or 0 if no compaction has raised that question yet."""
+    """Acknowledges the session's messages up to number `sequence`. Sent at least every tick. `needed` is the oldest
+    revision that a current watcher might still be sent, and apply postpones deleting the compacted history from there
+    on. It is 0 until the watch process has learned of a compaction."""
 
     session: int
     sequence: int
@@ -446,12 +468,14 @@ class WatchDetach(NamedTuple):
 
 
 ROW_BYTES = 512
-"""The cost of reading one row of the history, expressed as the bytes that take as long to read."""
+"""The bytes that each row of the history counts toward `HistoryRequest.bytes_max`, in addition to its size. Reading a
+row takes about as long as reading this many bytes."""
 
 
 class HistoryRequest(NamedTuple):
-    """Ask for the changes from revision `first` on: about `bytes_max`, with ROW_BYTES for each row. With a `selection`
-    (storage.mvcc.selected_history.pack), the response may omit all others."""
+    """Asks for the stored changes from revision `first` on. The response ends after about `bytes_max` bytes, where each
+    row that is read counts ROW_BYTES extra. A `selection` (storage.mvcc.selected_history.pack) describes the changes
+    that the watchers want, and the response may then omit all others."""
 
     session: int
     id: int
@@ -478,7 +502,7 @@ class Identify(NamedTuple):
 
 
 class AuditLines(NamedTuple):
-    """Lines for the audit log, which only apply writes."""
+    """Lines that the watch process has for the audit log, which only apply writes. `number` is their count."""
 
     number: int
     lines: bytes
@@ -538,8 +562,9 @@ class Identified(NamedTuple):
 
 
 class Progress(NamedTuple):
-    """Reports that the session has sent all changes up to `revision`. Sent every tick. `upcoming_compaction` is the
-    revision of a compaction that other members may have applied already, or 0."""
+    """Reports that apply has sent all changes up to `revision` in this session. Sent every tick. `upcoming_compaction`
+    is the revision of a compaction that this member has yet to apply, while other members may have done so; 0 if there
+    is none."""
 
     session: int
     sequence: int
@@ -550,8 +575,8 @@ class Progress(NamedTuple):
 
 
 class History(NamedTuple):
-    """The response to HistoryRequest: the requested changes in the revisions [first, covered]. There are none if the
-    sweep has reached `first`."""
+    """The response to HistoryRequest: the requested changes in the revisions [first, covered]. There are none if
+    revision `first` has been compacted and its changes are deleted. `compacted` is the store's compaction revision."""
 
     session: int
     id: int

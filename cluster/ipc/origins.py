@@ -15,14 +15,15 @@ from typing import NamedTuple
 
 PURGE_TICKS = 100
 CLOSED_MAX = 4096
-"""The most addresses of closed connections in one generation, of which two are kept. So an address is kept for at least
-PURGE_TICKS, or until this many more connections have closed."""
+"""How many addresses of a gateway's disconnected clients are collected before they replace the previous collection.
+That also happens every PURGE_TICKS. So an address stays known for at least that time, or until this many more clients
+have disconnected."""
 JSON_CALL = 3 << 30
-"""The two bits that are set in the id of a JSON call. An HTTP/2 stream id never has the upper bit, and the gateway's
-calls for gRPC clients never have the lower one."""
+"""The two bits that mark the id of a call as one from a JSON client. No call from a gRPC client has both: an HTTP/2
+stream id never has the upper bit, and the calls that the gateway makes for such a client never have the lower one."""
 WITHHELD = 1 << 63
-"""The bit that a gateway sets in a report of unread bytes if the client reads its connection, but gives the streams of
-those bytes no flow-control window."""
+"""A flag that a gateway adds when it reports to apply how many bytes of responses wait for a client. It means that the
+client reads its connection, but blocks those responses by HTTP/2 flow control."""
 
 
 class Origin(NamedTuple):
@@ -95,11 +96,13 @@ class Origins:
         return (clients and clients.get(connection)) or self._closed.get(key) or self._closed_earlier.get(key, "")
 
     def accepts_parts(self, identity: bytes, id: int) -> bool:
-        """Whether the response to this call may be sent in parts, which holds for the calls of a gateway's clients."""
+        """Whether the response to this call may be split into several records, because the call comes from a gateway on
+        behalf of one of its clients."""
         return bool(id >> 32 and identity in self._clients)
 
     def tick(self) -> None:
-        """Forget the gateways that have disconnected."""
+        """Every PURGE_TICKS, forget the gateways that have disconnected, and the older
+        addresses of disconnected clients."""
         self._ticks += 1
         if self._ticks % PURGE_TICKS == 0:
             self._closed_earlier = self._closed

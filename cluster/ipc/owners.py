@@ -22,7 +22,8 @@ from typing import Final, NamedTuple
 FIND_OWNER: Final = 127
 CHECK_WRITE: Final = 126
 METHODS: Final = (FIND_OWNER, CHECK_WRITE)
-"""The methods that are internal to a node. They are not in kvorum.wire.Method."""
+"""The numbers of the two calls that a gateway makes to apply about owners. They are internal to a node, and so are not
+in kvorum.wire.Method."""
 SEPARATOR: Final = b"\1"
 _REVISION_BYTES: Final = 8
 

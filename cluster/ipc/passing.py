@@ -32,8 +32,8 @@ from native.poller import STATE_BYTES, Poller
 
 HELLO_BYTES_MAX = 4096
 WAITING_MAX = 256
-"""The limit on connections that the watch process has not taken yet. So many fit into the link's buffer, if their
-Hellos have the usual size."""
+"""The limit on passed connections that the watch process has not taken yet. This many fit into the link's buffer, if
+their Hello requests have the usual size."""
 WAIT_SECONDS = 1.0
 """How long a connection may wait for the watch process to take it. It is ended after that."""
 TURN_CONNECTIONS = 64
@@ -41,7 +41,8 @@ _HELLO_SIZE = struct.Struct("<H")
 
 
 def asks_for_watches(batch: bytes) -> bool:
-    """Whether the batch is just a valid Hello that sets `watches`. Reception responds to all other Hellos."""
+    """Whether a client's batch consists of a valid Hello that sets `watches`, which asks for its connection to be
+    passed to the watch process. Apply responds to all other Hellos itself."""
     if len(batch) > HELLO_BYTES_MAX:
         return False
     try:
@@ -84,7 +85,8 @@ class Passer:
         self._overdue = 0  # connections that were ended, and are still in the link before those that wait
 
     def is_ready(self) -> bool:
-        """Whether the watch process is up and keeps up."""
+        """Whether another connection can be passed: the link to the watch process is open, no passed connection is
+        overdue, and not too many wait. This first reads the receipts, and opens the link if necessary."""
         self._read_receipts()
         if self._link is None:
             try:
@@ -196,7 +198,8 @@ class Adopter:
         return attached
 
     def tick(self) -> None:
-        """Listen again after a lack of descriptors, and send the receipts that found the link full."""
+        """Resume waking on the listener, if a lack of file descriptors made an accept fail. Also send the receipts that
+        did not fit into the link before."""
         self._wake_on(self.fd, True)
         self._send_receipts()
 

@@ -35,7 +35,8 @@ class Introduction(NamedTuple):
 
 
 class Verdict(IntEnum):
-    """A peer's response to an introduction. The numbers never change."""
+    """A peer's response to an introduction. EMPTY and STARTED accept the log id, and tell whether the peer itself has
+    data (STARTED) or not. REPLACED means that the peer knows another log of that member. The numbers never change."""
 
     EMPTY = 0
     STARTED = 1
@@ -43,8 +44,9 @@ class Verdict(IntEnum):
 
 
 class Introduced(NamedTuple):
-    """The response to Introduction: the verdict of `sender` on the receiver's log id. `held` is
-    the last durable index that `sender` knows for the receiver's store."""
+    """The response to Introduction: whether `sender` accepts `log_id` as the receiver's log. `held` is the last durable
+    index that `sender` knows for the receiver's store. If the receiver's log ends before it, the receiver runs on an
+    old copy of its data."""
 
     sender: int
     log_id: int
@@ -53,8 +55,11 @@ class Introduced(NamedTuple):
 
 
 class Members(NamedTuple):
-    """The newest membership that `sender` has (see MembershipApplied), sent periodically. A member that is new or was
-    down for long might know only members that have left, but the current members know its address."""
+    """The newest membership that `sender` has: the index of its log entry (`base`), and that entry's `data`.
+
+    Members send it periodically. A receiver that is new, or was down for long, might know only members that have left,
+    and learns of the current ones this way.
+    """
 
     sender: int
     base: int
@@ -91,7 +96,8 @@ class ApplicationRequest(NamedTuple):
 
 
 class PeerChange(NamedTuple):
-    """A ChangeMembership on its way to the leader."""
+    """A request to change the membership, which `sender` forwards to the leader. `request` is a packed ChangeRequest
+    (change_request.py), and `number` identifies it in a PeerRefusal."""
 
     sender: int
     number: int
@@ -99,7 +105,7 @@ class PeerChange(NamedTuple):
 
 
 class PeerRefusal(NamedTuple):
-    """A ChangeRefused on its way back. `refusal` is a Refusal."""
+    """The leader's refusal of the PeerChange `number`. `refusal` is the reason, a change_request.Refusal."""
 
     sender: int
     number: int
@@ -107,7 +113,8 @@ class PeerRefusal(NamedTuple):
 
 
 class PeerRequest(NamedTuple):
-    """A ForwardRequest or RelayRequest on its way to the leader."""
+    """A call from the apply process of `sender` to the leader's, such as a lease renewal. The raft processes carry it
+    without reading `body`."""
 
     sender: int
     number: int
@@ -115,7 +122,7 @@ class PeerRequest(NamedTuple):
 
 
 class PeerResponse(NamedTuple):
-    """A ForwardResponse on its way back."""
+    """The response to the PeerRequest `number`, for the receiver's apply process."""
 
     sender: int
     number: int

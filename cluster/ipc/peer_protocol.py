@@ -52,15 +52,17 @@ WANTS_CLOCKS: Final = 1 << 63
 """A bit in a PING's number that asks for the receiver's clocks. Releases before 0.3.0 never set this bit, and return it
 without a body."""
 PROBE: Final = 1 << 62
-"""A bit in a PING's number that marks the number as random instead of a time (cluster/replica/links/peer_probe.py)."""
+"""A bit in a PING's number that marks the PING as a probe, which checks that a connection leads to the intended member
+(cluster/replica/links/peer_probe.py). The number is then random, instead of the time of sending."""
 OFFERS_RETURN: Final = 1 << 61
-"""A bit in a PING's number which says that its sender reads the connection that carries it
-(cluster/replica/links/return_path.py)."""
+"""A bit in a PING's number by which the sender, which has dialled the connection, offers it for messages in the
+opposite direction too (cluster/replica/links/return_path.py)."""
 ASKS_INTRODUCTION: Final = 1 << 60
-"""A bit in the number of a PING that responds to OFFERS_RETURN. It asks for an INTRODUCTION instead of a PONG."""
+"""A bit in a PING's number that asks for an INTRODUCTION instead of a PONG. A member sends it on a connection that was
+offered with OFFERS_RETURN, so that the caller proves its identity."""
 RECONNECTED: Final = PROBE | 1 << 59
-"""The whole number of a PING which says that earlier messages of its sender may be lost
-(cluster/replica/links/member_link.py). Releases up to 0.6.0 take it for a probe."""
+"""The number of a special PING, which tells the receiver that the sender has replaced a connection, so that earlier
+messages may be lost (cluster/replica/links/member_link.py). Releases up to 0.6.0 take it for an ordinary probe."""
 
 UPGRADE_ALL: Final = (
     "which cannot be in a cluster with later releases: stop all members, and start all with the new release"

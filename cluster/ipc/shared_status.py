@@ -35,7 +35,8 @@ class SharedStatus:
         return self._status
 
     def set_apply_trouble(self, trouble: int) -> None:
-        """Publish apply's trouble, such as DISK_FULL. Only the apply process calls this."""
+        """Publish the reason why apply cannot serve clients, such as DISK_FULL, or NO_TROUBLE (message_types.py). Only
+        the apply process calls this."""
         self._apply[0] = trouble
 
     def apply_trouble(self) -> int:

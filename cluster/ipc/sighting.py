@@ -41,8 +41,8 @@ class Sighting(NamedTuple):
       receiver: the ID that the cluster has for this node's peer address; 0 if the node has asked a listed member.
       urls, removed: the peer URLs of the present and of the removed members, separated by commas. They are empty if the
         message has no membership.
-      token: that of the sender's settings; empty if the message has none.
-      cluster_tokens: the cluster's identity; empty if the message has none.
+      token: the sender's --initial-cluster-token; empty if the message has none.
+      cluster_tokens: all tokens with which the cluster's members have run; empty if the message has none.
       is_first_membership: no member has been added, removed or moved.
       has_begun: False if the sender may be a founder that waits for the first election, and so has no data.
     """
@@ -67,8 +67,8 @@ def from_roster(sender: int, history_id: int, receiver: int, roster: pb.Membersh
 
 
 def token_fingerprint(token: str) -> bytes:
-    """A short hash that identifies a cluster token. Anyone at the peer port can read it, so it differs from the digest
-    that an application to join must have."""
+    """A short hash that identifies a cluster token. Anyone at the peer port can read it. So it differs from the hash by
+    which a node with --auto-join proves that it knows the token (`token_digest`)."""
     return sha256(b"fingerprint " + token.encode()).digest()[:8]
 
 
@@ -101,7 +101,8 @@ def relation(config: NodeConfig, sighting: Sighting) -> Relation:
 
 
 def confirms_token(config: NodeConfig, sighting: Sighting) -> bool:
-    """Whether the cluster has the node's token, which may be the default. An address does not show that."""
+    """Whether the sighting proves that the cluster has the node's token, which may be the default one. This is stricter
+    than the relation OWN, for which a node without a token needs only a matching address."""
     return _has_listed_id(config, sighting) or (has_token(config) and relation(config, sighting) is Relation.OWN)
 
 
@@ -113,7 +114,8 @@ def has_listed_address(config: NodeConfig, sighting: Sighting) -> bool:
 
 
 def _has_listed_id(config: NodeConfig, sighting: Sighting) -> bool:
-    """Whether the cluster has an ID that the node derives from its settings. Even a heartbeat can show that."""
+    """Whether the sighting has a cluster ID or a member ID that the node derives from its --initial-cluster and token.
+    That needs no membership, so even the header of a heartbeat can show it."""
     if not config.snapshot_id and sighting.history_id == config.cluster_id:
         return True
     ids = {sighting.sender, sighting.receiver, *sighting.urls, *sighting.removed}
@@ -123,8 +125,9 @@ def _has_listed_id(config: NodeConfig, sighting: Sighting) -> bool:
 def _by_address(config: NodeConfig, sighting: Sighting) -> Relation:
     """The relation of a cluster to a node without a token, judged by the addresses in --initial-cluster.
 
-    A caller without a listed address has another name for this node, or has dialled an outdated DNS record. The latter
-    is proven when the member that it has called responds from elsewhere.
+    The cluster is the node's own if it responded at a listed address, or has a member at one. Otherwise it has called
+    this node either by another name, or through an outdated DNS record, and the relation is UNKNOWN. It is FOREIGN once
+    the member that the cluster meant to call is seen running elsewhere, which proves the outdated record.
     """
     if not sighting.receiver or has_listed_address(config, sighting):
         return Relation.OWN

@@ -67,8 +67,8 @@ SUBSCRIPTION_BYTES_MAX = 256
 CURVE_BYTES_MAX = 1024
 """The size limit for a subscriber's messages with CURVE. It fits the handshake: 257 bytes and ZeroMQ's metadata."""
 WATCH_MAX = 2
-"""The limit on messages with changes that are queued for each client. It is low, because what is queued for a gateway
-is no longer shared fairly."""
+"""The limit on messages with watch events that are queued for each client. It is low, because a gateway is one client
+for many watchers, and the watch process can share its output fairly among them only until it is queued."""
 SUBSCRIBERS_MAX = 10_000
 """The connection limit of the port for broadcasts. A connection uses 25 KB before it has subscribed to anything."""
 PEERS_MAX = 1_000
@@ -158,8 +158,9 @@ def peer_dealer(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK,
 
 
 def peer_request_socket(url: str, tls: PeerTls, network: PeerNetwork = _DEFAULT_NETWORK) -> Dealer:
-    """A socket for occasional requests to a peer: joining a cluster, and fetching a snapshot. Sends
-    fail while it is not connected. It sets no time to live, because its owner may wait for the disk."""
+    """A socket for occasional requests to a peer: joining a cluster, and fetching a snapshot. Sends fail while it is
+    not connected. Unlike `peer_dealer`, it does not ask the peer to close the connection after a silence, because the
+    process that uses it may be blocked by its disk."""
     host, port = _address(url)
     tls_config = _tls(url, tls, tls.client_certificate, tls.client_key)
     return Dealer(
@@ -308,8 +309,9 @@ def _bind(socket: zmq.Socket[bytes], fd: int) -> None:
 
 
 def shut_down(fd: int, port: int) -> None:
-    """Shut down libzmq's connection with this descriptor on a TCP port. libzmq might have closed it, and the number
-    might have been reused. So a duplicate of the descriptor is checked, and then shut down."""
+    """End the connection that libzmq has on descriptor `fd`, if that is still a TCP connection at the local `port`.
+    libzmq might have closed it, and the number might have been reused. So a duplicate of the descriptor is checked, and
+    then shut down."""
     with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
         copy = os.dup(fd)
         stack.callback(os.close, copy)

@@ -64,7 +64,9 @@ class Subscribers:
         self._refusals = log.RateLimited(60.0)
 
     def read(self, topics: Container[bytes]) -> list[Subscription | Exposed]:
-        """Read all requests that have arrived, and grant those for one of `topics`. The exposed topics come first."""
+        """Read all pending subscribe and unsubscribe requests, and grant the subscriptions to one of `topics`. Returns
+        an `Exposed` for each topic that may have gone to the wrong connection, and then a `Subscription` for each grant
+        and for each topic that has lost its last subscriber."""
         subscriptions: list[Subscription | Exposed] = []
         granted: set[bytes] = set()
         exposed: set[bytes] = set()

@@ -1,6 +1,7 @@
-"""Tickets, with which a member's fetcher proves to a peer that it belongs to that member.
+"""Tickets, with which a process that fetches a snapshot proves to a peer which member it belongs to.
 
-cluster/replica/links/snapshot_relay.py describes their use.
+A ticket is a salt and its HMAC under the node's secret token. The peer sends it to the member that it names, whose raft
+process confirms it (cluster/replica/links/snapshot_relay.py).
 """
 
 from __future__ import annotations

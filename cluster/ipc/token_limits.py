@@ -13,11 +13,12 @@ from __future__ import annotations
 from typing import Final
 
 TOKEN_BYTES_MAX: Final = 2048
-"""The size limit for a valid token. A gateway truncates longer ones to one byte more, so they stay invalid."""
+"""The size limit for a valid token. A gateway truncates a longer token to this limit plus one byte, so
+that it stays invalid."""
 SLOTS_MAX: Final = 4096
 """The number of token slots that a gateway reassigns. The watch process keeps as many for each connection."""
 PINNED_MAX: Final = 16384
-"""The number of token slots that a gateway never reassigns."""
+"""The number of token slots that a gateway never reassigns. They are for the users that client certificates name."""
 HIGHEST_SLOT: Final = 65535
 """The highest slot that fits into the `status` of a record."""
 

@@ -26,9 +26,11 @@ from native.poller import Dealer, Poller, Router
 _now: Final = time.monotonic
 TURN_FRAMES: Final = 4096
 TURN_BYTES: Final = 512 << 10
-"""The approximate limit on client input in one turn: up to 49,000 empty records. One large frame may exceed it."""
+"""The approximate limit on the bytes of client input that one pass of a process's loop reads. It also bounds the number
+of requests, at about 49,000 empty ones. One large frame may exceed it."""
 RETRY_MS: Final = 2
-"""The longest wait while a retry is pending for which no event might come, such as a send to a full queue."""
+"""The longest time that a process sleeps while it has something to retry, such as a send to a full queue, for which no
+event might wake it."""
 _METHOD_AT: Final = 4
 _HELLO: Final = int(wire.Method.HELLO)
 
@@ -78,8 +80,8 @@ class Ticker:
         return True
 
     def follow(self) -> bool:
-        """Follow a tick of the other process. Returns whether this one ticks too, which it does unless its own clock
-        has just ticked."""
+        """Handle a tick of the process that this one follows, and postpone this clock's own next tick. Returns whether
+        the caller should tick now, which it should unless it has ticked within the last half interval."""
         now = _now()
         self._next = now + 1.5 * self._seconds
         if now < self._last + 0.5 * self._seconds:
@@ -225,8 +227,8 @@ def begins_with_hello(batch: bytes) -> bool:
 
 
 def asks_for_chunks(batch: bytes) -> bool:
-    """Whether the batch begins with a Hello that sets `chunks`.
-    Reception responds to the Hello, also to a malformed one."""
+    """Whether a client's batch begins with a Hello that sets `chunks`. False for a malformed Hello. This only inspects
+    the batch: the response to the Hello is made elsewhere."""
     if not begins_with_hello(batch):
         return False
     end = wire.HEADER.size + wire.HEADER.unpack_from(batch)[0]
