@@ -34,10 +34,10 @@ CUT_OFF_ELECTIONS: Final = 3
 
 
 def out_of_touch_ticks(election_ticks: int) -> int:
-    """The number of ticks without contact after which a member counts as out of touch.
+    """The number of ticks without contact with the cluster after which a member assumes that it is missing commits.
 
-    An election without a split vote is over within two timeouts. Guarantee W10 (docs/reference/guarantees.md) moves
-    watches within three, and the rest of that time is left for the client to resume.
+    An election without a split vote is over within two election timeouts. Watches must move to another member within
+    three (W10 in docs/reference/guarantees.md), and the rest of that time is left for the client to resume.
     """
     return 2 * election_ticks + election_ticks // 4
 
@@ -70,8 +70,8 @@ class Availability:
         self.is_out_of_touch = False
         """Whether this member may be missing commits, for any reason.
 
-        This becomes true earlier than `is_cut_off`. It is for native streams,
-        which resume without an error for the application.
+        This becomes true earlier than `is_cut_off`. It is used to end native watch streams, which the client resumes at
+        another member without an error for the application.
         """
 
     def update(self, now: int, status: Status, apply_trouble: int) -> None:
@@ -106,7 +106,8 @@ class Availability:
         self.is_cut_off = self._is_leaderless and not must_leave
 
     def _on_status(self, now: int, status: Status) -> None:
-        """Record a new report of raft.
+        """Record a new report of raft: when the member last had contact with a leader, and whether the others can
+        serve.
 
         A restarted raft process knows nothing of earlier contacts, so what was known before still counts.
         """

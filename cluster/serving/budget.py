@@ -114,14 +114,19 @@ class Holder(Usage):
             self._count_ungranted()
 
     def add_owed(self, size: int) -> None:
-        """Count `size` more bytes of `building` as responses to writes, which begin without a grant."""
+        """Count `size` more bytes as ungranted, for unfinished responses to writes.
+
+        A write has been applied when its response is built, so it begins without a grant. The caller also charges these
+        bytes as `building`.
+        """
         self._owed += size
         self._count_ungranted()
 
     def grant(self, size: int) -> None:
-        """Grant memory to a response of this size, and end the grants of responses that the client has read.
+        """Grant `size` bytes to a response, so that they will not count as ungranted while it is unread.
 
-        `add_unread` cannot end them, because a response is briefly uncounted on its way to a socket or a gateway.
+        Earlier grants first shrink to what is still unread. `add_unread` cannot do that, because a response is briefly
+        uncounted on its way to a socket or a gateway.
         """
         self._granted = min(self._granted, self.unread) + size
         self._count_ungranted()
@@ -138,7 +143,10 @@ class Holder(Usage):
 
 
 def _fits(own: int, address: int, free: int) -> bool:
-    """Whether a connection with `own` bytes may hold more, if its address holds `address` and `free` are left."""
+    """Whether a connection that holds `own` bytes of one kind may hold more.
+
+    `address` is what all connections from its IP address hold, and `free` is what is left of the process's limit.
+    """
     return own < SMALL_BYTES or 4 * own + address < free
 
 
@@ -162,7 +170,10 @@ class Budget:
         self._stuck_bytes = 0
         self._stuck: dict[Holder, int] = {}  # what each had not read when the wait began
         self.on_refuse: list[Callable[[Holder], object]] = []
-        """Callbacks that fail a connection's parked reads, after its client has withheld flow control for too long."""
+        """Callbacks that fail a connection's reads that wait for memory.
+
+        They are called when its client has withheld flow control for WITHHELD_TICKS while memory was short.
+        """
 
     def open(self, address: str, disconnect: Callable[[], None] | None) -> Holder:
         """Create the holder of a new connection.
@@ -203,19 +214,20 @@ class Budget:
         return self.has_room(holder) and _fits(size, holder.address.building, SIZES.building - self.total.building)
 
     def keeps_up(self, holder: Holder) -> bool:
-        """Whether the client has read enough for further calls to start."""
+        """Whether the client has read enough of its responses for further calls to start."""
         return holder.ungranted < SMALL_BYTES or self._fits_ungranted(holder, 1)
 
     def _fits_ungranted(self, holder: Holder, weight: int) -> bool:
-        """Whether the connection's ungranted bytes are within its share of 1/`weight` of the memory for unread ones."""
+        """Whether the connection's ungranted bytes are within its share, if all connections share SIZES.unread /
+        `weight`."""
         free = min(SIZES.unread // weight - self.total.ungranted, SIZES.unread_max - self.total.unread)
         return _fits(holder.ungranted, holder.address.ungranted, free)
 
     def _may_grow(self, holder: Holder) -> bool:
         """Whether a job of this connection may take another step in building a large response.
 
-        The total is checked too, because a step adds far more than the SMALL_BYTES that every
-        connection may always hold.
+        The total is checked too, because a step adds far more than the SMALL_BYTES that every connection may always
+        hold.
         """
         return self.total.building <= SIZES.building and self.has_room(holder)
 
@@ -265,9 +277,10 @@ class Budget:
         return False
 
     def finish(self, holder: Holder, job: Share, size: int) -> None:
-        """Record that a step which `may_build` allowed has finished the response, and grant it its `size`.
+        """Record that a job has finished the response that `may_build` allowed, and grant the response its `size`.
 
-        A response that has passed others gets no grant. Call this before the response is charged.
+        A short response that has overtaken waiting ones gets no grant. Call this before the response is charged as
+        unread.
         """
         if job is not holder.passing:
             holder.grant(size)
@@ -284,7 +297,10 @@ class Budget:
             self._first = None
 
     def turn(self) -> None:
-        """Wake the jobs that can continue. Call it after each turn's jobs and output."""
+        """Wake the jobs that have memory again, and choose the *first* response if there is none.
+
+        Above SIZES.unread_max, it also disconnects the largest holders. Call it after each turn's jobs and output.
+        """
         if self.total.unread > SIZES.unread_max:
             self._disconnect_largest(SIZES.unread_max, {})
         if not self._waiting:
@@ -316,7 +332,11 @@ class Budget:
         return job
 
     def _starved(self) -> list[Holder]:
-        """The connections with parked jobs that cannot free memory by reading their own responses."""
+        """The connections with a job that waits for memory, and whose client will free none by reading.
+
+        Such a client has almost nothing to read, or withholds flow control. The second kind is included only while a
+        quarter of the memory for unread responses is free.
+        """
         spare = self._has_spare()
         return [
             holder
@@ -339,7 +359,8 @@ class Budget:
         self._disconnect_stuck()
 
     def _refuse_withheld(self) -> None:
-        """Fail the parked reads of clients that have withheld flow control for WITHHELD_TICKS while memory is short."""
+        """Fail the waiting reads of clients that have withheld flow control for WITHHELD_TICKS while memory is
+        short."""
         for holder in list(self._waiting):
             holder.withheld_ticks = holder.withheld_ticks + 1 if holder.withholds and not self._has_spare() else 0
             if holder.withheld_ticks > WITHHELD_TICKS:
@@ -366,8 +387,11 @@ class Budget:
     def _disconnect_largest(self, goal: int, before: dict[Holder, int]) -> None:
         """Disconnect clients until at most `goal` bytes are unread.
 
-        The first are those that have read nothing of what they had `before`, at the address that holds the most. Ended
-        connections are not counted: their memory is about to be released, so no other client should be dropped for it.
+        `before` has each connection's unread bytes at an earlier time. Clients whose unread bytes have not shrunk since
+        then go first. Next in priority are the address that holds the most, and then the largest connection.
+
+        Ended connections are not counted: their memory is about to be released, so no other client should be dropped
+        for it.
         """
         unread = sum([holder.unread for holder in self._holders])
         holders = [holder for holder in self._holders if holder.disconnect and holder.unread >= SMALL_BYTES]

@@ -41,7 +41,10 @@ class Sockets(Protocol):
 
 
 class OpenRecord:
-    """A record that can still be extended. It is encoded when its frame is made."""
+    """A message for a client that can still be extended while it is queued.
+
+    It is encoded only when the connection's queued messages (`records`) are joined into a frame for sending.
+    """
 
     def encode(self) -> bytes:
         raise NotImplementedError

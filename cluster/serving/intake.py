@@ -30,9 +30,10 @@ def is_long(frame: bytes) -> bool:
 
 
 def slices(frame: bytes) -> list[bytes]:
-    """Cut a batch into batches of SLICE_RECORDS records. Each repeats the session record that is in effect.
+    """Cut a frame, which is a batch of records (kvorum/wire.py), into batches of SLICE_RECORDS records.
 
-    A malformed batch stays whole, so that it is refused as a whole.
+    A SESSION record names the client session of the records after it, so each later batch begins with a copy of the
+    last one. A malformed batch stays whole, so that it is refused as a whole.
     """
     batches: list[bytes] = []
     at = 0
@@ -80,7 +81,10 @@ class Intake:
         """
 
     def add(self, connection: Connection, share: Share, frames: list[bytes], handle: Callable[[bytes], None]) -> None:
-        """Call `handle` for each of the `slices` of a frame, in a job below `share`."""
+        """Queue `frames`, and let a job below `share` call `handle` for each, in order.
+
+        Reading from the connection pauses while more than SMALL_BYTES are queued.
+        """
         waiting = self.inputs.get(connection.identity)
         if waiting is None:
             waiting = self.inputs[connection.identity] = _Input(self, connection, share)

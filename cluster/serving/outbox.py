@@ -25,14 +25,22 @@ from storage.sizes.memory import SIZES
 
 FRAME_BYTES = 128 << 10
 BUFFERED_BYTES = 16 << 10
-"""The amount that a socket's buffer takes at once. A connection's queue is measured only after more was sent."""
-PACED_BYTES = 512 << 10
-"""The backlog, up to the end of the last part, below which a native client gets the next part of a response.
+"""The bytes that the kernel's socket buffer is assumed to take at once.
 
-So parts and other responses do not hold each other up.
+The size of a connection's queue is measured only after more than this was sent.
+"""
+PACED_BYTES = 512 << 10
+"""The backlog below which a native client is sent the next part of a large response that is sent in parts.
+
+Only the bytes up to the end of the previous part count. So parts do not pile up ahead of other responses, and other
+responses do not hold back the next part.
 """
 RETRIES = 32
-"""The number of backlogs that a turn or a step retries, and of jobs that a turn wakes for each connection."""
+"""The size of one batch of the outbox's work.
+
+It limits the connections whose backlog is sent again at a time, and the waiting jobs that a turn wakes for one
+connection.
+"""
 RECENT_TICKS: Final = 2
 
 
@@ -68,9 +76,10 @@ class Outbox:
         return not connection.full
 
     def has_space_for_part(self, connection: Connection, job: Share) -> bool:
-        """Whether the job can send the next part of a response. If not, it is woken when it can.
+        """Whether the job can send the next part of a large response. If not, it is woken when it can.
 
-        Only a native client's parts are paced. A gateway takes parts at once, and interleaves them itself.
+        Only a native client's parts wait for PACED_BYTES. A gateway takes parts at once, and interleaves them with
+        other responses itself.
         """
         if connection.address and connection.backlog - connection.since_part >= PACED_BYTES:
             connection.paced[job] = None
@@ -164,7 +173,10 @@ class Outbox:
                 connection.since_part += len(frame)
 
     def _measure(self, connection: Connection) -> None:
-        """Update what the connection holds, and whether it is full."""
+        """Measure the connection's backlog, charge it to the budget, and update `full`.
+
+        If there is space again, the jobs that wait for it are woken, here or by the next `flush`.
+        """
         queued = self._sockets.queued_bytes(connection.identity)
         backlog = connection.unsent_bytes + queued
         if backlog and (queued < connection.queued_bytes or not connection.backlog):
@@ -197,7 +209,11 @@ class Outbox:
             self._recent.pop(connection, None)
 
     def _wake(self, connection: Connection) -> None:
-        """Wake one job of each client in rotation. If all were woken at once, most would find the connection full."""
+        """Wake up to RETRIES of the jobs that wait for space on the connection, unless it is full again.
+
+        A gateway's connection has the jobs of many clients, so they are taken round-robin, one job of each client. The
+        rest are left for the next turn: if all were woken at once, most would find the connection full.
+        """
         waiting = connection.waiting
         retries = 0 if connection.full else RETRIES
         for _ in range(retries):
@@ -221,6 +237,7 @@ class Outbox:
             self._scheduler.wake(self._job)
 
     def _retry_overdue(self) -> bool:
+        """Try again to send some of the backlogs that existed at the last tick. Returns whether more are left."""
         for _ in range(min(RETRIES, len(self._overdue))):
             connection = self._overdue.pop()
             self._send(connection)

@@ -161,6 +161,7 @@ def _checks(path: str, query: Mapping[str, list[str]]) -> list[str] | None:
 
 
 def _probe(probe: str, checks: Sequence[str], results: HealthChecks, *, verbose: bool) -> Steps[Page]:
+    """Run the `checks` of /livez or /readyz, record their results, and build the page."""
     lines = []
     failed = False
     for check in checks:
@@ -199,6 +200,7 @@ def _run_check(check: str, results: HealthChecks) -> Steps[str]:
 
 
 def _check_readiness(results: HealthChecks) -> Steps[str]:
+    """The reason why the node is not ready, or "" if it is ready or no reason is known."""
     if not (yield UnreadyQuery()):
         return ""
     failure, status = yield StatusQuery()

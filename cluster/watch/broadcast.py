@@ -55,7 +55,10 @@ TOPIC_BYTES = 16
 ENDED = (1 << 64) - 1
 """The value of `first` and `last` in a topic's final publication. No client has reached it, so all see a gap."""
 GROUPS_MAX = 10_000
-"""The most groups, because each costs a publication every few seconds. Further watchers stay on their streams."""
+"""The most groups at a time, because each costs a publication every few seconds.
+
+A watcher that would need a further group gets no topic, and is served on its stream.
+"""
 PUBLICATION_BYTES_MAX = 1 << 20
 """The most bytes of events in one publication.
 
@@ -64,14 +67,18 @@ libzmq limits the queue of a subscriber only in messages, so this limits the mem
 GRACE_TICKS = 100
 GAP_TICKS = 20
 IDLE_TICKS = 10
-"""The number of ticks without a publication after which a group that is behind `head` gets an empty one."""
+"""The number of ticks without a publication after which a group gets an empty one, if its last publication does not
+cover the newest revision."""
 HEARTBEAT_TICKS = 30
 """The interval at which an idle group gets an empty publication. Groups are checked every IDLE_TICKS."""
 
 
 @dataclass(init=False, slots=True, unsafe_hash=True)
 class ParsedChange:
-    """A change with the fields by which watchers are found."""
+    """One change of a key, with its kind (PUT or DELETE) and key decoded, so that its watchers can be found.
+
+    `event` is the encoded Event. `prev` is the key's encoded previous state, or b"".
+    """
 
     revision: int
     kind: int
@@ -127,7 +134,7 @@ class Group:
     last_event: the group has no event after this revision, as far as this process knows.
     covered: the last revision that a publication has covered.
     readers: the users who were given the topic.
-    gaps: those of the last GAP_TICKS, in order.
+    gaps: the runs of events that were not published in the last GAP_TICKS, in order.
     """
 
     __slots__ = ("covered", "gaps", "last_event", "published_at", "readers", "spec", "subscribed", "topic", "wanted_at")
@@ -197,8 +204,10 @@ class Groups:
         return self._by_topic
 
     def revoke_topics(self, may_read: Callable[[Owner, WatchSpec], bool], now: int) -> list[bytes]:
-        """Replace the topic of each group with a reader who has lost access to its range. Returns the final
-        publications of the old topics."""
+        """Replace the topic of each group that has a reader who has lost access to its range.
+
+        Returns the final publications of the old topics.
+        """
         groups = self._by_spec.values()
         revoked = [group.topic for group in groups if not all(may_read(reader, group.spec) for reader in group.readers)]
         return [last for topic in revoked for last in self.replace_topic(topic, now)]
@@ -235,14 +244,15 @@ class Groups:
         group.last_event = last
 
     def gaps(self) -> list[int]:
-        """The revisions from which subscribers might be about to repair a gap."""
+        """The first revision of each gap that arose in the last GAP_TICKS. Subscribers may be about to fetch it."""
         return [gap.first for gap, _ in self._gaps]
 
     def repair_from(self, spec: WatchSpec, revision: int) -> int:
-        """The revision from which a subscriber must fetch events,
-        if it has all before `revision` and has just seen a gap.
+        """The revision from which to send events to a subscriber who has seen a gap, and asks for them from `revision`
+        on.
 
-        Returns 0 if this process has left no such gap.
+        It is later than `revision` if the group is known to have had no events in between. Returns 0 if no recent gap
+        of this process explains the request.
         """
         group = self._by_spec.get(spec)
         if group is None:
@@ -280,8 +290,13 @@ class Groups:
         now: int,
         tombstones: Sequence[RangeTombstone] = (),
     ) -> Iterator[bytes]:
-        """The publications for `changes`, which are all up to revision `last`. `header` is a WatchResponse's header.
-        The subscribers of keys in `tombstones` see a gap, and get these changes from their streams."""
+        """Yield a publication for each subscribed group that has events in `changes`, and advance the groups'
+        positions.
+
+        `changes` are all new changes up to revision `last`. `header` is a WatchResponse's header. If a group's events
+        are too large, or one of the range `tombstones` deletes keys that it watches, its publication is empty. Its
+        subscribers then see a gap, and fetch the events from streams.
+        """
         by_group: dict[Group, list[ParsedChange]] = {}
         for change in changes:
             for interval in self._ranges.containing(change.key):

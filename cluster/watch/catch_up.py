@@ -4,6 +4,9 @@
                 ▲        ▲     (skipped: no    ▲
                 watchers join at their `next`   watcher)
 
+`head` is the newest revision, and the ring holds the latest changes in memory. A pass has a *scan*, the set of its
+watchers, in *bundles* by client and WatchSpec (cluster/watch/streams.py). It reads the changes in batches, *slices*.
+
 A pass reads each change once, and an index finds the watchers of it. So it costs the changes plus the matches, however
 many watchers it has. It waits for no client: a watcher that cannot keep up leaves, and joins again later.
 
@@ -40,7 +43,10 @@ from storage.mvcc.selected_history import Selected, pack
 from storage.protobuf import DELETE, PUT
 
 SLICE_BYTES = 256 << 10
-"""The size of a slice of changes while nothing is written. Such a slice takes about as long as a turn."""
+"""The size of a slice of changes while nothing is written.
+
+Handling such a slice takes about as long as one turn of a process's loop.
+"""
 SLICE_BYTES_MAX = 16 << 20
 """The size up to which writes can enlarge a slice of changes (HistoryRequest.bytes_max)."""
 SPEED = 3
@@ -74,9 +80,10 @@ def slice_bytes(written: int) -> int:
 
 
 class Slice(NamedTuple):
-    """All changes after a scan's position, up to revision `covered`.
+    """The changes that a pass handles in one piece: all after the position of its scan, up to revision `covered`.
 
-    If `compacted` is not 0, it is the compaction revision, and the first of these changes no longer exists.
+    If the first of these changes no longer exists, the slice is empty and `compacted` is the compaction revision.
+    Otherwise `compacted` is 0.
     """
 
     changes: Sequence[ParsedChange]
@@ -141,11 +148,15 @@ class CatchUp:
         return begun
 
     def adopt(self, scan: Scan) -> None:
-        """Let the synced scan of an earlier session with apply catch up, in a pass without a lane."""
+        """Start a pass for watchers that were synced, but have missed the changes between two sessions with apply.
+
+        `scan` holds these watchers. The pass belongs to no lane, so no other watcher joins it.
+        """
         self._begin(-1, scan, [])
 
     def oldest_needed(self) -> int:
-        """The first revision that a watcher whose client keeps up has not been sent."""
+        """The oldest revision that must still be sent to a watcher whose client keeps up. Compaction must not delete it
+        yet."""
         adopted = [running.scan.position + 1 for running in self._passes if running.scan.is_synced]
         return min([self._delivery.oldest_needed(), *adopted])
 
@@ -159,13 +170,17 @@ class CatchUp:
 
     @property
     def wanted(self) -> int:
-        """The first revision that must be fetched from apply; 0 if there is none. It stays until `on_history`."""
+        """The revision from which the next slice must be fetched from apply, or 0 if no pass needs one.
+
+        The value stays the same until `on_history` gets that slice.
+        """
         return self._fetching[0].scan.position + 1 if self._fetching else 0
 
     def wanted_bytes(self) -> int:
-        """The size of the slice to request from apply.
+        """The size of the slice to request from apply, which is larger the more was written since the pass's last
+        slice.
 
-        Each call restarts the count of writes that enlarge the slice.
+        Call it once for each request, because it resets that count of written bytes.
         """
         return self._slice_bytes(self._fetching[0])
 
@@ -182,6 +197,7 @@ class CatchUp:
         return pack([_selected(spec) for spec in specs])
 
     def on_history(self, item: History) -> None:
+        """Give a slice of history from apply to the pass that has asked for it, and wake that pass."""
         delivery = self._delivery
         fetching = self._fetching.popleft()
         assert item.first == fetching.scan.position + 1
@@ -199,7 +215,8 @@ class CatchUp:
     def _step(self, current: Pass) -> bool:
         """Run one step of a pass: get its next slice, admit waiting watchers, and match the slice with the scan.
 
-        Returns False if the pass has ended, or waits for history from apply.
+        A scan without watchers first skips ahead to the next one that waits. A scan that has reached `head` hands its
+        watchers over to the scan of new changes. Returns False if the pass has ended, or waits for history from apply.
         """
         delivery = self._delivery
         scan = current.scan
@@ -257,9 +274,9 @@ class CatchUp:
                 current.late = []
 
     def _admit(self, current: Pass, covered: int) -> bool:
-        """Add some of the waiting watchers whose `next` is at most `covered` to the scan.
+        """Add up to STEP_WATCHERS waiting watchers to the scan, if their `next` revision is at most `covered`.
 
-        Returns whether all have joined.
+        Returns True if no such watcher is left, and False if it must be called again.
         """
         waiting = current.waiting
         for _ in range(STEP_WATCHERS):
@@ -274,9 +291,9 @@ class CatchUp:
         return False
 
     def _abandon(self, current: Pass, compacted: int) -> bool:
-        """Take some bundles out of a scan whose next revision the sweep has deleted.
+        """Take up to STEP_WATCHERS bundles out of a scan whose next revision a compaction has deleted.
 
-        Returns True, so the job continues.
+        Their watchers are cancelled, or wait for another pass. Always returns True, so that the pass's job continues.
         """
         for bundle in list(islice(current.scan.bundles.values(), STEP_WATCHERS)):
             self._delivery.leave_swept(bundle, compacted)
@@ -290,7 +307,10 @@ def _selected(spec: WatchSpec) -> Selected:
 
 
 def _end_selection(current: Pass) -> None:
-    """Move the watchers that a selective request did not cover into this pass, or the next one if they are late."""
+    """Queue the watchers that were set aside because the slice being fetched did not include their keys.
+
+    Each waits for this pass, or for the next one if this pass is already beyond its `next` revision.
+    """
     for queued in current.unselected:
         heappush(current.waiting if queued[0] > current.reached else current.late, queued)
     current.selected = None

@@ -3,6 +3,9 @@
     account ──▶ client ─┬─ its tasks, in order: events, progress, checks of permissions
                         └─ each stream: unsent responses, stalled watchers, requests; at its end, removing its watchers
 
+A *parcel* is a batch of changes for all watchers of the same keys. A *bundle* is one client's watchers of those keys.
+A *task* does one thing, such as sending a parcel, for each of some watchers of a client.
+
 A step handles about STEP_WORK watchers or requests. A job that cannot send waits until it can, and costs nothing
 meanwhile. A client's tasks wait only briefly, and only if all of them would: for a full connection, or for the client's
 only stream. Otherwise the watcher is *stalled*: it gives up its queued events, and catches up when its stream is read.
@@ -51,11 +54,14 @@ from kvorum.wire import Kind
 STREAMS_MAX = 1_000_000
 STEP_WORK = 32
 WORK_BYTES: Final = 8 << 10
-"""The number of bytes sent that count as much work as handling one watcher."""
+"""The number of bytes sent that add 1 to `WatchClients.work`, as handling one watcher does."""
 WAIT_TICKS = 2
 """How many ticks a client's tasks wait for the client to read, before the watcher is stalled."""
 PATIENCE_TICKS = 20
-"""For how many ticks in total a watcher that is behind may wait for its client, and still count as current."""
+"""For how many ticks in total a watcher that has fallen behind may wait for its client to read.
+
+Until then, a compaction keeps the revisions that the watcher still needs.
+"""
 
 
 def _unset(stream: Stream) -> bool:
@@ -86,31 +92,39 @@ class WatchClients:
         self.all: dict[Client, None] = {}
         self.streams: dict[Stream, None] = {}
         self.requiring_leader: OrderedDict[Stream, int] = OrderedDict()
-        """The streams that require a leader, each with the tick at which it was opened, the oldest first
-        (cluster/watch/dismissal.py)."""
+        """The streams that require a leader, each with the tick at which it was opened, the oldest first.
+
+        cluster/watch/dismissal.py ends them when the member loses touch with the cluster.
+        """
         self.without_requirement: OrderedDict[Stream, int] = OrderedDict()
-        """The streams that require no leader, except those of a gateway's clients, each with the tick at which it was
-        opened, the oldest first."""
+        """The native streams that require no leader, each with the tick at which it was opened, the oldest first."""
         self.waiting: dict[Stream, None] = {}
         """The streams whose first request cannot be served yet (cluster/watch/requests.py)."""
         self.quiet: OrderedDict[Watcher, int] = OrderedDict()
         """The watchers with progress_notify, each with the tick of its last response, the oldest first."""
         self.current: dict[Watcher, int] = {}
-        """The watchers that are behind but still count as current, so that the sweep of a compaction waits for them.
+        """The watchers that were synced and have fallen behind. A compaction keeps the revisions that they still need.
 
-        Each has the value of `waited` at which that ends.
+        Each maps to a deadline: it loses this protection when `waited()` of its stream reaches that value.
         """
         self.with_tasks: dict[Client, None] = {}
         self.watcher_count = 0
         self.behind_count = 0
         self.unsent_events = 0
         self.work = 0
-        """Counts the watchers, requests and WORK_BYTES that jobs have handled."""
+        """A running total of the work done, by which a job limits the length of a step.
+
+        Handling a watcher or a request adds about 1, and sending a response adds 1 for every WORK_BYTES bytes. A step
+        ends when the total has grown by its limit, such as STEP_WORK.
+        """
         self.ticks = 0
         self.now = 0.0
         """The time at which this turn began, in seconds."""
         self.oldest_task = 0.0
-        """The earliest time at which a task that has begun in this turn was queued, in seconds."""
+        """The time at which the oldest of the tasks that began in this turn was queued, in seconds; inf if none began.
+
+        It feeds the metric of how long events wait.
+        """
         self._blocked: dict[Client, None] = {}  # the clients whose tasks wait
         self._count_by_spec: dict[WatchSpec, int] = {}
 
@@ -171,7 +185,10 @@ class WatchClients:
     # ---- streams
 
     def open(self, connection: WatchConnection, id: int, login: Login | None, *, accepts_shared: bool) -> Stream:
-        """Open a stream. Raises Refused if it is open already, and TooManyRequests."""
+        """Open a stream.
+
+        Raises Refused if it is open already, and TooManyRequests if the process has STREAMS_MAX streams.
+        """
         if id in connection.streams:
             raise errors.Refused(f"kvorum: stream {id} is already open", errors.Code.ALREADY_EXISTS)
         if len(self.streams) >= STREAMS_MAX:
@@ -196,7 +213,7 @@ class WatchClients:
             self.scheduler.wake(stream.job)
 
     def add_request(self, stream: Stream, request: Request) -> None:
-        """Queue a request. Raises TooManyRequests."""
+        """Queue a request on its stream. Raises TooManyRequests if the client's queued requests use up its memory."""
         if not self.budget.accepts_request(stream.client.holder):
             raise errors.TooManyRequests
         stream.client.holder.add_requests(len(request.payload) + ITEM_BYTES)
@@ -303,7 +320,10 @@ class WatchClients:
         self.set_state(watcher, WatcherState.CLOSED)
 
     def set_state(self, watcher: Watcher, state: WatcherState, bundle: Bundle | None = None) -> None:
-        """Move a watcher that is not closed to `state`, and from its bundle into `bundle`."""
+        """Set the state of a watcher that is not closed, and move it from its old bundle into `bundle`, if any.
+
+        This also updates `behind_count` and `current`.
+        """
         old = watcher.state
         left = watcher.bundle
         assert old is not WatcherState.CLOSED
@@ -411,7 +431,7 @@ class WatchClients:
             self.scheduler.wake(client.job)
 
     def unblock_all(self) -> None:
-        """Wake all clients whose tasks wait, so that they repeat the action that has returned False."""
+        """Wake all clients whose first task could not continue, so that it tries again."""
         for client in self._blocked:
             self.scheduler.wake(client.job)
 
@@ -422,8 +442,11 @@ class WatchClients:
         return not stream.paused and not stream.unsent and self._sender.accepts(stream.client, size)
 
     def move_resumption(self, watcher: Watcher, revision: int) -> None:
-        """Record that the watcher's client will resume at `revision` or later. Call it before the response that has
-        this effect is sent or deferred."""
+        """Record that the client would resume this watch at `revision` or later if it reconnected.
+
+        Call it before sending or deferring the response that moves the client on. It withdraws the watcher's bookmark
+        (see `send_bookmark`), which would move the client back.
+        """
         watcher.resumes_at = max(watcher.resumes_at, revision)
         self._withdraw_bookmark(watcher)
 
@@ -432,10 +455,10 @@ class WatchClients:
             self._sender.put_bookmark(watcher, [])
 
     def send(self, watcher: Watcher, responses: list[Response], resumes_at: int) -> bool:
-        """Send `responses` in order, after which the client would resume at `resumes_at`.
+        """Send `responses` in order. Returns False, and sends nothing, if the stream is not ready.
 
-        Returns False if the stream is not ready. Once the first response has been sent, the others count as sent. The
-        stream's job sends them from `unsent`.
+        Only the first is sent at once. The others are queued in the stream's `unsent`, and count as sent. `resumes_at`
+        is the revision at which a client that has received them all would resume the watch.
         """
         stream = watcher.stream
         if not self.is_ready(stream, _size(responses[0])):
@@ -448,7 +471,10 @@ class WatchClients:
         return True
 
     def send_parcel(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Send a whole parcel in one response, shared if possible. Returns False if the stream is not ready."""
+        """Send all events of a parcel in one response. Returns False if the stream is not ready.
+
+        A gateway gets a single copy of the response for all its watchers of that parcel.
+        """
         stream = watcher.stream
         resumes_at = parcel.changes[-1].revision + 1
         if not stream.accepts_shared:
@@ -467,7 +493,8 @@ class WatchClients:
         self._put(watcher.stream, notification)
 
     def send_bookmark(self, watcher: Watcher, notification: Response) -> bool:
-        """Give the gateway the watcher's bookmark.
+        """Give the gateway a *bookmark*: a progress notification that it keeps, to send if it must end the stream
+        itself.
 
         Returns False if the connection is full, so the task must try again.
         """
@@ -479,7 +506,10 @@ class WatchClients:
         return True
 
     def respond(self, stream: Stream, response: pb.WatchResponse) -> None:
-        """Send a short response that cannot be repeated. It precedes all later events."""
+        """Send a response without events, such as `created` or `canceled`, ahead of all later events.
+
+        Unlike events, it could not be produced again, so it is never refused. On a paused stream it waits in `unsent`.
+        """
         if stream.closed:
             return
         if stream.paused or stream.unsent:
@@ -524,7 +554,7 @@ class WatchClients:
         return True
 
     def tick(self, now: int) -> None:
-        """End the waits that have lasted too long. `now` counts ticks."""
+        """Advance to tick `now`: check the connections, and wake the clients whose tasks have waited for WAIT_TICKS."""
         self.ticks = now
         self.connections.tick()
         self.outbox.tick()
@@ -536,6 +566,7 @@ class WatchClients:
 
 
 def _charge_stream(holder: Holder, stream: Stream, sign: int) -> None:
+    """Charge the stream's queued requests and unsent responses to `holder` (`sign` 1), or release them (-1)."""
     holder.add_requests(sign * sum([len(request.payload) + ITEM_BYTES for request in stream.requests]))
     holder.add_building(sign * sum([_size(response) for response in stream.unsent]))
 

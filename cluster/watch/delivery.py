@@ -5,6 +5,10 @@
                      └─────▶ scans of watchers that are behind ├──▶ parcels ──▶ tasks of clients ──▶ responses
     apply's history ───────▶     (cluster/watch/catch_up.py) ──┘
 
+`head` is the newest revision that has arrived from apply. A *scan* goes through the changes in order, for a set of
+watchers. A *bundle* is one client's watchers of one WatchSpec in a scan. A *parcel* is a batch of changes for one
+WatchSpec, and a *task* in a client's queue sends it to each watcher of a bundle.
+
 A scan finds the bundles of a change in an index of ranges (cluster/watch/streams.py), so the cost of a change is
 proportional to its matches. All bundles of the same WatchSpec share one parcel, which is encoded once.
 
@@ -43,11 +47,15 @@ from storage.mvcc.range_tombstones import RangeTombstone
 from storage.sizes.memory import SIZES
 
 BUNDLE_BYTES = 1 << 20
-"""The queued bytes above which a bundle takes no further parcel, and leaves its scan."""
+"""The most bytes of changes that may be queued for a bundle.
+
+Above that, the bundle leaves its scan, and its watchers catch up later.
+"""
 DIRECT_WORK = 1024
 """The limit for the work of sending responses directly, without tasks, in one turn.
 
-A response counts 1 if it can be shared and otherwise 4, and 1 more for each WORK_BYTES.
+A response counts 1 on a gateway's stream, where watchers can share it, and 4 on a native stream. Every WORK_BYTES bytes
+of its size add 1.
 """
 JOINED_BYTES = 64 << 10
 """The size up to which a bundle's waiting parcels are joined, so that a busy process sends fewer responses."""
@@ -89,8 +97,12 @@ class Delivery:
         clients.resume = lambda watcher: self.place(watcher)
 
     def restart(self, head: int, compacted: int, term: int, *, keep_ring: bool) -> Scan | None:
-        """Begin a new session with apply, which sends the changes after `head`. Returns the scan of the previous
-        session if it must catch up."""
+        """Begin a new session with apply, which sends the changes after `head`.
+
+        If `head` differs from that of the last session, the synced watchers have missed changes. Their scan is then
+        replaced by an empty one, and returned so that the caller lets it catch up. Returns None if there are no such
+        watchers.
+        """
         previous: Scan | None = None
         if self.head != head:
             self.groups.restart(self.head + 1, head)
@@ -130,10 +142,10 @@ class Delivery:
         self._leave(bundle, lambda watcher: self.clients.set_state(watcher, WatcherState.SYNCED, target), done)
 
     def leave_swept(self, bundle: Bundle, compacted: int) -> None:
-        """Take a bundle out of a scan whose next revision the sweep has deleted.
+        """Take a bundle out of a scan whose next revision a compaction has deleted from the store.
 
-        The watchers that need this revision are cancelled. So are those that need another compacted one, unless they
-        are current. The others are placed again.
+        The watchers that need this revision are cancelled. So are those that need a later one below `compacted`, unless
+        the compaction still waits for them (`_is_patient`). The others go through `place` again.
         """
         assert bundle.scan is not None
         swept = bundle.scan.position + 1
@@ -164,12 +176,19 @@ class Delivery:
         scan.remove(bundle)
 
     def _is_patient(self, watcher: Watcher) -> bool:
-        """Whether the watcher counts as current: it is synced, or has not waited PATIENCE_TICKS for its client yet."""
+        """Whether a compaction must keep the revisions that the watcher needs.
+
+        It must if the watcher is synced, or has waited less than PATIENCE_TICKS for its client since it last was.
+        """
         until = self.clients.current.get(watcher, 0)
         return watcher.state is WatcherState.SYNCED or self.clients.waited(watcher.stream) < until
 
     def oldest_needed(self) -> int:
-        """The first revision that a current watcher, or a subscriber who is repairing a gap, has not been sent."""
+        """The oldest revision that a compaction must not delete yet, because it remains to be sent.
+
+        Only watchers that satisfy `_is_patient` count, and subscribers who may be about to fetch what a broadcast has
+        omitted. Other watchers are removed from `clients.current`.
+        """
         clients = self.clients
         needed = [self.head + 1, *self.groups.gaps()]
         needed += [task.first for client in clients.with_tasks for task in client.tasks if task.first]
@@ -186,7 +205,10 @@ class Delivery:
     # ---- matching
 
     def deliver(self, new: list[Change], revision: int, now: int) -> None:
-        """Queue all changes after `head` up to `revision` for the synced watchers. `now` counts ticks."""
+        """Advance `head` to `revision`, and pass the `new` changes to the ring, the groups and the synced watchers.
+
+        `now` counts ticks.
+        """
         self.head = revision
         tombstones: list[RangeTombstone] = []
         parsed = parse_changes(new, tombstones)
@@ -202,8 +224,11 @@ class Delivery:
     def match(
         self, scan: Scan, changes: Sequence[ParsedChange], tombstones: Sequence[RangeTombstone], covered: int
     ) -> int:
-        """Advance the scan to `covered`, with all changes and range tombstones after its position. Returns the number
-        of bundles that they concern."""
+        """Send or queue the changes for the scan's bundles that watch them, and advance the scan to `covered`.
+
+        `changes` and `tombstones` must be all from the scan's position up to `covered`. Returns the number of bundles
+        whose range they touch.
+        """
         by_interval: dict[Interval[Bundle], list[ParsedChange]] = {}
         if tombstones:
             by_interval = {interval: [] for interval in scan.ranges.all() if _in_any(interval, tombstones)}
@@ -253,7 +278,10 @@ class Delivery:
     def _queue(
         self, bundle: Bundle, parcel: Parcel, sharers: int, is_synced: bool, joined: dict[Parcel, Parcel]
     ) -> None:
-        """Queue a parcel for a bundle, joined to its last task if possible. A bundle without memory leaves its scan.
+        """Queue a task that sends the parcel to a bundle, or add the parcel to the bundle's last task if possible.
+
+        If the bundle or its client has too much queued already, the parcel is dropped instead: the bundle leaves its
+        scan, and its watchers catch up later.
 
         `sharers` is the number of bundles that share the parcel's memory. `joined` caches the result of joining each
         earlier parcel with this one.
@@ -294,8 +322,9 @@ class Delivery:
     # ---- sending
 
     def send(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Send the watcher the events of the parcel that it lacks, and stop before a large revision.
+        """Send the watcher the events of the parcel that it lacks.
 
+        It stops before a *large revision*, whose events must be fetched separately (cluster/watch/large_revisions.py).
         This is the action of a task, so it returns False if it must be repeated later.
         """
         if watcher.next > parcel.covered:
@@ -352,11 +381,14 @@ class Delivery:
         return encode_responses(watcher, changes, covered, header, self.response_bytes_max)
 
     def _on_parcel_refused(self, watcher: Watcher, parcel: Parcel) -> bool:
-        """Handle a parcel that the watcher's stream has refused. Returns False to try again, or True if it has stalled.
+        """Handle a parcel that the watcher's stream cannot take now: let the task wait, or stall the watcher.
+
+        Returns False if the task must try again, and True if the watcher was stalled: it has left its scan until its
+        client reads on.
 
         A watcher that stalls while it catches up keeps the rest of the parcel as unsent responses, if its client reads
-        and has the memory. If it lost the rest of its slice at each stall, it would advance by only one response for
-        each pass, however fast its client reads.
+        and has the memory. If it lost that rest at each stall, it would advance by only one response in each pass over
+        the history, however fast its client reads.
         """
         clients = self.clients
         stream = watcher.stream
@@ -405,7 +437,11 @@ class Delivery:
     # ---- revisions that delete very many keys
 
     def on_revision_part(self, item: RevisionPart) -> None:
-        """Handle the next changes of the large revision that is being fetched."""
+        """Collect the next changes of the large revision that is being fetched, and cancel watchers whose events get
+        too big.
+
+        After the last part, queue tasks that send the events, or that cancel the watchers if the revision is compacted.
+        """
         changes = self.without_compacted_prev(parse_changes(item.changes))
         for watcher, reason in self.large.add_changes(changes, self.response_bytes_max):
             self.cancel(watcher, pb.WatchResponse(header=self.header(), cancel_reason=reason))
@@ -446,9 +482,11 @@ class Delivery:
     # ---- progress
 
     def is_at(self, watcher: Watcher, revision: int) -> bool:
-        """Whether the watcher can be sent a progress notification for `revision`.
+        """Whether the watcher is synced, and its `next` is at most `revision` + 1, so it can be notified of that
+        progress.
 
-        The caller must be a task that was queued when `revision` was `head`, unless the watcher's bundle has no tasks.
+        This shows that all its events up to `revision` were sent only if the caller is a task that was queued when
+        `revision` was `head`, or if the watcher's bundle has no tasks.
         """
         bundle = watcher.bundle
         return bundle is not None and bundle.scan is self.synced and watcher.next <= revision + 1
@@ -467,9 +505,11 @@ class Delivery:
         self.clients.add_task(watcher.stream.client, Task({watcher: None}, action))
 
     def respond_with_progress(self, stream: Stream, all_streams: bool) -> None:
-        """Respond to a progress request after the queued events, if all watchers of the stream are then up to date. The
-        stream's later requests wait, so that it gets no new watcher meanwhile. With `all_streams`, the response also
-        covers the connection's other streams, or names them."""
+        """Respond to a progress request after the queued events, if all watchers of the stream are then up to date.
+
+        The stream's later requests wait, so that it gets no new watcher meanwhile. With `all_streams`, the response
+        reports the same progress for the connection's other streams, and lists those for which it may not hold.
+        """
         revision = self.head
         response = pb.WatchResponse(header=self.header(), watch_id=-1)
 
@@ -489,8 +529,11 @@ class Delivery:
         self.clients.add_task(stream.client, Task({}, lambda watcher: True, None, done))
 
     def _streams_not_at(self, client: Client, revision: int) -> list[int]:
-        """The streams of the client's connection that may not have been sent everything up to `revision`. The caller
-        is a task of `client`, which is ordered with the events of that client only."""
+        """The IDs of the streams of the client's connection that may not have been sent everything up to `revision`.
+
+        The caller is a task of `client`, which runs in order with the events of that client only. So the streams of the
+        connection's other users are always included.
+        """
         behind = []
         for stream in client.connection.streams.values():
             is_behind = stream.client is not client or bool(stream.unsent)

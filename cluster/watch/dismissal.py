@@ -36,9 +36,9 @@ from kvorum import errors
 from kvorum.wire import Method
 
 STEP_CLOSES = 64
-"""The limit for the streams and their watchers, counted together, that one step closes.
+"""The most streams and watchers, counted together, that are closed before other jobs get to run.
 
-A stream is never split between steps, so the last one can exceed the limit.
+A stream is always closed with all its watchers, so the last stream can exceed the limit.
 """
 
 
@@ -55,6 +55,8 @@ class Dismissal:
         """The revision of a compaction that other members may have applied already, or 0."""
 
     def tick(self, status: Status, apply_trouble: int) -> None:
+        """Start to close the streams that this member can no longer serve, and renew the bookmarks after a
+        compaction."""
         self._availability.update(self._clients.ticks, status, apply_trouble)
         if self._next_overdue() is not None:
             self._clients.scheduler.wake(self._job)
@@ -90,7 +92,8 @@ class Dismissal:
         clients.refuse(stream.connection, stream.id, Method.WATCH, error)
 
     def _rescues(self, watcher: Watcher, revision: int) -> bool:
-        """Whether the watcher's client can resume only if it is notified of `revision`."""
+        """Whether the client would resume the watch at a compacted revision, and a notification of `revision` prevents
+        that."""
         if watcher.resumes_at < self.upcoming_compaction <= revision + 1:
             return True
         return watcher.resumes_at < self._delivery.compacted <= revision + 1
@@ -114,12 +117,12 @@ class Dismissal:
         return stream
 
     def _oldest(self, streams: OrderedDict[Stream, int]) -> Stream | None:
-        """The oldest of the streams, if it is old enough to be closed."""
+        """The oldest of the streams, if it has been open for at least an election timeout; otherwise None."""
         stream = next(iter(streams), None)
         return None if stream is None or self._clients.ticks - streams[stream] < self._election_ticks else stream
 
     def _close_overdue(self) -> bool:
-        """Close some of the overdue streams. Returns whether more are left."""
+        """Close some of the streams that must end now. Returns whether more are left."""
         clients = self._clients
         limit = clients.work + STEP_CLOSES
         while (stream := self._next_overdue()) is not None:

@@ -98,7 +98,10 @@ def encode_response(header: bytes, watch_id: int, events: Sequence[bytes], extra
 
 
 def count_events(response: Response) -> int:
-    """The number of events in a response. It is too low for a large revision, where one part holds several events."""
+    """The number of events in a response, counted as its parts after the first three.
+
+    The count is too low where several events were joined into one part.
+    """
     return max(len(response) - 3, 0)
 
 
@@ -108,7 +111,10 @@ def watch_id_of(response: Response) -> int:
 
 
 def bookmark_record(watcher: Watcher, response: Response) -> bytes:
-    """The record that gives a gateway the watcher's bookmark. An empty `response` withdraws it."""
+    """Encode a *bookmark*: a progress notification that a gateway keeps, to send if it must end the stream itself.
+
+    An empty `response` withdraws the watcher's bookmark.
+    """
     return wire.join(Method.WATCH, BOOKMARK, 0, watcher.stream.id, [BOOKMARK_HEAD.pack(watcher.id), *response])
 
 

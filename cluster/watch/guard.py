@@ -49,7 +49,10 @@ def _access(rules: Auth, name: str) -> object:
 
 
 ANONYMOUS = Owner("", 0)
-"""The reader of a topic that was given out while auth was off. It counts as a user without permissions."""
+"""The user who is recorded as knowing a broadcast's topic, if the topic was given out while auth was off.
+
+This user has no permissions, so the topic is replaced when auth is enabled.
+"""
 
 
 class Login:
@@ -100,7 +103,7 @@ class Guard:
     def begin(self, *, guarded: bool) -> None:
         """Reset the rules and the token lookups for a new session with apply.
 
-        If the session is `guarded`, its first message has the rules, and requests wait for it.
+        `guarded` says that auth is on. Apply's first message then has the rules, and requests wait for it.
         """
         self._auth = None if guarded else Auth()
         for login in self._lookups.values():
@@ -108,6 +111,7 @@ class Guard:
         self._lookups.clear()
 
     def set_rules(self, rules: bytes) -> None:
+        """Adopt new rules. Watches that they no longer permit lose the right to resume with an invalid token."""
         old = self._last_rules
         new = self._auth = self._last_rules = auth.unpacked(rules)
         self._rules += 1
@@ -138,10 +142,10 @@ class Guard:
         return self._slots.get(identity, {}).get(slot) or Login(b"")
 
     def must_wait(self, login: Login | None, now: int) -> bool:
-        """Whether requests of a stream must wait: for the rules, or for the user of its token. `now` counts ticks.
+        """Whether a stream's requests must wait for the rules, or for the user of its token. `now` counts ticks.
 
-        While auth is off, no watch waits. The token is still resolved,
-        so that watches can continue when auth is enabled.
+        Asks apply for that user, unless a recent result is cached or a lookup is in flight. While auth is off, no
+        request waits. The token is still resolved, so that watches can continue when auth is enabled.
         """
         if self._auth is None:
             return True
@@ -193,7 +197,9 @@ class Guard:
 
     def refusal(self, login: Login | None, start: bytes, end: bytes | None) -> str:
         """etcd's error text if the client is not authorized to watch [start, end), else "".
-        `end` None means unbounded."""
+
+        `end` None means unbounded.
+        """
         if not self.on:
             return ""
         if login is None:
@@ -204,7 +210,10 @@ class Guard:
         return self.owner_refusal(owner, start, end)
 
     def owner(self, login: Login | None) -> Owner | None:
-        """The owner of a watch that is authorized now. None if auth is off, or if the client has no user."""
+        """The owner to record for a watch that is authorized now: the client's user, with the current auth revision.
+
+        None if auth is off, or if the client has no user.
+        """
         if login is None or not login.user or not self.on:
             return None
         assert self._auth is not None
@@ -228,12 +237,15 @@ class Guard:
     # ---- topics of broadcasts
 
     def reader(self, login: Login | None) -> Owner:
-        """The reader to record when an authorized client is given a topic. `permits` checks it later."""
+        """The user to record as knowing a broadcast's topic, when an authorized client is given that topic.
+
+        After a change of the rules, `permits` checks whether this user may still read the broadcast's keys.
+        """
         if login is None or not self.on:
             return ANONYMOUS
         assert self._auth is not None
         return Owner(login.user, self._auth.added.get(login.user, 0))
 
     def permits(self, reader: Owner, spec: WatchSpec) -> bool:
-        """Whether a reader is still authorized after a change of the rules."""
+        """Whether a user who knows a broadcast's topic may still read the keys of `spec`."""
         return not self.on or self._may_read(reader, spec.key, spec.stop)

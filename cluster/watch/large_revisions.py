@@ -61,10 +61,8 @@ class LargeRevisions:
         self.waiting: dict[Watcher, int] = {}
         """The watchers that wait for a large revision, each with that revision."""
         self.ready: dict[Watcher, FetchedRevision] = {}
-        """The result of the last fetch for each watcher, until the tasks that send it are done.
-
-        The next fetch waits for that.
-        """
+        """The fetched events for each watcher, kept until they have been sent. No new fetch begins before this is
+        empty."""
         self.fetching = 0
         """The revision that is being fetched, 0 for none."""
         self._recipients: list[Watcher] = []
@@ -99,8 +97,11 @@ class LargeRevisions:
         return self.fetching
 
     def add_changes(self, changes: Sequence[ParsedChange], bytes_max: int) -> list[tuple[Watcher, str]]:
-        """Add the next changes of the revision. `bytes_max`: the size limit of a fragment. Returns the watchers that
-        must be cancelled, each with the reason."""
+        """Encode and store the next changes of the revision, for each WatchSpec that they match.
+
+        `bytes_max` is the size limit of a fragment. Returns the watchers that must be cancelled because their events
+        exceed the memory limit, each with the reason.
+        """
         by_spec: dict[WatchSpec, list[bytes]] = {}
         for change in changes:
             for interval in self._specs.containing(change.key):
@@ -142,7 +143,10 @@ class LargeRevisions:
         return cancelled
 
     def end(self) -> list[Watcher]:
-        """End the fetch: the revision is complete or compacted. Returns the watchers that it was fetched for."""
+        """End the fetch, because the revision is complete or compacted, and put each watcher's events into `ready`.
+
+        Returns these watchers.
+        """
         watchers = self._recipients
         revision = self.fetching
         self._recipients = []

@@ -26,13 +26,15 @@ from native.call_meter import CallMeter
 Context = zmq.Context[zmq.Socket[bytes]]
 _now: Final = time.monotonic
 PIPE_BYTES = 128 << 10
-"""The bytes received from apply in one turn from which its socket counts as full.
+"""The bytes received from apply in one turn at which this process assumes that apply has filled the socket.
 
-It is less than the buffer of a socket between two processes (on Linux 208 KiB, including overhead).
+It then does not pause. The value is below the buffer of a local socket (on Linux 208 KiB, including overhead).
 """
 UNUSED_TICK_MS: Final = 300
-"""The tick interval of an unused watch process. It must be short: a process without a turn in a third of WatchdogSec
-counts as hung."""
+"""The tick interval while the process has no watchers.
+
+It must be short: a process whose loop has not run for a third of systemd's WatchdogSec counts as hung.
+"""
 
 
 class WatchLink:
@@ -124,7 +126,10 @@ class WatchLink:
         self._limit.forget_all()
 
     def _adopt(self) -> None:
-        """Take connections from the request port, and respond to their Hellos. The process sees only what follows."""
+        """Take over the connections that apply has accepted on its port and passed on, because they are for watches.
+
+        Each client's first message, its Hello, is acknowledged here. `receive` yields only the later ones.
+        """
         for identity, hello in self._adopter.take():
             self._meter.received(identity, hello, _now())
             if asks_for_chunks(hello):

@@ -19,11 +19,12 @@ WORK_FACTOR: Final = 20
 SECONDS_MIN: Final = 0.001
 SECONDS_MAX: Final = 0.018
 RARE_SECONDS: Final = 0.05
-"""The gap between two deliveries from which there is nothing to batch, and so no pause."""
+"""The time between two deliveries at or above which no pause follows: changes are too rare to be batched."""
 IDLE_SECONDS: Final = SECONDS_MAX / 2
-"""The idle time before a delivery from which the caller neither measures contention nor pauses.
+"""The shortest idle time before a delivery for which the watch loop skips the Pacer, and so does not pause.
 
-Even the longest pause would then collect little, and reading the measure costs as much as a small delivery.
+With changes that rare, even the longest pause would collect few, and measuring the wait for a CPU costs as much as a
+small delivery.
 """
 _WEIGHT: Final = 0.25
 """The weight of the last delivery in the moving average of the time spent waiting for a CPU."""

@@ -83,8 +83,11 @@ class RequestHandler:
             clients.waiting.clear()
 
     def cancel_unauthorized(self) -> None:
-        """Cancel the watchers that the current rules no longer permit: after the events that are queued for them, and
-        before any later ones. A check that is queued and has not begun serves for these rules too."""
+        """Queue a task for each client that cancels the watchers which the current auth rules no longer permit.
+
+        It runs after the events that are already queued, and before any later ones. A client gets no second such task
+        while one has not begun.
+        """
         self._clients.unblock_all()
         if self._guard.on:
             for client in self._clients.all:
@@ -157,7 +160,11 @@ class RequestHandler:
         return True
 
     def _login(self, stream: Stream, request: pb.WatchCreateRequest) -> Login | None:
-        """The credentials for this request: the stream's or, with an invalid token, those of the resumed watch."""
+        """The credentials with which to authorize a create request.
+
+        They are the stream's. If its token is invalid and the request resumes an earlier watch of this connection, they
+        are those of that watch (cluster/watch/resumptions.py).
+        """
         login = stream.login
         if login is None or login.user:
             return login
@@ -169,6 +176,12 @@ class RequestHandler:
         return self._guard.refusal(self._login(stream, request), start, exclusive_end(start, request.range_end))
 
     def _create(self, stream: Stream, request: pb.WatchCreateRequest) -> None:
+        """Serve a WatchCreateRequest: check and audit it, add the watcher, respond, and start to deliver its events.
+
+        If the client accepts broadcasts and enough watchers have the same spec, the response names a topic to subscribe
+        to. A watcher that starts at a compacted revision is cancelled at once, unless it fetches events that a
+        broadcast has just omitted.
+        """
         login = self._login(stream, request)
         owner = self._guard.owner(login)
         refusal = None
@@ -211,7 +224,7 @@ class RequestHandler:
         repair_from = self._groups.repair_from(watcher.spec, watcher.next) if request.broadcast else 0
         if repair_from:
             watcher.next = repair_from
-            self._clients.set_state(watcher, WatcherState.SYNCED)  # as it was on its topic, so that it stays current
+            self._clients.set_state(watcher, WatcherState.SYNCED)  # so that a compaction waits for it
             self._delivery.place(watcher)
         elif watcher.next < self._delivery.compacted:
             self._delivery.cancel_compacted(watcher, self._delivery.compacted)

@@ -28,7 +28,10 @@ class Ring:
         self._bytes = 0
         self.floor = 0
         self.added = 0
-        """The total size of all changes that were ever added, plus ROW_BYTES for each."""
+        """The total size of all changes that were ever added, in bytes, with an overhead of ROW_BYTES for each.
+
+        Its growth tells how much was written while a watcher was catching up.
+        """
 
     def restart(self, floor: int) -> None:
         """Drop everything: the changes up to `floor` are unknown."""
@@ -78,5 +81,6 @@ class Ring:
         return self._sizes[at] + ROW_BYTES * len(self._blocks[at])
 
     def tombstones(self, first: int, last: int) -> list[RangeTombstone]:
-        """The range tombstones of these revisions, which are above the floor."""
+        """The range tombstones (mass deletions) of the revisions from `first` to `last`. `first` must be above
+        `floor`."""
         return [tombstone for tombstone in self._tombstones if first <= tombstone.main <= last]

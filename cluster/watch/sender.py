@@ -19,10 +19,10 @@ from kvorum import wire
 from kvorum.wire import Kind, Method
 
 COPIES_PER_BYTE: Final = 8
-"""The number of bytes copied by a gateway that count as one byte of a frame.
+"""The divisor by which a shared record's size is discounted when it is counted again for each of its watchers.
 
-A gateway copies a shared record for each of its watchers.
-Counting the copies keeps the work that is queued for it short.
+The record is sent once, but the gateway copies it for each watcher. Counting these copies towards the size of a frame
+limits the work that one frame causes there.
 """
 _TARGET_BYTES: Final = 16
 _WATCH: Final = int(Method.WATCH)
@@ -30,7 +30,10 @@ _MESSAGE: Final = int(Kind.STREAM_MESSAGE)
 
 
 class _SharedRecord(OpenRecord):
-    """A record that sends one parcel to several watchers of a gateway. More can join while it is in `open_records`."""
+    """A record that sends the same events (a parcel) to several watchers of a gateway.
+
+    Further watchers can be added until it is encoded, which removes it from `open_records`.
+    """
 
     def __init__(
         self,
@@ -83,15 +86,21 @@ class Sender:
         self._outbox.put(stream.connection, wire.join(_WATCH, _MESSAGE, 0, stream.id, response))
 
     def put_bookmark(self, watcher: Watcher, response: Response) -> None:
-        """Replace the watcher's bookmark at the gateway. An empty `response` withdraws it."""
+        """Replace the watcher's *bookmark*: the progress notification that the gateway sends if it ends the stream
+        itself.
+
+        An empty `response` withdraws the bookmark.
+        """
         watcher.has_bookmark = bool(response)
         self._number = watcher.stream.last_record = self._number + 1
         self._outbox.put(watcher.stream.connection, bookmark_record(watcher, response))
 
     def put_shared(self, watcher: Watcher, parcel: Parcel) -> int:
-        """Send a whole parcel on a stream that accepts shared records.
+        """Send a parcel's events to a gateway's watcher, by adding it to a shared record of that parcel or starting
+        one.
 
-        Returns the bytes that it counts for in a frame.
+        Returns the bytes that this adds to the size of the connection's next frame, with the gateway's copy
+        (COPIES_PER_BYTE).
         """
         stream = watcher.stream
         connection = stream.connection

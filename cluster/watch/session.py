@@ -42,9 +42,9 @@ More frequent acknowledgements would only wake apply: its flow-control window is
 (cluster/apply/watch_feed.py).
 """
 PARTS_AHEAD = 2
-"""The number of parts of a large revision that are requested ahead while nothing is written.
+"""The number of requests in flight for parts of a revision that is too large for one message.
 
-With writes, the number grows in proportion to `slice_bytes`.
+With concurrent writes, the number grows by the same factor as `slice_bytes`, so that the fetch outpaces them.
 """
 
 
@@ -68,7 +68,7 @@ class ApplySession:
         self._sequence = 0
         self._acknowledged = 0
         self._unacknowledged_bytes = 0
-        self._needed = 0  # see WatchAck
+        self._needed = 0  # the oldest revision that watchers need, as last reported in a WatchAck
         self._apply_ticked = False  # since the last tick
         self._undelivered: list[Change] = []
         self._undelivered_bytes = 0
@@ -129,15 +129,24 @@ class ApplySession:
             self.restart()
 
     def on_progress(self, compacted: int, term: int) -> None:
+        """Record the compaction revision and term from apply's periodic report.
+
+        After a compaction, tell apply the oldest revision that watchers still need, so that it can delete the earlier
+        ones.
+        """
         self._apply_ticked = True
         self._delivery.compacted = compacted
         self._delivery.term = term
-        if compacted > self._needed:  # the sweep waits for this report
+        if compacted > self._needed:  # apply deletes the compacted revisions only after this report
             self._needed = self._catch_up.oldest_needed()
             self._acknowledge()
 
     def tick(self) -> None:
-        """Acknowledge new messages, or probe a silent apply: a restarted one responds with WatchLost."""
+        """Send apply an acknowledgement if messages have arrived since the last one, or if apply has been silent for a
+        tick.
+
+        If apply is silent because it has restarted, it responds with WatchLost.
+        """
         if self.id and (not self._apply_ticked or self._acknowledged != self._sequence):
             self._acknowledge()
         self._apply_ticked = False
@@ -191,8 +200,10 @@ class ApplySession:
         return self._history_requested or self._delivery.large.fetching > 0
 
     def fetch(self) -> None:
-        """Request from apply what watchers lack and the ring does not hold. One slice of history is requested at a
-        time, so a turn of apply reads at most one."""
+        """Request from apply the older changes and the large revisions that watchers wait for.
+
+        One slice of history is requested at a time, so a turn of apply reads at most one.
+        """
         delivery = self._delivery
         oldest = 0 if self._history_requested else self._catch_up.wanted
         if oldest:
@@ -215,8 +226,10 @@ class ApplySession:
             self._catch_up.on_history(item)
 
     def _request_parts(self) -> None:
-        """Request the next changes of a large revision (cluster/watch/large_revisions.py). Like a slice of history,
-        they must outpace the writes."""
+        """Request the next parts of a large revision (cluster/watch/large_revisions.py).
+
+        The more was written since the last call, the more parts are requested, so that the watchers can catch up.
+        """
         added = self._delivery.ring.added
         ahead = PARTS_AHEAD * slice_bytes(added - self._written) // slice_bytes(0)
         self._written = added

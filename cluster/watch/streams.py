@@ -29,7 +29,10 @@ from kvorum import etcd_pb2 as pb
 
 NEVER: Final = -1
 BUFFERS_BYTES = 16 << 20
-"""The most bytes that a client is assumed to accept without reading them: the largest window of gRPC for Go."""
+"""The most bytes that a client's buffers are assumed to take while its application does not read.
+
+It is the largest flow-control window of gRPC for Go.
+"""
 
 Response = list[bytes]
 """An encoded WatchResponse, in parts."""
@@ -70,9 +73,12 @@ def spec_of(request: pb.WatchCreateRequest) -> WatchSpec:
 
 
 class Watcher:
-    """One watch of one stream. `next`: the first revision that has not been sent to it (cluster/watch/watchd.py).
-    `resumes_at`: the lowest revision at which a client library would resume it, after the responses so far.
-    `owner` is None until the watch has been authorized, which does not happen while auth is off."""
+    """One watch of one stream.
+
+    `next` is the first revision that has not been sent to it. `resumes_at` is the lowest revision at which a client
+    library would resume the watch after a reconnect, given the responses so far. `owner` is the user whose permission
+    the watch depends on. It is None until the watch has been authorized, which does not happen while auth is off.
+    """
 
     __slots__ = (
         "bundle",
@@ -138,9 +144,10 @@ class Scan:
         self.ranges: RangeIndex[Bundle] = RangeIndex()
         self.bundles: dict[tuple[Client, WatchSpec], Bundle] = {}
         self.is_synced = True
-        """Whether the scan's watchers are SYNCED.
+        """Whether the scan's watchers are in the state SYNCED, and not CATCHING_UP.
 
-        They stay so if it has missed changes between two sessions with apply.
+        It stays True for a scan of new changes that must fetch some from history, because its session with apply was
+        interrupted.
         """
 
     def bundle(self, client: Client, spec: WatchSpec) -> Bundle:
@@ -192,8 +199,11 @@ class Parcel:
 
 
 class Task:
-    """Calls `action` for each of `watchers`, as they are when the task begins, and then `done`. An action returns False
-    if it must be repeated later. With a `bundle`, watchers that have left it are skipped."""
+    """A piece of work in a client's queue: call `action` for each of `watchers`, and then `done`.
+
+    `watchers` is copied when the task begins. An action returns False if it must be repeated later. With a `bundle`,
+    watchers that have left it are skipped.
+    """
 
     __slots__ = ("action", "bundle", "done", "first", "held", "parcel", "queued_at", "rest", "size", "watchers")
 
@@ -233,7 +243,10 @@ class Client:
         self.parcels = 0  # the number of its tasks that have a parcel
         self.watchers: dict[Watcher, None] = {}
         self.extensible: dict[Bundle, Task] = {}
-        """The last task of each bundle, if it has not begun and only parcels follow it. Later changes can join it."""
+        """For each bundle, the queued task to which its further changes can be added, instead of queuing a new task.
+
+        An entry is removed when its task begins, or when a task that sends no changes is queued behind it.
+        """
         self.streams = 0
         self.recheck: Task | None = None  # the last task that checks its permissions
         self.bookmarking: Task | None = None  # the last task that renews its bookmarks
@@ -297,12 +310,15 @@ class Stream:
 
     @property
     def is_read(self) -> bool:
-        """Whether the stream's client has shown that it reads: it has resumed, or taken more than buffers hold."""
+        """Whether the stream's client has shown that it reads.
+
+        It has if it read on after the stream was paused or full, or if it was sent more than BUFFERS_BYTES.
+        """
         return self.has_resumed or self.sent_bytes > BUFFERS_BYTES
 
     @property
     def is_untried(self) -> bool:
-        """Whether the stream belongs to a gateway's client that has yet to show that it reads."""
+        """Whether the stream belongs to a gateway's client, and `is_read` is still False."""
         return self.client.number > 0 and not self.is_read
 
 

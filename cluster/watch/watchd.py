@@ -101,7 +101,10 @@ if TYPE_CHECKING:
 
 STEP_NOTIFICATIONS: Final = 64
 BUNDLES_PER_TURN = 200
-"""How much fan-out (Delivery.fan_out) holds new changes back by one turn, while jobs are ready."""
+"""The number of matches in the last delivery (Delivery.fan_out) for each turn that new changes are held back.
+
+See `Watchd._turns_to_hold`.
+"""
 HELD_TURNS_MAX = 8
 DETACH_TICKS = 50
 """The number of ticks without watch streams and subscribers after which the session with apply ends."""
@@ -111,14 +114,17 @@ class Link(Sockets, Protocol):
     """The connections of the watch process."""
 
     def receive(self, topics: Container[bytes]) -> Iterable[Tick | ClientFrame | Subscription | Exposed | Message]:
-        """The input that has arrived. Clients can subscribe only to `topics`. An Exposed item comes before any input
-        that makes this process publish events."""
+        """The input that has arrived. Clients can subscribe only to `topics`.
+
+        An Exposed item names a topic that an unauthorized subscriber may receive. It comes before any input that makes
+        this process publish events.
+        """
         ...
 
     def to_apply(self, message: Message) -> None: ...
 
     def reports(self) -> tuple[Status, int]:
-        """Raft's last status, and apply's trouble (cluster/ipc/shared_status.py)."""
+        """Raft's last status, and the code of what keeps apply from serving, or 0 (cluster/ipc/shared_status.py)."""
         ...
 
     def visible_revision(self) -> int:
@@ -372,6 +378,7 @@ class Watchd:
     # ---- time
 
     def _tick(self) -> None:
+        """Do the periodic work: end or reopen the session with apply, tick the components, and update the gauges."""
         session = self._session
         self._ticks += 1
         if self._clients.streams or self._groups.subscribed:
@@ -401,7 +408,10 @@ class Watchd:
         metrics.held_bytes.set(self.budget.total.held)
 
     def _notify_progress(self) -> bool:
-        """Queue notifications for some of the watchers that have had no response for `progress_ticks`."""
+        """Queue progress notifications for some of the watchers that have had no response for `progress_ticks`.
+
+        Returns whether more may be due.
+        """
         quiet = self._clients.quiet
         began = self._clock()
         count = 0
