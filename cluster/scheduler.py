@@ -29,9 +29,11 @@ STEP_SECONDS_MIN: Final = 0.000_002
 
 
 class Share:
-    """A node of the tree. With a `step` it is a *job*: `step` does a bounded amount of work, and returns whether it can
-    continue at once. A job that returns False runs again after the next `Scheduler.wake`. To end a job, set its `step`
-    to None."""
+    """A node of the scheduler's tree: an account, a connection or a job, which gets a fair share of its parent's time.
+
+    With a `step` it is a *job*: `step` does a bounded amount of work, and returns whether it can continue at once. A
+    job that returns False runs again after the next `Scheduler.wake`. To end a job, set its `step` to None.
+    """
 
     def __init__(self, parent: Share | None, step: Callable[[], bool] | None = None) -> None:
         self.parent = parent
@@ -109,8 +111,10 @@ class Scheduler:
         return share
 
     def charge(self, job: Share, cost: float, more: bool) -> None:
-        """Add the cost of a step to the job that `pop` returned, and to its ancestors. With `more`, the job can
-        continue at once, and is queued again."""
+        """Add the cost of a step to the job that `pop` returned and to its ancestors, and queue again those with work.
+
+        The job has work if `more` is set, or if it was woken during its step.
+        """
         share = job
         parent = job.parent
         more = more or job.woken

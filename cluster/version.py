@@ -19,8 +19,11 @@ ETCD_FIRST = "3.6.0"
 """The etcd version assumed for members of the early releases, which did not publish one."""
 
 FEATURE_LEVEL = 5
-"""The highest feature level that this version supports. The level selects the rules for applying log entries
-(cluster/apply/proposer/features.py). The releases 03e358d and 89e0005 have 0."""
+"""The highest feature level that this version supports.
+
+A cluster's feature level selects the rules by which all its members apply log entries
+(cluster/apply/proposer/features.py). The early releases 03e358d and 89e0005 support only level 0.
+"""
 
 
 def page(cluster: str) -> bytes:

@@ -4,7 +4,8 @@ Apply makes the responses, so its budget decides who waits and who is disconnect
 client's backlog is what the edge holds of its unary responses, plus the JSON that is being converted or written for it.
 The edge's streams are left out: they are paused one by one, and a client may leave them unread while it makes calls.
 The report also says whether the client withholds flow control, because it may then be waiting for another response.
-Pure.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py). Pure.
 """
 
 from __future__ import annotations
@@ -39,7 +40,10 @@ class Backlogs:
         self.json_bytes = 0
 
     def set_in_edge(self, id: int, report: int) -> None:
-        """Record the bytes that the edge holds for the connection. `report` is their number, possibly with WITHHELD."""
+        """Record the bytes of responses that the edge holds for the connection, and report a large change to apply.
+
+        `report` is their number, with the bit WITHHELD set if the client gives them no HTTP/2 flow-control window.
+        """
         backlog = self._of(id)
         withheld = report & WITHHELD
         is_urgent = withheld != backlog.withheld

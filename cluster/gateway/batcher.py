@@ -30,7 +30,10 @@ HOLD_SECONDS_MAX = 0.008
 """The upper limit of the hold time."""
 HOLD_CALLS_MIN = 16
 SLOW_SECONDS_EACH = 0.002
-"""The time per pending call from which a round counts as slow. It corresponds to 500 calls a second."""
+"""The duration of a round, divided by its peak of pending calls, at which the round counts as slow.
+
+No calls are held after a slow round. The value corresponds to 500 calls a second.
+"""
 HOLD_CALLS_MAX = 2_048
 """The number of held calls at which a batch is always sent.
 
@@ -63,7 +66,10 @@ class Batcher:
         self.held += count
 
     def ready(self, pending: int, now: float) -> bool:
-        """Whether the held calls should be sent now. `pending` includes the held calls."""
+        """Whether the held calls should be sent now. `pending` is the number of all unfinished calls, held or sent.
+
+        It also updates the peak of pending calls, and notes the end of a round.
+        """
         in_flight = max(0, pending - self.held)
         if self._round_end and self.sent - in_flight >= self._round_end:
             self._slow = now - self._round_began >= SLOW_SECONDS_EACH * max(self._peak, HOLD_CALLS_MIN)

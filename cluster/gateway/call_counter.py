@@ -2,6 +2,8 @@
 
 The edge counts gRPC calls, and JsonCalls counts JSON calls. The totals include both, because etcd's JSON API is a
 client of its gRPC API.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations

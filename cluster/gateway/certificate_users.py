@@ -3,11 +3,14 @@
     OPENED ──▶ token = node secret + user name ──▶ used for calls that carry no token
                   └─ first such call: pin a token slot ──IDENTIFY──▶ the edge adds the slot to all plain calls
 
+A token *slot* is the number by which calls refer to a token that apply already has (cluster/gateway/tokens.py).
 Only the first plain call of a connection goes through Python. Apply trusts the name because it is prefixed with the
 secret that only this node's processes have (cluster/apply/auth/logins.py).
 
 JSON calls never use the certificate (Dispatcher._token). Neither do calls that an external JSON gateway forwards over
 gRPC, because its clients are not the certificate's owner (CVE-2018-16886).
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ class CertificateUsers:
     """Tracks the certificate user of each connection.
 
     secret: the secret shared by this node's processes.
-    pin: Tokens.pin for the apply process.
+    pin: gives a token a permanent slot at apply, and returns the slot, or 0 if none is free.
     to_edge: sends a record (kind, connection, payload, status) to the edge.
     """
 
@@ -42,7 +45,12 @@ class CertificateUsers:
         self._identified.discard(connection)
 
     def token(self, call: int, flags: int = 0) -> bytes:
-        """The token for a gRPC call that carries none, or b"" without a certificate. `flags` is an enum edge_flag."""
+        """The token for a gRPC call that carries none; b"" without a certificate, or if a JSON gateway has forwarded
+        it.
+
+        The first call of a connection also pins a slot for the token, and tells the edge to use it for later calls.
+        `flags` are the call's flags from the edge (enum edge_flag).
+        """
         connection = call >> 32 << 32
         token = self._tokens.get(connection, b"")
         if not token or flags & edge.PROXIED:
@@ -55,7 +63,10 @@ class CertificateUsers:
         return token
 
     def forget(self) -> None:
-        """Reset all slots after apply has exited. The records must reach the edge before it is polled again."""
+        """Tell the edge to stop using the token slots, which apply has lost by exiting.
+
+        The caller must deliver the queued records to the edge before it polls the edge again.
+        """
         for connection in self._identified:
             self._to_edge(edge.IDENTIFY, connection, b"", 0)
         self._identified.clear()

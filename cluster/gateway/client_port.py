@@ -13,6 +13,8 @@ renewals on to the leader. Otherwise a slow disk would cost the leases of every 
 
 A TCP balancer avoids only a closed port, but a liveness probe kills the member behind one. So the port closes where
 etcd would have exited, and stays open during trouble that passes by itself.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -40,8 +42,8 @@ class ClientPort:
         self.accepts_renewals = False
         """Whether new lease renewals over JSON are accepted, even if the port refuses clients.
 
-        Only a stalled WAL allows this: a member that is behind might answer the renewals with an error, after which
-        not every client tries another member.
+        That is so only if the member's trouble is a stalled WAL. A member that is behind might respond to the renewals
+        with an error, after which not every client tries another member.
         """
 
     @property

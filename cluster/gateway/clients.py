@@ -36,7 +36,10 @@ class Clients:
             self._closed.append(_closed(connection))
 
     def join(self, records: list[bytes]) -> None:
-        """Add the pending announcements to `records`, which are about to be sent."""
+        """Add the pending announcements to `records`, which are about to be sent.
+
+        New connections go before the other records, and closed connections after them.
+        """
         if self._opened or self._closed:
             records[:0] = self._opened.values()
             records += [*self._closed, *map(_closed, self._transient)]

@@ -203,7 +203,11 @@ def _follow(key: bytes, start: int) -> Steps[None]:
 
 
 class _Entry(NamedTuple):
-    """A call's key in the queue under `prefix`. `header` is that of the call's write."""
+    """A call's key in the queue of a lock or election, which consists of the keys under `prefix`.
+
+    `created` is the key's create revision, and `header` is the response header of the call's write. `is_first` says
+    whether the key was the oldest in the queue at that write.
+    """
 
     prefix: bytes
     key: bytes
@@ -213,9 +217,9 @@ class _Entry(NamedTuple):
 
 
 def _join(name: bytes, lease: int, value: bytes | None) -> Steps[_Entry]:
-    """Put the call's key into the queue of `name`, and return its entry.
+    """Put the call's key into the queue of the lock or election `name`, and return its entry.
 
-    Without a `value`, an existing key keeps its own.
+    If `value` is None and the key exists, the key is written again with its present value.
     """
     prefix = name + b"/"
     key = _key(prefix, lease)

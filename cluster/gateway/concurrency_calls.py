@@ -39,7 +39,7 @@ from kvorum.errors import Code
 from kvorum.wire import Method
 
 QUEUE_BYTES = 64 << 10
-"""The bytes of a watch's responses that may wait for their steps. Above this, the watch is paused."""
+"""The most bytes of watch responses that may be queued for one operation. Above this, its watch is paused."""
 
 Later = Callable[[int, Callable[[], None]], None]
 """The signature of Jobs.later, which runs an action after the earlier ones of the same connection."""
@@ -104,7 +104,8 @@ class ConcurrencyCalls:
             self._throw(operation, self._cancelled(operation))
 
     def stop(self) -> None:
-        """Fail all calls. Their operations clean up, as far as this member still can."""
+        """Fail all calls with "server stopped". Their operations then try to remove their keys from the locks'
+        queues."""
         for id in list(self._operations):
             self._responses.end(id, errors.Stopped.code, errors.Stopped.text)
             self.cancel(id)

@@ -7,6 +7,8 @@
 
 The on_... methods handle the events of a call or stream. Events come from the edge for gRPC, and from
 cluster/gateway/http/json_gateway.py for JSON. JSON calls have the INTERNAL bit set in their ids.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -37,7 +39,10 @@ from kvorum.wire import Kind, Method
 from native import edge
 
 WAITING_EVENTS_MAX = 1_000
-"""The maximum number of events that are queued for a stream during a leader check."""
+"""The most events, such as request messages, that are queued for a stream while it waits for `check_leader`.
+
+One more ends the stream with "too many requests".
+"""
 
 
 class Dispatcher:
@@ -60,7 +65,7 @@ class Dispatcher:
         self.has_apply = True
         """Whether apply is reachable. It is False from the loss of that process until its successor responds."""
         self.refuses = False
-        """Whether new JSON calls are refused (cluster/gateway/client_port.py)."""
+        """Whether new JSON calls are refused, because this member sends its clients to the others (client_port.py)."""
         self.accepts_renewals = False
         """Whether lease renewals over JSON are accepted even while `refuses` is set."""
         self.backlogs = Backlogs(lambda record: outgoing.to_apply.append(record))
@@ -154,8 +159,11 @@ class Dispatcher:
         return self.certificates.token(id, flags)
 
     def _begin(self, id: int, flags: int, begin: Callable[[], None]) -> None:
-        """Start a call or stream. If it requires a leader and none is known, check with apply first, because one can
-        have been elected since the last check."""
+        """Call `begin` to start a call or stream, or fail it if the client's API version is invalid.
+
+        If it requires a leader and none is known, it first waits for `check_leader`, because a leader may have been
+        elected since the last check.
+        """
         if flags & edge.BAD_VERSION:
             self.responses.end(id, errors.BadClientVersion.code, errors.BadClientVersion.text)
         elif flags & edge.HAS_LEADER and not self.leader.known:
@@ -219,8 +227,8 @@ class Dispatcher:
     def on_cancelled(self, id: int, method: int = 0) -> None:
         """Cancel a call or stream that its client no longer waits for. Unknown ids are ignored.
 
-        method: the method of a gRPC call. It is needed because gRPC calls that are forwarded to apply
-        are not tracked here.
+        `method` is the method of a gRPC call. It is needed because gRPC calls that are forwarded to apply are not
+        tracked here.
         """
         if self._waiting.pop(id, None) is None:
             self.internal.cancel(*self._forwarded.pop(id, (method, id)))
@@ -252,7 +260,11 @@ class Dispatcher:
     # ---- responses from apply and watch
 
     def on_responses(self, frame: bytes) -> None:
-        """Handle a frame from apply that has already been delivered to the edge."""
+        """Run the callbacks of the gateway's own calls that have a response in this frame from apply.
+
+        RangeStream calls that end in the frame are forgotten. The caller has already given the frame to the edge, which
+        serves the gRPC clients.
+        """
         self.internal.on_responses(frame)
         if self._ranges:
             for _, kind, _, id, _, _ in record_headers(frame):
@@ -272,7 +284,14 @@ class Dispatcher:
         self.leader.forget(id)
 
     def on_lost(self, process: str) -> None:
-        """Fail all calls in flight in `process`, which has exited, with "connection lost"."""
+        """Clean up after `process` ("apply" or "watch") has exited or hangs.
+
+        The records that are queued for it are dropped, and its token slots are reset. For watch, all watch streams end.
+        For apply, the RangeStream calls and the calls that this process has made, such as those for JSON clients, fail
+        with "connection lost", and the clients' unread bytes are reported again.
+
+        Other gRPC calls to apply are tracked only by the edge. The caller must fail them there.
+        """
         self._outgoing.drop(process)
         if process == "watch":
             self.watches.on_lost()
@@ -288,8 +307,11 @@ class Dispatcher:
     # ---- the leader
 
     def check_leader(self, callback: Callable[[bool], object]) -> None:
-        """Query apply for the leader. Checks that start while one is pending share its response. Apply responds in
-        order, so that response is newer than anything their clients have received."""
+        """Ask apply whether this member has a leader, and call `callback` with the result.
+
+        Checks that start while one is pending share its response. That response is not stale for them: apply responds
+        in order, so it is newer than any response that their clients have received.
+        """
         self._leader_callbacks.append(callback)
         if len(self._leader_callbacks) == 1:
             self.internal.call(Method.STATUS, pb.StatusRequest(cluster=True), self._on_status, self.internal.node)

@@ -1,4 +1,7 @@
-"""The gateway's I/O with the edge, apply and watch."""
+"""The gateway's I/O with the edge, apply and watch.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from native.edge import Edge
 from native.relay import Relay
 
 JOINED_FRAME_BYTES: Final = 1 << 20
-"""The total size up to which waiting frames of the watch process are joined, so that their events share writes."""
+"""The total size up to which the frames that have arrived from the watch process are joined into one.
+
+Their events then reach each client in fewer socket writes.
+"""
 
 
 class ResponseFrame(NamedTuple):
@@ -39,7 +45,8 @@ class Disconnected(NamedTuple):
 class GatewayLink:
     """Links the gateway to the edge and, as a client, to this node's apply and watch processes.
 
-    hold_calls_min: from this number of calls in flight, calls go through the batcher instead of the C relay.
+    While fewer than `hold_calls_min` calls are in flight, C code (the *relay*) forwards them to apply at once. From
+    that number on, they go through Python, to be batched (cluster/gateway/batcher.py).
     """
 
     def __init__(self, node: NodeConfig, front: Edge, hold_calls_min: int) -> None:
@@ -88,8 +95,8 @@ class GatewayLink:
     def receive(self) -> Iterator[Tick | ResponseFrame | WatchFrame | Disconnected]:
         """Yield the ticks, frames and disconnections that have arrived.
 
-        Watch events precede the responses that have waited with them, so that a backlog does not put a watcher further
-        behind the writer.
+        Frames from watch come before those from apply. So even if the gateway is behind, a write's events are not
+        delayed by the responses to later writes.
         """
         for _ in range(self._ticker.overdue()):
             yield Tick()

@@ -72,23 +72,28 @@ COUNT_TICKS = 10
 DEFERRED_TICKS_MAX: Final = 4
 """The most ticks that an idle gateway may sleep through and process late.
 
-It must stay well below the timeouts for unsent frames and for snapshots.
+It must stay well below outgoing.UNSENT_TICKS and snapshot_streams.HOLD_TICKS, so that those timers stay accurate.
 """
 STATUS_SECONDS = 0.5
-"""The interval between leader checks. Without a leader, or while clients are sent away, each tick checks."""
+"""The interval at which the gateway asks apply whether there is a leader.
+
+While there is none, or while the port does not serve clients, it asks at every tick.
+"""
 HANG_SECONDS = 30.0
 """How long apply may fail to respond before it is treated as disconnected. Its request timeouts are much shorter."""
 REFUSING_HANG_ELECTIONS = 4
-"""The limit that replaces HANG_SECONDS while the port refuses clients, in election timeouts.
+"""How long apply may fail to respond while the port refuses clients, in election timeouts.
 
-A restarted apply process holds requests for three election timeouts.
+It replaces HANG_SECONDS then. It must be more than three, because a restarted apply process holds requests for that
+long.
 """
 WATCH_HANG_SECONDS = 10.0
 """How long the watch process may fail to tick before it is treated as disconnected."""
 RETURN_WAIT_MS: Final = 20
-"""The longest sleep of the event loop while the port does not serve.
+"""The longest sleep of the event loop while the client port holds back or refuses clients.
 
-Every turn then checks whether the member can serve again, because readiness waits for the port.
+Each turn then checks whether the member can serve again. That must be noticed soon, because the node is not reported as
+ready until the port serves.
 """
 
 
@@ -96,7 +101,7 @@ class Link(outgoing.Sender, Protocol):
     def receive(self) -> Iterable[Tick | ResponseFrame | WatchFrame | Disconnected]: ...
     def reconnect(self, process: str) -> None: ...
     def reports(self) -> tuple[Status, int]:
-        """Raft's last status, and apply's trouble (cluster/ipc/shared_status.py)."""
+        """Raft's last status, and the code of what keeps apply from serving, or 0 (cluster/ipc/shared_status.py)."""
         ...
 
     def watch_ticks(self) -> int:
@@ -190,7 +195,8 @@ class Gateway:
 
     @property
     def has_sent_all(self) -> bool:
-        """Whether everything that must precede the next call has been sent to apply."""
+        """Whether nothing is queued for apply, so that a call which C code forwards directly cannot overtake
+        anything."""
         return self._outgoing.empty
 
     def count_relayed(self, calls: int) -> None:
@@ -200,6 +206,11 @@ class Gateway:
             self._outgoing.count_relayed(calls)
 
     def turn(self) -> None:
+        """Run one turn of the event loop.
+
+        It handles the frames of apply and watch and the ticks, ends the streams that are due, reads new calls from the
+        edge unless apply's queue is full, runs jobs, and gives the edge the resulting responses.
+        """
         jobs = self._jobs
         jobs.now = self._clock()
         for item in self.link.receive():
@@ -246,7 +257,7 @@ class Gateway:
         self.dispatcher.stop()
 
     def _end_streams(self, *, is_last: bool) -> None:
-        """End streams during the stop. Those that may finish by themselves end last."""
+        """End streams while the process stops: only the idle ones, or with `is_last` all that are still open."""
         if is_last:
             self.dispatcher.end_all_streams()
         else:
@@ -411,8 +422,10 @@ class Gateway:
 
 
 def ip_address(peer: bytes) -> bytes:
-    """The IP address in the edge's "address:port", which is empty for a Unix socket. An IPv4-mapped IPv6 address is
-    returned as plain IPv4."""
+    """The IP address in `peer`, the edge's "address:port" of a client, or b"unix" for a Unix socket.
+
+    An IPv4-mapped IPv6 address is returned as plain IPv4.
+    """
     host = peer.rpartition(b":")[0].strip(b"[]")
     return host.removeprefix(b"::ffff:") or b"unix"
 

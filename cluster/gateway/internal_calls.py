@@ -65,7 +65,11 @@ class InternalCalls:
         self._watches: dict[int, Callback] = {}
 
     def new_id(self, client: int = 0) -> int:
-        """Allocate a call id. `client` is the id of the client call on whose behalf the call is made."""
+        """Allocate an id with the INTERNAL bit, for a call that this process makes.
+
+        `client` is the id of the client's call on whose behalf it is made, or 0. The new id keeps its connection, and
+        its mark as a JSON call.
+        """
         self._last = (self._last + 1) % (1 << 30)
         return client >> 32 << 32 | (client & JSON_CALL if client & INTERNAL else INTERNAL) | self._last
 
@@ -145,7 +149,8 @@ class InternalCalls:
     def _on_part(self, record: wire.Record) -> None:
         """Collect one part of a large response, and complete the call after the last part.
 
-        The record's format is that of EDGE_PART (native/src/edge/edge.h).
+        The first part has a nonzero status, and begins with the total size in four bytes (EDGE_PART in
+        native/src/edge/edge.h).
         """
         id = record.id
         part = record.payload
@@ -181,7 +186,10 @@ class InternalCalls:
         return True
 
     def on_lost(self, process: str) -> None:
-        """Fail all internal calls or watches in `process`, which has exited."""
+        """Fail the gateway's own calls to apply, or its own watches, because that `process` has exited or hangs.
+
+        The token slots for that process are cleared too.
+        """
         self.tokens[process].forget()
         if process == "watch":
             failed = self._watches

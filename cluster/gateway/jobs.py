@@ -5,6 +5,8 @@
                             └─ `later`: the steps of locks and elections, in order
 
 The gateway cannot read tokens, so an account is the user in a client's certificate, or else its address.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -18,7 +20,8 @@ from cluster.scheduler import Scheduler, Share
 class Job:
     """Work for one connection that the scheduler runs in steps.
 
-    `step` does a little of it and returns whether more remains, as the step of a Share does.
+    `step` does a little of the work, and returns whether it can continue at once. After False, the job waits for
+    `wake`.
     """
 
     def __init__(self, jobs: Jobs, parent: Share, step: Callable[[], bool]) -> None:
@@ -75,7 +78,10 @@ class Jobs:
         self.now = 0.0
         """The time at which the current turn began."""
         self.polls = 0
-        """How often the edge has been polled. A poll reports which clients have not taken what was written to them."""
+        """The number of times that the edge has been polled.
+
+        A poll reports the clients that have stopped reading, so a job that writes much waits for this number to rise.
+        """
         self._accounts: dict[int, str] = {}  # by connection
         self._shares: dict[int, Share] = {}  # by connection, for those that have had a job
         self._gone = scheduler.connect("")  # the share for jobs whose connection is not open

@@ -14,7 +14,10 @@ from kvorum.errors import Code
 from native import edge
 
 TRANSIT_SECONDS = 0.05
-"""The assumed travel time of a request from its client. It is capped at a tenth of the request's timeout."""
+"""The assumed travel time of a request from its client, by which the client's deadline is earlier than the gateway's.
+
+At most a tenth of the request's timeout is assumed.
+"""
 
 
 class JsonCalls:
@@ -44,7 +47,11 @@ class JsonCalls:
             self.bytes[0] += size
 
     def respond(self, id: int, kind: int, body: bytes, status: int) -> None:
-        """Count a response. The arguments are those of Responses.route."""
+        """Count a response, and the end of the call if it is the last one.
+
+        `kind` is edge.SEND for a message of a stream, edge.REPLY for a unary response, or edge.END. `status` is the
+        gRPC code.
+        """
         if id not in self._in_flight:
             return
         if kind != edge.END and not status:
@@ -66,14 +73,15 @@ class JsonCalls:
         return self._clock() + timeout_seconds - margin
 
     def abandon(self, id: int, due_time: float) -> None:
-        """Count the end of a call whose client has disconnected."""
+        """Count the end of a call whose client has disconnected: as timed out from `due_time` on, else as cancelled."""
         if self._clock() >= due_time:
             self.time_out(id)
         else:
             self.end(id, Code.CANCELLED)
 
     def time_out(self, id: int) -> None:
-        """Count the end of a call that has reached its deadline."""
+        """Count the end of a call that has reached its deadline. One that was waiting for a lock counts as
+        cancelled."""
         self.end(id, Code.CANCELLED if id in self._waiting_since else Code.DEADLINE_EXCEEDED)
 
     def end(self, id: int, status: int, *, timed: bool = True) -> None:

@@ -1,4 +1,7 @@
-"""Computes the limits of the gateway's edge, and logs when they cause clients to be rejected."""
+"""Computes the limits of the gateway's edge, and logs when they cause clients to be rejected.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ LOG_SECONDS = 60.0
 def edge_limits(config: NodeConfig, descriptors: int) -> Limits:
     """The edge's limits for this configuration.
 
-    `descriptors` is the soft RLIMIT_NOFILE, which the supervisor has raised to the hard limit. The limits for
-    incomplete requests exceed what flow control admits (native/src/edge/edge_flow.c).
+    `descriptors` is the soft RLIMIT_NOFILE, which the supervisor has raised to the hard limit. The memory limits for
+    incomplete requests are set above what HTTP/2 flow control lets clients send (native/src/edge/edge_flow.c).
     """
     message_max = config.max_request_bytes + (512 << 10)
     narrow_windows = 2 * Limits.stream_window_min * min(config.streams_max, SIZES.streams)

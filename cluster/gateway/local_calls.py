@@ -42,10 +42,10 @@ class LocalMethod(NamedTuple):
 
 
 _SERVING = pb.HealthCheckResponse(status=pb.HealthCheckResponse.SERVING)
-"""The health status of the only service, whose name is "".
+"""The response of gRPC's health service for the whole server, whose service name is "".
 
-As in etcd, it does not depend on having a leader. It never changes,
-because a node keeps serving during defragmentation.
+As in etcd, it does not depend on having a leader. It never changes, because a node keeps serving during
+defragmentation.
 """
 
 
@@ -88,7 +88,8 @@ _TABLE: list[tuple[str, type[Message], Effect, LocalHandler]] = [
 ]
 """The path, request type, effect and handler of each local method.
 
-The writes of elections count as retried, because their errors are UNKNOWN in etcd.
+The writes of locks and elections are RETRIED_WRITE, so the edge reports their failures as UNKNOWN instead of
+UNAVAILABLE, as etcd does. Client libraries then do not resend them.
 """
 
 STREAMS = frozenset(

@@ -1,4 +1,7 @@
-"""The table of gRPC methods for the edge, and the errors for unknown ones."""
+"""The table of gRPC methods for the edge, and the errors for unknown ones.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,10 @@ _STREAM_FLAGS: dict[int, int] = {
     Method.RANGE_STREAM: edge.UNARY,
 }
 _EFFECT_FLAGS = {Effect.READ: 0, Effect.WRITE: edge.MUTATES, Effect.RETRIED_WRITE: edge.MUTATES | edge.RETRIED}
-"""The flags for each effect, with which the edge keeps clients from retrying a write (native/src/edge/edge.h)."""
+"""The edge's flags for reads and for each kind of write.
+
+The edge ends a failed write in a way that keeps client libraries from resending it (native/src/edge/edge.h).
+"""
 
 
 def methods() -> list[edge.Method]:
@@ -42,7 +48,8 @@ def methods() -> list[edge.Method]:
 def _forwarding_flags(method: int, access: Access) -> int:
     """The flags that tell the edge how to forward the calls of `method`.
 
-    A successful call that needs a user proves its token (PROVES), so its connection is among the last to be evicted.
+    A unary method that requires a user gets PROVES: its success shows that the client has a valid token. At the limit
+    of connections, the edge closes those of such clients last.
     """
     unary: int = edge.PIPE if access is Access.ANYONE else edge.PIPE | edge.PROVES
     return _STREAM_FLAGS.get(method, unary)

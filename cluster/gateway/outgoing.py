@@ -7,6 +7,8 @@ Records for the same process stay in order, and neither process waits for the ot
 apply, the gateway must not read from the edge. When as many wait for watch, it must refuse requests to watch. A process
 that accepts nothing for UNSENT_TICKS is treated as if it had exited: its frames are dropped, and the clients get an
 error.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -22,12 +24,15 @@ from kvorum import wire
 from storage.sizes.memory import SIZES
 
 FRAME_ITEMS_MAX = 4_096
-"""The maximum number of queue items in a frame, which must stay within wire.BATCH_RECORDS_MAX. The batcher's items hold
-up to 10,240 records in total, and every other item holds one."""
+"""The most items of `to_apply` or `to_watch` that are joined into one frame.
+
+It keeps a frame within wire.BATCH_RECORDS_MAX records. An item is one record, except that the batcher's items can hold
+up to 10,240 records together.
+"""
 UNSENT_TICKS = 50
 """How many ticks frames may wait for a process that is starting or hangs, before it is treated as exited."""
 JOINED_BYTES_MAX: Final = 64 << 10
-"""The size up to which unsent frames are joined. A frame of this size cannot have too many records."""
+"""The size up to which unsent frames are joined. It is too small for a frame to exceed wire.BATCH_RECORDS_MAX."""
 
 
 class Sender(Protocol):
@@ -124,11 +129,13 @@ class Outgoing:
         return min(RETRY_MS, batch_ms) if self.unsent_bytes else batch_ms
 
     def add_calls(self, records: bytes, count: int) -> None:
-        """Add plain calls, which the batcher can hold briefly."""
+        """Queue `count` encoded gRPC calls that the edge passes to apply unchanged. The batcher may hold them
+        briefly."""
         self._batcher.add(records, count, self._clock())
 
     def set_pending(self, count: int) -> None:
-        """Set the number of pending plain calls, including those held here."""
+        """Set the number of the edge's calls to apply that have no response yet, including those that the batcher
+        holds."""
         self._pending = count
 
     def flush(self) -> None:

@@ -2,6 +2,8 @@
 
 reply, send, end ──▶ a gRPC call ──▶ a record, delivered to the edge at the end of the turn
                  └─▶ a JSON call ──▶ its handler (cluster/gateway/http/json_gateway.py)
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations

@@ -37,7 +37,10 @@ class Tokens:
         self._pinned: dict[bytes, int] = {}
 
     def slot(self, token: bytes) -> int:
-        """The slot to put in the `status` field of a call with this token, or 0 for an empty token."""
+        """The slot to put in the `status` field of a call with this token, or 0 for an empty token.
+
+        A new token is assigned a slot, and sent to the process.
+        """
         if not token:
             return 0
         slot = self._slots.pop(token, 0)

@@ -7,6 +7,8 @@ Frames that have only messages of gRPC streams usually do not come here: the rel
 
 If the gateway is behind, several shared records wait for the same watchers. They are joined up to JOINED_BYTES, under
 the last one's header. That saves a write for each watcher, and a message at each client.
+
+The *edge* is the gateway's C code that does all I/O with clients, and speaks gRPC (native/edge.py).
 """
 
 from __future__ import annotations
@@ -35,7 +37,10 @@ class Front(Protocol):
 
 
 class _Shared:
-    """One response for many streams, from consecutive shared records with the same watchers."""
+    """Joins consecutive shared records with the same watchers into one response, and sends it to each of them.
+
+    A *shared record* holds one WatchResponse without watch_id, and the list of the watchers that get it.
+    """
 
     def __init__(self, front: Front, responses: Responses) -> None:
         self._front = front

@@ -32,7 +32,10 @@ class WatchStreams:
         self._clock = clock
         self.ids: dict[int, None] = {}
         self.ending: dict[int, tuple[float, errors.KvorumError]] = {}
-        """The dismissed streams with their deadlines and errors, the earliest first."""
+        """The streams that the watch process was asked to end, the earliest first.
+
+        Each has the time at which the gateway aborts it instead, and the error for its client.
+        """
         self._bookmarks: dict[int, dict[int, bytes]] = {}  # by stream and watch id
 
     def begin(self, id: int, token: bytes) -> None:
@@ -50,7 +53,10 @@ class WatchStreams:
         self._outgoing.to_watch.append(wire.encode(Method.WATCH, kind, status, id, payload))
 
     def on_bookmark(self, id: int, payload: bytes) -> None:
-        """Store or withdraw a bookmark: the final notification of one watch, to be sent if its stream is aborted."""
+        """Store a *bookmark*: a progress notification for one watch, to be sent if its stream is aborted.
+
+        It lets the client resume at a revision that is not compacted. A payload with only the watch id removes it.
+        """
         (watch_id,) = BOOKMARK_HEAD.unpack_from(payload)
         response = payload[BOOKMARK_HEAD.size :]
         if not response:

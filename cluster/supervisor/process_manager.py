@@ -38,7 +38,8 @@ CRASH_LOOP_FAILURES = 5
 KILLED_SECONDS_MAX = 10.0
 """How long to wait for a process to end after SIGKILL.
 
-It ends at once, unless it is blocked in disk I/O. Its locks then keep a successor out.
+It ends at once, unless it is blocked in disk I/O. It is then abandoned, which is safe: it still holds its file locks,
+so no replacement can start.
 """
 
 
@@ -161,9 +162,10 @@ class ProcessManager:
         return 0
 
     def stop(self, *stages: Iterable[str], grace_seconds: float) -> None:
-        """Stop the processes stage by stage: SIGTERM, and SIGKILL after the grace period or a second interrupt.
+        """Stop the processes stage by stage: SIGTERM, and SIGKILL after the grace period or a second stop signal.
 
-        If a timer calls this, `run` starts them again.
+        Each stage is a list of process names. If this is called from a `repeat` callback while `run` is running, `run`
+        starts the processes again afterwards.
         """
         for stage in stages:
             running = [each for name in stage if (each := self.processes[name]).process]

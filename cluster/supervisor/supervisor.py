@@ -72,7 +72,10 @@ _PORT_USERS = {
     "listen-broadcast-url": ("watch",),
     "listen-metrics-urls": (),
 }
-"""The processes that listen on a movable port or advertise it."""
+"""For each port that the node can give up for another node, the processes to restart when the port changes.
+
+They listen on that port or advertise it.
+"""
 
 
 class CannotMove(Exception):
@@ -148,7 +151,7 @@ class Supervisor:
         self.config.save(self._node_json)
         self._checks = HealthChecks(run_dir.path, self.config.gateways, self.config.heartbeat_ms / 1000)
         self._crash_loops: list[str] = []
-        run_dir.missing()
+        run_dir.missing()  # records the present files, so that their removal is noticed
 
     def run(self) -> int:
         self._manager.repeat(Renewal(self.config, self._environment, lambda: self._node_json).poll)
@@ -186,7 +189,11 @@ class Supervisor:
         self._manager.stop(["watch"], ["apply"], ["raft"], grace_seconds=GRACE_SECONDS)
 
     def _watch(self) -> float:
-        """Handle a lost run directory, a new identity, requests for ports and crash loops. Returns the next pause."""
+        """Do the periodic checks, and return the seconds until the next ones.
+
+        It restarts processes if the run directory was removed, if --auto-join has obtained a member ID, or if another
+        node needs one of the ports. It also reports the processes that keep crashing.
+        """
         now = time.monotonic()
         lost = self.run_dir.lost(now)
         if lost:
@@ -266,7 +273,11 @@ class Supervisor:
         self._crash_loops = looping
 
     def _preparations(self) -> Iterator[launcher.Job]:
-        """The jobs that must succeed before the node's processes start. Each is chosen after the previous has run."""
+        """Yield the one-off jobs that must succeed before the node's processes start.
+
+        They check the certificates, migrate older data, and carry out --force-new-cluster. Whether a job is needed is
+        decided only after the previous one has run.
+        """
         config = self.config
         store = Path(config.store_dir)
         if config.tls is not None or config.peer_tls.certificate:
@@ -309,6 +320,10 @@ class Supervisor:
         return {name: process.restarts for name, process in self._manager.processes.items()}
 
     def _start(self, name: str) -> Fork:
+        """Start the process `name` with its lock and a new epoch.
+
+        Raises CannotStart if a later attempt may succeed, and UnusableDataDir or NoForkServer if the node must stop.
+        """
         try:
             lock = self.data.lock_for(name)
         except BlockingIOError:

@@ -44,9 +44,9 @@ class RequestHandler(Protocol):
         ...
 
     def on_stop(self) -> None:
-        """Fail the request because the node stops, unless the dispatcher has it.
+        """Fail the request because the node stops, if its stream has not begun yet.
 
-        Only `endless` handlers get this call.
+        A stream that has begun is ended by the Dispatcher instead. Only `endless` handlers get this call.
         """
         ...
 
@@ -57,7 +57,10 @@ class ResponseWriter(Protocol):
     def respond(
         self, status: int, body: bytes, content_type: str = JSON, headers: Iterable[tuple[str, str]] = (), rest: int = 0
     ) -> None:
-        """Send a complete response. `rest` more bytes of its body follow through `write`."""
+        """Send a response that is not a stream.
+
+        `body` is the whole body, or its beginning if `rest` more bytes follow through `write`.
+        """
         ...
 
     def start(self, headers: Iterable[tuple[str, str]] = ()) -> None:
@@ -65,7 +68,7 @@ class ResponseWriter(Protocol):
         ...
 
     def chunk(self, body: bytes, rest: int = 0) -> None:
-        """Send a line, of which `rest` more bytes follow through `write`."""
+        """Send one line of a streaming response, or its beginning if `rest` more bytes follow through `write`."""
         ...
 
     def write(self, part: bytes) -> None: ...

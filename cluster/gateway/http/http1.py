@@ -38,7 +38,7 @@ PIPELINED_BYTES_MAX = 64 << 10
 SLICE_BYTES = 512
 """How many bytes of input the parser is given at once."""
 BODY_SLICE_BYTES = 16 << 10
-"""How many bytes the parser is given at once of a body that its handler only buffers."""
+"""How many bytes the parser is given at once while it reads a body that is only buffered, which is cheap."""
 STEP_EVENTS = 6
 """The most input slices and parser events that one step handles. This is enough for a small request."""
 HEAD_SECONDS = 5.0
@@ -304,8 +304,11 @@ class _Connection:
         )
 
     def _check_end(self) -> None:
-        """Handle a half-close while a response is pending. During a stream it counts as a disconnect: a client that is
-        still reading would not send it."""
+        """Handle a client that has closed its sending side while its response is pending.
+
+        During a stream, the connection is closed, because a client that still wanted the stream would not do that.
+        Otherwise a later "100 Continue" tests whether the client is still there.
+        """
         if self.input and not self.input[-1] and self.response is not None:
             if self._is_streaming:
                 self.close()
@@ -420,9 +423,10 @@ class Connections:
         return len(self._all)
 
     def event(self, id: int, kind: int, data: bytes) -> None:
-        """Handle an event of an HTTP/1.1 connection, and ignore those of other connections.
+        """Handle an event that the edge reports for an HTTP/1.1 connection, and ignore those of other connections.
 
-        OPENED arrives only for TLS.
+        A TLS connection is added at its OPENED event. A plain one gets no such event, and is added with its first
+        bytes.
         """
         if kind == edge.BYTES:
             connection = self._all.get(id)
@@ -459,8 +463,10 @@ class Connections:
         self._probes.setdefault(id, self._ticks + max(1, int(PROBE_SECONDS / self._tick_seconds)))
 
     def refuse_largest(self, newest: _Connection) -> None:
-        """Reject the largest incomplete request, or the newest in a tie. An unauthenticated client could otherwise use
-        up the budget with requests that it never completes."""
+        """Reject the incomplete request that holds the most bytes, to free memory. In a tie, reject that of `newest`.
+
+        An unauthenticated client could otherwise use up the memory with requests that it never completes.
+        """
         unfinished = [one for one in self._all.values() if one.unfinished and not one.closing]
         max(unfinished, key=lambda one: (one.held, one is newest)).refuse(503)
         self.report_limit()

@@ -34,8 +34,8 @@ from native import edge
 STEP_VALUES = 1_000
 """How many JSON values of a request one step decodes, in a millisecond or two.
 
-That covers a transaction of 128 puts. Concurrent requests that need several steps are decoded side by side, so they
-would all reach apply in one burst.
+That is enough for a transaction of 128 puts. Common requests should take one step: those that need several are decoded
+side by side, and then all reach apply in one burst.
 """
 STREAM_VALUES_MAX = 1_000
 """The most JSON values in one message of a stream, which is decoded in one step. A meaningful one has about ten."""
@@ -185,7 +185,9 @@ class _Exchange:
 
     def _on_response(self, kind: int, status: int, body: bytes) -> None:
         """Queue a message of a streaming response, or end the stream.
-        The arguments are those of a responses.Handler."""
+
+        `kind` is edge.SEND, REPLY or END. `body` is the message, or the error text if the gRPC code `status` is not 0.
+        """
         output = self._output
         assert output is not None
         if kind != edge.END and not status:

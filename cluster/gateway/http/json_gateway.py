@@ -179,7 +179,11 @@ class JsonGateway:
             self._forget(id)
 
     def request(self, id: int, head: str, body: bytes) -> None:
-        """Handle a complete HTTP/2 request. `head` has the format of EDGE_REQUEST's extra data."""
+        """Route a complete HTTP/2 request that is not gRPC, and queue a job that feeds its body to the handler.
+
+        `head` is "METHOD TARGET" and then each header's name and value, all separated by NUL. A large request gets
+        status 429 while the bodies of pending ones exceed SIZES.arriving.
+        """
         line, *more = head.split("\0")
         method, _, target = line.partition(" ")
         headers = dict(zip(more[::2], more[1::2], strict=True))

@@ -36,7 +36,8 @@ def memory_of(size: int) -> int:
 class Text:
     """A response message and its JSON text, which is converted in steps and is complete when `rest` is None.
 
-    A line of a stream has a `payer`: the connection that is charged for its memory.
+    A message of a stream can be shared by several connections. `payer` is the one that is charged for its memory. It is
+    None for a unary response.
     """
 
     def __init__(self, message: bytes, kind: type[Message], payer: int | None) -> None:
@@ -134,10 +135,10 @@ class Output:
         """Whether a streaming response has started."""
 
     def add_body(self, message: bytes, kind: type[Message], hold: Callable[[int], None]) -> None:
-        """Queue the only message of a unary response. `hold` is called with the memory to charge for it.
+        """Queue the only message of a unary response. `hold` is called with the memory to charge to the client for it.
 
-        The charge falls with each step. Otherwise the budget would take a client whose large response is being
-        converted or written for one that does not read (cluster/serving/budget.py).
+        `hold` is called again with a lower value as the response is converted and written. With a constant charge, the
+        client would look like one that does not read, and could be disconnected (cluster/serving/budget.py).
         """
         self._hold = hold
         hold(memory_of(len(message)))

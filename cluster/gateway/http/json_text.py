@@ -55,7 +55,10 @@ def slices(data: bytes, kind: type[Message], start: int, end: int) -> Iterator[b
 
 
 def _runs(data: bytes, kind: type[Message], at: int, end: int) -> Generator[bytes, None, dict[int, list[Run]]]:
-    """Split data[at:end] into runs, yielding b"" after each. Returns the runs of each field, by field number."""
+    """Split the message data[at:end] into runs, and return those of each field, by field number.
+
+    It yields b"" after each run, so that the caller can end its step there.
+    """
     runs: dict[int, list[Run]] = {}
     fields = kind.DESCRIPTOR.fields
     lists = [one.number for one in fields if one.message_type is KeyValue.DESCRIPTOR and is_repeated(one)]

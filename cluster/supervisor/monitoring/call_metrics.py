@@ -40,12 +40,16 @@ CODES = (
 
 _BOUNDS = (*BOUNDS_SECONDS, "+Inf")
 _WITHOUT_BUCKETS = set(SLOW_METHODS) - {"Defragment", "Snapshot"}
-"""The slow methods whose latency has no buckets, unless --metrics is extensive.
+"""The methods that are slow by nature, whose latency has no histogram buckets unless --metrics is extensive.
 
-Defragment and Snapshot keep theirs: etcdGRPCRequestsSlow ignores the first by name, and the second as a stream.
+With buckets, they would trigger etcd's alert etcdGRPCRequestsSlow. Defragment and Snapshot keep theirs, because the
+alert excludes Defragment by name, and ignores streams such as Snapshot.
 """
 _STREAM_APIS = {"/etcdserverpb.Watch/Watch": "watch", "/etcdserverpb.Lease/LeaseKeepAlive": "lease-keepalive"}
-"""The streams whose failures etcd counts. In kvorum a send fails only after a disconnect, which etcd does not count."""
+"""The `API` label of etcd_network_server_stream_failures, for each method whose stream failures etcd counts.
+
+Only failures to receive are reported. In kvorum a send fails only after a disconnect, which etcd does not count.
+"""
 
 
 def _call_type(method: int) -> str:

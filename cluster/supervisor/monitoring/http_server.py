@@ -30,7 +30,7 @@ class Policy(NamedTuple):
     check_origin: bool = False  # a client certificate that names hosts must name the client's
     status_page: bool = True
     advice: bytes = b""  # the error for native clients on this machine; b"": they are disconnected
-    http: bool = True  # False: the advice is all that it serves
+    http: bool = True  # False: the listener only sends `advice`, and serves no pages
 
 
 class _Server(LimitedServer):

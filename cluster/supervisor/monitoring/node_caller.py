@@ -64,7 +64,10 @@ class NodeCaller:
         return self._call(url, keys, self._secret(), method, request, deadline)
 
     def _cluster_keys(self) -> Sequence[KeyFile | None]:
-        """The keys that another member might accept. Raises OSError if no key could ever be read."""
+        """The CURVE keys that another member might accept; [None] if the cluster has no shared key.
+
+        Raises OSError if the key file has never been readable.
+        """
         curve = self._config.curve
         if curve is None or curve.is_node_key:
             return [None]
@@ -75,7 +78,12 @@ class NodeCaller:
         return self._keys.pairs
 
     def _node_key_at(self, url: str, deadline: float) -> KeyFile | None:
-        """The key of the node on this machine at `url`. A key file of another account is ignored."""
+        """The CURVE key of another node on this machine, which listens at `url`; None if it needs none or cannot be
+        read.
+
+        That node refuses a call without a key, and names its key file in the error. A file that belongs to another
+        system user is ignored.
+        """
         hello = pb.HelloRequest(protocol=wire.PROTOCOL).SerializeToString()
         failure, body = self._call(url, [None], b"", Method.HELLO, hello, deadline)
         referral = Referral.find(body) if failure else None
@@ -87,8 +95,11 @@ class NodeCaller:
     def _call(
         self, url: str, keys: Sequence[KeyFile | None], token: bytes, method: Method, request: bytes, deadline: float
     ) -> tuple[str, bytes]:
-        """Dial with each key, and call over the first connection that opens: in a rotation, the other member can be a
-        step ahead or behind."""
+        """Make one call to `url`. Returns the error text ("" on success) and the response payload.
+
+        It connects with each of the CURVE `keys` at once, and uses the first connection that opens. During a key
+        rotation, it is not known which key the other member accepts.
+        """
         opened = contextlib.ExitStack()
         try:
             dialed = zmq.Poller()

@@ -11,8 +11,8 @@ because a supervisor crash would stop the whole node. Both serve the same pages 
 It listens on --listen-metrics-urls, with TLS for https URLs (cluster/supervisor/monitoring/tls.py), and on a Unix
 socket in the run directory. The gateway uses that socket, without a certificate, to fetch /metrics for the client port.
 
-Native clients are told where the native port is (cluster/supervisor/monitoring/signpost.py). If the metrics have
-displaced it from port 2381 but are not on loopback, a listener there does only that.
+Native clients are told where the native port is (cluster/supervisor/monitoring/signpost.py). If the metrics use its
+default port, 2381, but not on loopback, an extra listener on 127.0.0.1:2381 does only that.
 
 No request can stop the node: cluster/supervisor/monitoring/http_server.py limits the resources that a client can use,
 and an exception in a page is only logged.

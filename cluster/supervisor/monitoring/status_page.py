@@ -33,7 +33,10 @@ Members that do not respond can delay a survey by several seconds.
 PAGE_SECONDS_MIN = 1.0
 RESPONSE_SECONDS_MAX = 1.0
 BASELINE_SECONDS_MAX = 60.0
-"""The maximum age of the previous survey for computing rates. With an older one, they wait for the next refresh."""
+"""The maximum age of the previous survey of the members, against which rates such as writes a second are computed.
+
+If it is older, the page shows no rates until its next refresh.
+"""
 
 _SCRIPT = f"""
 const find = (selector) => document.querySelector(selector);
