@@ -1,4 +1,5 @@
-"""The arguments of ansible-playbook that a printed command repeats: those that choose the hosts and lead to them."""
+"""The arguments of ansible-playbook to repeat in a `make deploy` command that the playbook prints for the operator:
+those that choose the hosts and connect to them."""
 
 from __future__ import annotations
 
@@ -29,7 +30,7 @@ _PATH_VARIABLE = re.compile(r"kvorum_(secrets|peer_key|server_key)|.*_file")
 
 
 def repeated(parsed: Mapping[str, Any]) -> Iterator[str]:
-    """The arguments that a printed command repeats.
+    """Yield the arguments of this run that a printed command must repeat, with absolute paths.
 
     `parsed` is Ansible's CLIARGS, in which the paths of its own options are absolute.
     """

@@ -43,7 +43,8 @@ def has_daily_snapshots(machine: Machine) -> bool:
 
 
 def _is_ours(machine: Machine) -> bool:
-    """Whether the playbook manages the daily snapshots: their environment file is missing, or has its header."""
+    """Whether the playbook manages the daily snapshots: their environment file is missing, or begins with the line that
+    marks the playbook's files."""
     return machine.facts.files.get(DAILY, settings.HEADER).startswith(settings.HEADER)
 
 
@@ -77,8 +78,12 @@ def _access(site: Site, machine: Machine) -> dict[str, str]:
 def _unit(
     machine: Machine, name: str, path: str, values: Mapping[str, str] | None, what: str, check: tuple[str, ...]
 ) -> Iterator[Step]:
-    """The step, if one is needed, that runs the unit `name` with `values` in its environment file `path`. If `values`
-    is None, the step turns the unit off."""
+    """The step, if one is needed, that runs the systemd unit `name` with `values` in its environment file `path`. If
+    `values` is None, the step turns the unit off, unless the operator has set it up by hand.
+
+    `what` names the unit for the operator. `check` is a command that must succeed before the unit starts. For a local
+    archive, the command that creates the archive's directory takes its place.
+    """
     present = machine.facts.files.get(path, "")
     unit = machine.facts.unit(name)
     if values is None:

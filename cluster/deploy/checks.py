@@ -24,16 +24,18 @@ FSYNC_SECONDS_MAX = 0.5
 CONTROLLER_CLOCK_SECONDS_MAX = 3600.0
 """How far a new host's clock may be from the controller's, which dates the certificates."""
 _PLAIN_VALUES = ("MS", "BYTES", "N", "DURATION", "SECONDS", "LEVEL", "FORMAT", "MODE")
-"""The kinds of value (metavars) that the controller can validate, because they do not depend on the host. `kvorum node
---check` checks the other settings on the host."""
+"""The kinds of setting value, by their placeholder in --help, that the controller can validate because they do not
+depend on the host. `kvorum node --check` checks the other settings on the host."""
 _TLS_PORTS = {
     **dict.fromkeys(("listen-client-urls", "advertise-client-urls"), "listen-client-urls"),
     **dict.fromkeys(("listen-peer-urls", "initial-advertise-peer-urls"), "listen-peer-urls"),
 }
-"""Maps each setting that has URLs to the setting that tells whether their port uses TLS."""
+"""Maps each setting with URLs to the listen-... setting whose scheme shows whether the same port uses TLS."""
 
 
 def check_systems(inventory: Inventory, facts: Mapping[str, Facts]) -> None:
+    """Raise Refusal with all problems that prevent a deployment on the reachable hosts: an unsuitable system, a full
+    disk, settings outside the configuration file, an unknown root password, or no way to install Prometheus."""
     if numbers(inventory.package.version) < [0, 3]:  # it has neither `node --check` nor `can-stop`
         raise Refusal(f"the playbook cannot install kvorum {inventory.package.version}: use dpkg on each host")
     problems = []
@@ -85,6 +87,7 @@ def _unsuitable(found: Facts, package: Package) -> str:
 
 
 def check_site(site: Site) -> None:
+    """Raise Refusal with all problems of the hosts' settings, and of the hosts that are to become members."""
     for machine in site.machines:
         if machine.facts.data and machine.name != machine.alias and not machine.host.name:
             site.note(f"{machine.alias} stays the member {machine.name}; kvorum_name records that")
@@ -101,6 +104,8 @@ def _refuse(problems: list[str]) -> None:
 
 
 def _setting_problems(machine: Machine) -> Iterator[str]:
+    """Yield the problems with the settings that the host should get: invalid values, a loss of TLS, a leftover
+    force-new-cluster, or a change of an existing member's directories, name or address."""
     host = machine.host
     wanted = machine.settings
     alias = machine.alias
@@ -142,8 +147,8 @@ def _unencrypted(machine: Machine) -> Iterator[str]:
 
 
 def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
-    """Why a host without data cannot become a member: its ports, free space, fsync time or clock.
-    Lesser findings become notes."""
+    """Yield the reasons why a host without data cannot become a member: busy ports, too little free space, a slow fsync
+    or a wrong clock. Findings that only deserve a warning are added to the site's notes."""
     system = machine.facts.system
     alias = machine.alias
     urls = (
@@ -190,5 +195,6 @@ def _host_problems(site: Site, machine: Machine) -> Iterator[str]:
 
 
 def _clock_distance(one: tuple[float, ...], other: tuple[float, ...]) -> float:
-    """The least distance between two clocks, each known as an interval."""
+    """The least possible difference between two clocks, in seconds. Each is given as the lowest and the highest offset
+    that it can have from the controller's clock."""
     return max(one[0] - other[1], other[0] - one[1], 0.0)

@@ -45,7 +45,8 @@ def credentials(site: Site) -> Iterator[Keep]:
 
 
 def _changed_files(site: Site, tls: Domain, keys: CurveKeys, name: str) -> dict[str, str]:
-    """What this round writes into the user's directory, by file name."""
+    """The texts of the files that this round must write into the directory of the user `name`, by file name: first the
+    credentials, and once those are up to date, `env`."""
     keyring = site.keyring
     files = dict(_tls(site, tls, name)) if tls.machines else {}
     if name == PROMETHEUS:
@@ -68,7 +69,8 @@ def _without_unchanged(keyring: Keyring, name: str, files: dict[str, str]) -> di
 
 
 def _needs_password(site: Site, name: str) -> bool:
-    """Whether a password must be generated for this user. Only a user that the playbook will create gets one."""
+    """Whether a password must be generated for this user. Only a user that the playbook will create gets one, so none
+    is generated while the cluster's data may already have that user."""
     is_managed = name in site.inventory.users or (name == "root" and not site.keyring.record.cluster)
     if not is_managed or site.keyring.password(name):
         return False
@@ -79,14 +81,19 @@ def _needs_password(site: Site, name: str) -> bool:
 
 
 def _tls(site: Site, tls: Domain, name: str) -> Iterator[tuple[str, str]]:
-    """The client's TLS files that must be written, as (file name, text): its CA bundle, its key and its certificate."""
+    """Yield the client's TLS files that must be written, as (file name, text).
+
+    The CA bundle must cover the certificates that the members serve or will serve. If the members check client
+    certificates, the client also gets a key and a certificate from the newest CA that they all trust. If the playbook
+    has no CA key to sign with, a note asks the operator for the certificate instead.
+    """
     keyring = site.keyring
     supplied = [host.supplied[CLIENTS_CA].certificate for host in site.inventory.hosts if tls.supplied]
     known = tls.wanted + "".join((*tls.bundles, *Domain(site, PEER_CA).bundles, Domain(site, PEER_CA).supplied))
     chains = [chain for chain in (*tls.served, *supplied) if parsed(chain)]
     servers = [anchor(chain, known) or parsed(chain)[-1] for chain in chains]
     present = parsed(keyring.get(f"clients/{name}/ca.pem"))
-    if not site.is_complete:  # for the members that are not seen
+    if not site.is_complete:  # keep the CAs that unreachable members may use
         servers += parsed(keyring.get(f"clients/{name}/ca.pem") or keyring.get("clients/root/ca.pem"))
     trusted = (*parsed(tls.wanted), *servers)
     if set(trusted) != set(present):
@@ -120,7 +127,7 @@ def voters(site: Site) -> list[Machine]:
 
 
 def endpoints(keyring: Keyring) -> list[str]:
-    """The native endpoints that the last run has given to the clients."""
+    """The endpoints of the native API that an earlier round or run has written into the `env` file of the user root."""
     found = re.search(r"(?m)^export KVORUMCTL_ENDPOINTS='?([^'\s]+)", keyring.get("clients/root/env"))
     return found[1].split(",") if found else []
 
@@ -152,6 +159,7 @@ def _environment(site: Site, name: str) -> str:
 
 
 def users(site: Site) -> Iterator[Step]:
+    """The steps that create the inventory's users and correct their permissions, if the cluster serves."""
     if not site.view or not site.caller:
         return
     for name, permissions in sorted(site.inventory.users.items()):

@@ -1,8 +1,9 @@
-"""Builds every command that the playbook prints. It must mean the same later, and on another operator's machine.
+"""Builds the `make deploy` commands that the playbook prints for the operator to run next.
 
-So a command names the inventory, the package by its checksum, and the arguments of Ansible that lead to the hosts. It
-names a backup by its exact point or its checksum. If the run has not read that backup, the command only prepares it,
-and prints the exact one.
+A command must mean the same later, and on another operator's machine. So it names the inventory, the package by its
+checksum, and the arguments of Ansible that lead to the hosts. It names a backup by its exact point or its checksum. If
+the run has not read that backup, the command has PREPARE=yes: it restores the backup beside the present data, replaces
+nothing, and prints the exact command.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from cluster.deploy.keyring import Keyring, Recovery, Source, options_of, reques
 
 
 def line(inventory: Inventory, request: str = "", **options: str) -> str:
-    """An indented `make deploy` command with the options of `request`, and then `options`. Empty ones are left out."""
+    """An indented `make deploy` command with the options in `request`, a string of NAME=VALUE words, and then
+    `options`. Options with an empty value are left out."""
     words = {"INVENTORY": inventory.path, **options_of(request), **options}
     words.setdefault("PACKAGE", package(inventory.package.path, inventory.package.checksum))
     words["ARGS"] = shlex.join(ansible_arguments.repeated(inventory.arguments))
@@ -34,9 +36,10 @@ def moment(source: Source) -> str:
 
 
 def resume(inventory: Inventory, recovery: Recovery, *, again: bool = False, checksum: str = "") -> str:
-    """The command that carries out a recorded recovery, with the data that it has recorded.
+    """The command that carries out a recovery from the secrets directory, with exactly the backup that it records.
 
-    `checksum` is that of the recovery's package, if it is known. The run of the command finds the file by it.
+    `again` adds AGAIN=yes, which repeats a completed restore. `checksum` is that of the package with which the recovery
+    began, or "" if that is unknown. If it is not the inventory's package, the command names it by its checksum.
     """
     request = recovery.request
     if recovery.backup and recovery.source:
@@ -48,7 +51,7 @@ def resume(inventory: Inventory, recovery: Recovery, *, again: bool = False, che
 
 
 def switch(inventory: Inventory, keyring: Keyring) -> str:
-    """The command that puts the prepared data in place."""
+    """The command that replaces the cluster's data by the restored data that is waiting beside it on the hosts."""
     prepared = keyring.prepared
     last = keyring.recovery
     is_repetition = bool(prepared.backup) and prepared.backup == last.backup and prepared.has_data_of(last)
@@ -56,8 +59,11 @@ def switch(inventory: Inventory, keyring: Keyring) -> str:
 
 
 def restore(inventory: Inventory, keyring: Keyring, backup: str, point: str = "") -> str:
-    """The command that restores this point of an archive. Without a point, the command only prepares whatever the
-    backup then has."""
+    """The command that restores `point` of the archive `backup`.
+
+    Without a point, the text asks for two commands: one with PREPARE=yes, which reads the backup and replaces nothing,
+    and then the exact command that this prints.
+    """
     request = request_of({"RESTORE": backup, "AT": f"point {point}" if point else ""})
     again = "yes" if keyring.recovery.is_asked_for_by(request) else ""
     if point:

@@ -39,14 +39,16 @@ def record(site: Site) -> Iterator[Keep]:
 
 
 def marks(site: Site) -> tuple[File, File]:
-    """The files with which a member names its secrets directory, and that directory's version."""
+    """The two files that tie a member to this secrets directory: one with the directory's ID, and one with the last
+    line of its file `versions`."""
     return File(MARK, site.keyring.record.id + "\n"), File(_version_path(site), _lines(site.keyring)[-1] + "\n")
 
 
 def _version_path(site: Site) -> str:
     """The path of the file in which a member keeps this secrets directory's version.
 
-    Each directory has its own file, so a takeover does not make an outdated copy of the first directory usable again.
+    The name contains the directory's ID. So when another directory takes the cluster over (TAKE_OVER), this file stays,
+    and an outdated copy of this directory is still refused.
     """
     return f"{MARK}.{site.keyring.record.id[:8]}"
 
@@ -110,7 +112,8 @@ def _check_identity(site: Site) -> None:
 
 
 def _has_the_keys_in_use(site: Site) -> bool:
-    """Whether the secrets directory can sign for the members, and no rotation has begun without it."""
+    """Whether the secrets directory has the private key of a CA in each CA bundle of the members, and every CURVE key
+    that they hold. That is false once another directory has rotated those keys."""
     domains = [
         domain for domain in (Domain(site, PEER_CA), Domain(site, CLIENTS_CA)) if domain.bundles and not domain.supplied
     ]

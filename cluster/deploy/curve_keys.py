@@ -66,7 +66,8 @@ class CurveKeys:
 
     @property
     def for_clients(self) -> str:
-        """The public key file that clients should have: the newest, once all members accept it."""
+        """The text of the cluster's public key file that clients should have: the newest key once all members accept
+        it, and until then the key that the members use now."""
         site = self.site
         newest = public_key(self.active[-1])
         accepted = []
@@ -79,9 +80,10 @@ class CurveKeys:
         return public_file(held(self.holders[0])[0])
 
     def _secret_keys(self, machine: Machine) -> tuple[str, str | None]:
-        """The secret key files that the machine should have: the present key, and the next one or None.
+        """The texts of the secret key files that the machine should have: the present key, and the next one or None.
 
-        The newest key replaces the present one once that is retired, and all copies of the public key are the newest.
+        The newest key stays the next one until the operator has retired the present key, and every client and member
+        has the newest public key. Then it becomes the present key.
         """
         newest = self.active[-1]
         present = next((held(other)[0] for other in (machine, *self.holders) if other in self.holders), self.active[0])
@@ -93,7 +95,11 @@ class CurveKeys:
         return present, None if public_key(present) == public_key(newest) else newest
 
     def files(self, machine: Machine) -> Iterator[File]:
-        """The CURVE files that the machine should have. A file that is not listed stays as it is."""
+        """Yield the CURVE files that the machine should have: the cluster's secret and public keys, the member's own
+        client key, and the public keys of the clients and members that may connect.
+
+        A file without content is to be removed. A file that is not listed stays as it is.
+        """
         if machine not in self.machines:
             return
         site = self.site
@@ -124,7 +130,8 @@ class CurveKeys:
 
 
 def is_only_on_members(site: Site, user: str) -> bool:
-    """Whether the members allow a key that this secrets directory made for `user`, whom it no longer knows."""
+    """Whether the members allow a client key that this secrets directory made for `user`, although the directory has no
+    files of that user. That suggests an outdated copy of the directory."""
     name = f"{_prefix_of_clients(site)}{user}.key"
     return user not in site.keyring.clients and any(name in _allowed(machine) for machine in site.holders)
 

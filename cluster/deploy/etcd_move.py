@@ -59,7 +59,7 @@ def check(site: Site) -> None:
 
 
 def stop(site: Site) -> list[Step]:
-    """The steps that stop etcd's running members. None is left once the run's source is etcd's final state."""
+    """The steps that stop etcd's running members; none if all have stopped."""
     inventory = site.inventory
     run = site.run
     running = [alias for alias, etcd in members(site.facts).items() if etcd.running]
@@ -76,7 +76,8 @@ def with_final_state(site: Site, move: Recovery) -> Recovery:
 
 
 def check_undo(inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring) -> None:
-    """Raise Refusal if the move cannot be undone, and Unconfirmed if the operator must first agree to lose writes."""
+    """Raise Refusal if the move from etcd cannot be undone, and Unconfirmed if the operator must first agree to lose
+    the writes that kvorum has accepted since."""
     having = [host.alias for host in inventory.hosts if facts[host.alias].data]
     if not any(etcd.is_retired for etcd in members(facts).values()):
         raise Refusal(f"the playbook has not stopped {inventory.from_unit} on any host, so there is nothing to undo")
@@ -115,7 +116,11 @@ def _check_hosts_of_undo(facts: Mapping[str, Facts]) -> None:
 
 
 def way_back(inventory: Inventory, facts: Mapping[str, Facts], keyring: Keyring) -> list[Step]:
-    """The next steps that undo the move. etcd starts last, so it never serves at the same time as kvorum."""
+    """The next steps that undo the move; none once it is undone.
+
+    Successive rounds stop kvorum and rename its data, clear the records of the move, and start etcd. etcd starts last,
+    so it never serves at the same time as kvorum.
+    """
     steps: list[Step] = []
     for alias, observed in facts.items():
         if observed.data:

@@ -1,4 +1,5 @@
-"""Reads etcd's data for a move: a trial snapshot while it serves, and its final state afterwards (etcd_move.py)."""
+"""Reads etcd's data for a move to kvorum (etcd_move.py): a snapshot for a trial restore while etcd still serves, and
+its final state after it has stopped."""
 
 from __future__ import annotations
 

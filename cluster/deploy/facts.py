@@ -10,9 +10,11 @@ CONFIG = f"{ETC}/kvorum.toml"
 MARK = f"{ETC}/deployment"
 """The file that holds the ID of the secrets directory that manages this host."""
 RECOVERED = f"{ETC}/recovery"
-"""The file that holds the ID of the recovery whose cluster this host belongs to (recovery.py)."""
+"""The file that holds the ID of the recovery (a restore, a move from etcd, or one member continuing alone) that created
+the cluster to which this host belongs. recovery.py explains its use."""
 PREPARED = f"{HOME}/.restore/prepared"
-"""The file that names the recovery and the backup whose data is ready beside this host's data directory."""
+"""The file which shows that a restored backup is waiting beside this host's data directory, to replace it. It names the
+recovery and the backup."""
 BACKUPS = f"{HOME}/backups"
 MOUNTS = "/etc/systemd/system/kvorum.service.d/mounts.conf"
 MEMBER_UNIT = "kvorum.service"
@@ -62,7 +64,7 @@ class Unit:
 
 @dataclass(frozen=True)
 class Data:
-    """A data directory that is not empty. If it has no IDs, it is not a member's.
+    """A data directory that is not empty. If `cluster` and `member` are "", its content is not a member's.
 
     Attributes:
       refused: the other members have refused this member.
@@ -83,10 +85,10 @@ class Data:
 
 @dataclass(frozen=True)
 class Member:
-    """An entry of the cluster's member list.
+    """An entry of the cluster's member list. A member that has never started has no name.
 
-    A member that has never started has no name.
-    `listening` is observed only for a removal or a restore, or without a leader.
+    `listening` says that the member's peer port accepts connections. That is tested only before a removal or a restore,
+    or if the cluster has no leader.
     """
 
     id: str
@@ -98,10 +100,12 @@ class Member:
 
 @dataclass(frozen=True)
 class View:
-    """The cluster, as a member that serves reports it. A learner reports only the leader.
+    """The cluster's state, as a serving member reports it. A learner reports only the leader.
 
-    `users` has the roles of root and of the inventory's users, and `roles` the permissions of their own roles as
-    "KIND PREFIX". `keys` are counted only before a recovery.
+    Attributes:
+      users: the roles of root and of each user in the inventory.
+      roles: the permissions of the roles that are named after those users, each as "KIND PREFIX".
+      keys: the number of keys. It is counted only before a recovery.
     """
 
     leader: str
@@ -148,10 +152,10 @@ class Facts:
       package: the checksum of the installed package, if the playbook has installed it completely.
       files: by path, the files of /etc/kvorum, those that the settings name, and those of the monitoring.
       denied: the member serves, but refuses the playbook's credentials.
-      foreign_start: how the unit's settings bypass the configuration file.
+      foreign_start: how the systemd unit passes settings outside the configuration file, or "" if it does not.
       formats: the newest stored formats that the installed release reads.
       snapshots: by path, the age in seconds of the snapshots that were taken before an upgrade.
-      set_aside: the data that the recorded recovery has replaced.
+      set_aside: the old data directory that the last recovery has renamed.
       idle_etcd_units: the units that would start etcd at the next boot.
       stray_wal: a wal-dir that has a log, although the host has no `data`.
     """

@@ -30,7 +30,7 @@ ETCD = "kvorum_etcd"
 PREVIOUS = "previous"
 """The value of PACKAGE that means the package before the last change (previous_package.py)."""
 PINNED = "@sha256:"
-"""The separator between a file and the checksum that the package must have, in the value of PACKAGE."""
+"""The separator in PACKAGE=FILE@sha256:CHECKSUM, which names a package file and the checksum that it must have."""
 PEER_CA = "peer-ca"
 CLIENTS_CA = "clients-ca"
 PROMETHEUS = "prometheus"
@@ -45,7 +45,8 @@ OF_RUN = (
     *("kvorum_restore", "kvorum_at", "kvorum_history", "kvorum_again", "kvorum_survivor"),
     *("kvorum_from_etcd", "kvorum_from_unit", "kvorum_undo", "kvorum_prepare", "kvorum_confirm"),
 )
-"""The variables behind the options of `make deploy`."""
+"""The Ansible variables that `make deploy` sets from its options, such as kvorum_package from PACKAGE. They apply to a
+single run."""
 OF_CLUSTER = ("kvorum_secrets", "kvorum_users", "kvorum_wait_seconds", "kvorum_certificate_days", *OF_RUN)
 OF_HOST = (
     *("kvorum_name", "kvorum_address", "kvorum_certificate_names", "kvorum_settings", "kvorum_host_settings"),
@@ -77,8 +78,14 @@ class Package:
 
 @dataclass(frozen=True)
 class Backup:
-    """What RESTORE names: a bucket, or a file or directory on `host` or else on the controller. `environment` has the
-    settings of the bucket. `checksum` is the one that a snapshot must have."""
+    """The backup that the option RESTORE names.
+
+    Attributes:
+      location: a bucket's URL, or a file or directory on `host`, or on the controller if `host` is "".
+      moment, history: the options AT and HISTORY, which choose a point of an archive.
+      environment: the AWS settings for a bucket.
+      checksum: the SHA-256 that a snapshot file must have, or "".
+    """
 
     location: str
     host: str = ""
@@ -135,7 +142,7 @@ class Host:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The host names and addresses from which its address may be resolved, best first."""
+        """The host names and addresses from which the member's IP address may be resolved, best first."""
         return (self.address,) if self.address else tuple(dict.fromkeys(filter(None, (self.target, self.alias))))
 
 
@@ -147,8 +154,8 @@ class Inventory:
       hosts: the members, sorted.
       users: the permissions of each, as "KIND PREFIX".
       from_etcd, from_unit, etcd_hosts: etcd's endpoints, its unit, and its hosts that are not among `hosts`.
-      prepare: stop before the switch.
-      confirm: what the operator has given as the cluster's name.
+      prepare: restore a backup beside the present data, but end the run before replacing that data.
+      confirm: the cluster's name, as the operator has given it to confirm a recovery, or "".
       path, arguments: the inventory's file, and Ansible's parsed command line, for commands.py.
       goes_back: the package is the one before the last change, and repeating the run must not go forward again.
       is_pinned: PACKAGE has a checksum, as in a printed command.
@@ -185,7 +192,7 @@ class Inventory:
 
     @property
     def recovery(self) -> str:
-        """The options that ask for a recovery, or ""."""
+        """The options that ask for a recovery (RESTORE, FROM_ETCD or SURVIVOR) as an operator types them, or ""."""
         options = {"SURVIVOR": self.survivor}
         if self.restore:
             options = {"RESTORE": str(self.restore), "AT": self.restore.moment, "HISTORY": self.restore.history}
@@ -196,9 +203,17 @@ class Inventory:
 
 @dataclass(frozen=True)
 class Given:
-    """An inventory as Ansible has read it: its absolute path, the hosts of each group and of the play, and the
-    variables of the hosts. `package` is the default of kvorum_package. `began` is when the command was given, and
-    `arguments` is Ansible's parsed command line."""
+    """An inventory as Ansible has read it, before validation.
+
+    Attributes:
+      source: its absolute path.
+      groups: the hosts of each group.
+      playing: the hosts that the play runs on. --limit can leave some out.
+      variables: the variables of each host.
+      package: the default of kvorum_package.
+      began: the time at which the operator gave the command.
+      arguments: Ansible's parsed command line.
+    """
 
     source: str
     groups: dict[str, tuple[str, ...]]
@@ -212,8 +227,8 @@ class Given:
 def validate(given: Given, read: Callable[[str], str], inspect: Callable[[str], Package]) -> Inventory:
     """Check the groups and variables, and build the Inventory. Raises Refusal.
 
-    `read` returns the text of a file, and `inspect` describes a package.
-    Without kvorum_secrets, the result has no `secrets`.
+    `read` returns the text of a file, and `inspect` describes a package file. If kvorum_secrets is not set, the
+    result's `secrets` is "", and the caller must find the secrets directory.
     """
     members, monitoring = _roles(given)
     variables = {alias: _Variables(alias, given.variables[alias], given.source) for alias in (*members, *monitoring)}
@@ -391,6 +406,8 @@ def _settings(variables: _Variables, variable: str) -> dict[str, Value]:
 
 
 def _supplied(variables: _Variables, ca: str, read: Callable[[str], str]) -> Supplied | None:
+    """The operator's own CA bundle, certificate and key for `ca` (peers or clients), or None if the host's variables
+    name none. Raises Refusal if one is missing or damaged, or if they do not fit together."""
     names = _CERTIFICATES[ca]
     paths = [variables.path(name) for name in names]
     if not any(paths):
@@ -416,6 +433,8 @@ def _supplied(variables: _Variables, ca: str, read: Callable[[str], str]) -> Sup
 
 
 def _permissions(user: str, given: object) -> tuple[str, ...]:
+    """The permissions that kvorum_users gives `user`, each as "KIND PREFIX". A prefix that is listed under two kinds
+    gets readwrite. Raises Refusal."""
     if not _NAME.fullmatch(user) or len(user) > 64 or user in ("root", PROMETHEUS):
         raise Refusal(f"kvorum_users: {user!r} is reserved, or not up to 64 letters, digits and _.:@-")
     if not isinstance(given, dict) or given.keys() - {"read", "write", "readwrite"}:

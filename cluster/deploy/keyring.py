@@ -11,7 +11,9 @@
     backup.key                            the operator's private key for an encrypted archive
     clients/NAME/                         the credentials of a client (clients.py)
 
-It says what should be, never how far the hosts have come. A generation is never overwritten or removed.
+It says what should be, never how far the hosts have come. Each rotation adds a *generation* of a CA or key, which is
+never overwritten or removed. A *recovery* is a restore, a move from etcd, or one member continuing alone. Its *switch*
+is the part that replaces the cluster's data.
 """
 
 from __future__ import annotations
@@ -35,7 +37,13 @@ CURVE = "cluster"
 
 @dataclass(frozen=True)
 class Record:
-    """The content of cluster.json. `retired` has, for each secret, the highest generation that is no longer wanted."""
+    """The content of cluster.json.
+
+    Attributes:
+      id: the secrets directory's own random ID.
+      cluster: the cluster's ID, once it serves.
+      retired: by the name of a CA or of the CURVE key, the highest generation that is no longer wanted.
+    """
 
     id: str = ""
     cluster: str = ""
@@ -53,9 +61,17 @@ class Footprint:
 
 @dataclass(frozen=True)
 class Source:
-    """A backup that has been read: a snapshot with its `checksum`, or the exact `point` of an archive. `revision` is
-    that of the state to restore, and `highest` the highest one in the backup. Only an archive records its `cluster`.
-    A snapshot of etcd has `etcd_members`, the names by ID, and `is_final` if all of them had stopped."""
+    """The description of a backup that has been read: a snapshot file, or one point of an archive.
+
+    Attributes:
+      revision: the revision of the state to restore.
+      highest: the highest revision anywhere in the backup.
+      point, cluster: the exact point, and the ID of the cluster. Only an archive has them.
+      checksum: the SHA-256 of a snapshot file.
+      has_checksum: the snapshot ends with a checksum of its own, which etcd's member/snap/db does not.
+      etcd_members: for a snapshot of etcd, the names of its members by ID.
+      is_final: this is etcd's database, taken after all its members had stopped.
+    """
 
     path: str
     size: int
@@ -88,8 +104,10 @@ def options_of(request: str) -> dict[str, str]:
 
 
 def _state_at(point: str) -> list[str]:
-    """The parts of an archive's point that identify the state. The last part is left out: it is the archive's highest
-    revision, which rises while the state stays the same."""
+    """The parts of an archive's point (a string with colons) that identify the data at that point.
+
+    The last part is left out: it is the highest revision in the whole archive, which rises with later writes.
+    """
     return point.strip().split(":")[:3]
 
 
@@ -103,7 +121,7 @@ class Recovery:
       source: the backup. Only a restore has one.
       founders, token, cluster: the new cluster's initial members, token and ID. Only a restore has them.
       revision: the highest that is known to be used; after a restore, the new cluster's first one.
-      time: when the recovery was asked for, and later when it began to switch. Release 0.4.0 did not record it.
+      time: when the recovery was asked for, and later when the switch began. Release 0.4.0 did not record it.
       stamp: the time of the switch, as part of a file name. Release 0.4.0 did not record it.
       guarded_archives: the archives to which no backup agent may write, because the data is another cluster's.
     """
@@ -127,7 +145,8 @@ class Recovery:
         return options_of(self.request).get("RESTORE", "")
 
     def is_asked_for_by(self, request: str) -> bool:
-        """Whether `request` has this recovery's own options, or names the archive's point that they have led to."""
+        """Whether the options `request` ask for this recovery: they equal its own, or name the same archive and exactly
+        the point that it restores."""
         if request == self.request:
             return True
         options = options_of(request)
@@ -157,11 +176,13 @@ class Keyring:
         self.recovery = self._decoded(Recovery, RECOVERY)
         asked_for = self._decoded(Recovery, PREPARATION)
         self.prepared = asked_for if asked_for.id != self.recovery.id else Recovery()
-        """The recovery that is being prepared, or is ready to switch. It has no ID if there is none."""
+        """The recovery in prepared.json, which was requested but has not begun to replace the cluster's data. It is an
+        empty Recovery, without an ID, if there is none."""
 
     @property
     def name(self) -> str:
-        """The cluster's name, which is that of its inventory unless kvorum_secrets is set."""
+        """The name by which the operator confirms a recovery: that of the secrets directory, without ".secrets". By
+        default, the directory is named after the inventory."""
         stem = self.directory.rpartition("/")[2].removesuffix(".secrets")
         return re.sub(r"[^A-Za-z0-9._-]", "", stem).lstrip("._-")[:64] or "cluster"
 
@@ -194,7 +215,8 @@ class Keyring:
         return self.recovery.source is not None and not self.recovery.done
 
     def generations(self, secret: str) -> list[int]:
-        """The numbers of the secret's generations, in ascending order."""
+        """The numbers of the generations of `secret` (a CA or the CURVE key) in the directory, in ascending order. Each
+        rotation adds a generation."""
         form = re.compile(rf"{secret}(?:\.([0-9]+))?\.{'key_secret' if secret == CURVE else 'pem'}")
         return sorted(int(found[1] or 1) for found in map(form.fullmatch, self.files) if found)
 
@@ -210,5 +232,5 @@ class Keyring:
 
 
 def stem(secret: str, generation: int) -> str:
-    """The name of the files of a secret's generation, without the extension."""
+    """The name of the files of one generation of a CA or of the CURVE key, without the extension."""
     return secret if generation == 1 else f"{secret}.{generation}"

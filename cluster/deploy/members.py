@@ -35,8 +35,11 @@ from cluster.deploy.trust import Domain
 
 
 def check(site: Site) -> None:
-    """Raise Refusal if the inventory asks for something that is unsafe,
-    or that the operator must request explicitly."""
+    """Raise Refusal if the hosts do not fit the cluster's member list, and REMOVE does not say how to resolve that.
+
+    The cases are a member that the inventory lacks, a member that has lost its data, and a host with data that is not a
+    member. If no member serves, this checks instead that the cluster can be founded or can return.
+    """
     record = site.keyring.record
     remove = site.inventory.remove
     _note_ignored_backup(site)
@@ -89,7 +92,7 @@ def check(site: Site) -> None:
 
 def _note_ignored_backup(site: Site) -> None:
     """Tell the operator if the inventory gives initial-backup settings to a member that has data, and so ignores them.
-    Settings that the member has already are left over from its first start, and get no note."""
+    There is no note if the member's file already has the same values, which are then left over from its first start."""
     for machine in site.holders:
         for name in ("initial-backup", "initial-backup-point"):
             wanted = machine.host.settings.get(name)
@@ -105,7 +108,8 @@ def _is_recovering(site: Site) -> bool:
 
 
 def _may_recover(machine: Machine) -> bool:
-    """Whether a lost member is worth another start: its own data is there, and what made it exit may be corrected."""
+    """Whether a member that counts as lost is worth another start: it still has its own data and WAL, and its peers
+    have not refused it. The operator may have fixed what made it exit."""
     data = machine.facts.data
     if data is None or machine.member is None:
         return False
@@ -121,7 +125,7 @@ def _is_named(member: Member, words: Iterable[str]) -> bool:
 
 
 def _is_replaced(site: Site, machine: Machine) -> bool:
-    """Whether the machine's member is lost, and REMOVE names it."""
+    """Whether the machine's member is to be replaced: it has lost its data, and the option REMOVE names it."""
     remove = site.inventory.remove
     is_named = {machine.alias, machine.name} & set(remove) or (machine.member and _is_named(machine.member, remove))
     return machine.is_lost and bool(is_named)
@@ -146,7 +150,7 @@ def found(site: Site) -> Iterator[Step]:
     if site.keyring.record.cluster or site.view or site.is_cluster_replaced:
         return
     members = founders(site)
-    if site.holders:  # the founders are settled
+    if site.holders:  # a founder has started, so its member list must be kept
         members = settings.text_of(site.holders[0].installed.get("initial-cluster"))
     founding = [machine for machine in site.machines if f"{machine.name}={machine.peer_urls[0]}" in members.split(",")]
     first = {
@@ -171,7 +175,8 @@ def _configure(machine: Machine, text: str) -> Step:
 
 
 def complete_founding(site: Site) -> Iterator[Step]:
-    """The steps that enable authentication in a new or restored cluster, and in the next round record its ID."""
+    """The steps that finish a new or restored cluster: first enable authentication if it needs that, and then record
+    the cluster's ID in the secrets directory."""
     keyring = site.keyring
     caller = site.caller
     if not site.view or not caller or not caller.facts.data:
@@ -186,10 +191,11 @@ def complete_founding(site: Site) -> Iterator[Step]:
 
 
 def _needs_auth(site: Site) -> bool:
-    """Whether the playbook should enable authentication: in a new cluster, and usually after a restore.
+    """Whether the playbook should enable authentication: in a new cluster, and after a restore if root has a password.
 
-    A backup without authentication, as from etcd, must not open a secure cluster to all its users. The exception is a
-    cluster with the operator's own CA for clients, whose certificate holders may have no users.
+    A backup without authentication, as from etcd, must not give every client full access to a cluster that was secure.
+    The exception is a cluster with the operator's own CA for clients: the holders of its certificates may have no users
+    in the cluster, and would be locked out.
     """
     if not site.keyring.has_unfinished_restore:
         return not site.keyring.record.cluster
@@ -197,10 +203,10 @@ def _needs_auth(site: Site) -> bool:
 
 
 def revive(site: Site) -> Iterator[Step]:
-    """The steps that bring back the members that do not serve. They come before every other restart.
+    """The steps that bring back the members that do not serve. The planner does this before any rolling restart.
 
-    Stopped members start together, because none may become ready without the others. Running members may only seem not
-    to serve, so they go one at a time.
+    Stopped members start together, because each may need the others for a quorum. Members that run are handled one at a
+    time, because they may in fact serve, and restarting several could cost the quorum.
     """
     down = [
         machine for machine in site.holders if machine.facts.data and machine.facts.data.member and not machine.serves
@@ -218,9 +224,11 @@ def revive(site: Site) -> Iterator[Step]:
 
 
 def _revive(site: Site, machine: Machine) -> Step:
-    """The step that starts, restarts or waits for one member.
+    """The step for one member that does not serve: restart it if its settings or package must change, and otherwise
+    start it or wait for it.
 
-    Without a quorum, the step waits only until the member responds: the members know whether a quorum can return.
+    Usually the step waits until the member serves. If an existing cluster does not serve, and this member does not even
+    respond, the step waits only until it responds. The next round then learns from it whether a quorum can return.
     """
     is_running = machine.facts.unit().running
     quorum = bool(site.view or machine.facts.alone or not site.keyring.record.cluster)
@@ -244,8 +252,8 @@ def _reasons(site: Site, machine: Machine) -> list[str]:
 def _restart(site: Site, machine: Machine) -> Restart:
     """The step that restarts a member with its new settings and package.
 
-    It waits for `can-stop` only with three or more voters. Waiting would not help a smaller cluster, nor one that has
-    no quorum.
+    With three or more voters, the step first waits until `kvorum can-stop` says that the quorum survives. Waiting would
+    not help a smaller cluster, nor one that has no quorum.
     """
     who = f"{machine.name}, the leader," if site.leads(machine) else machine.name
     says = f"restart {who} for {' and '.join(_reasons(site, machine))}"
@@ -259,8 +267,8 @@ def _restart(site: Site, machine: Machine) -> Restart:
 def config_of(site: Site, machine: Machine) -> str:
     """The text of the configuration file for a member that has data.
 
-    Once the cluster is recorded, the playbook's own file has initial-cluster-state = "existing": a founder that later
-    loses its disk must not found the cluster again.
+    Once the secrets directory records the cluster's ID, a file that the playbook has created gets initial-cluster-state
+    = "existing": a founder that later loses its disk must not found the cluster again.
     """
     is_ours = machine.own_part.startswith(settings.HEADER) and bool(site.keyring.record.cluster)
     return machine.config(initial_cluster_state="existing") if is_ours else machine.config()
@@ -276,10 +284,12 @@ def _has_quorum(site: Site, voters: list[Member], without: Member | None = None)
 
 
 def change_membership(site: Site) -> Iterator[Step]:
-    """The steps of the next membership change. There is one change at a time.
+    """The steps of the next membership change. There is one change at a time, in this order:
 
-    A dead member is removed first, since it raises the size of the quorum and does not vote. A working member is
-    removed last, when its replacement votes.
+    - Data from before a recovery is set aside.
+    - A dead member is removed, since it raises the size of the quorum and does not vote.
+    - A host of the inventory joins.
+    - A working member that the inventory lacks is removed, now that its replacement votes. The leader goes last.
     """
     if not site.view or not site.caller:
         return
@@ -345,7 +355,8 @@ def _join(site: Site, caller: str, machine: Machine) -> Iterator[Step]:
 
 
 def roll(site: Site) -> Iterator[Step]:
-    """Restart the next member that needs it, the leader last."""
+    """The next step of a rolling restart: restart one member whose settings or package must change, the leader last.
+    Raises Refusal if three or more voters would lose their quorum by that."""
     waiting = sorted(
         (machine for machine in site.holders if machine.serves and _reasons(site, machine)), key=site.leads
     )

@@ -34,8 +34,14 @@ class MonitoringError(ValueError):
 
 @dataclass(frozen=True)
 class Monitored:
-    """The cluster to monitor. `members` and `backup_agents` map names to the HOST:PORT of their metrics. Without `ca`,
-    the members are scraped without TLS. `certificate` must name no hosts."""
+    """The cluster to monitor.
+
+    Attributes:
+      members, backup_agents: by name, the HOST:PORT at which each serves its metrics.
+      ca: the CA bundle for the members' certificates. If it is empty, they are scraped without TLS.
+      certificate, key: Prometheus's client certificate, which must name no hosts, and its key.
+      rules, dashboards: the text of the alert rules, and of the dashboards by file name.
+    """
 
     name: str
     members: Mapping[str, str]
@@ -49,8 +55,8 @@ class Monitored:
 
 @dataclass(frozen=True)
 class MonitoringHost:
-    """What a monitoring host has:
-    the text of prometheus.yml, or None if that is missing, and whether Grafana's service is installed."""
+    """The present state of a monitoring host: the text of prometheus.yml, or None if that is missing, and whether
+    Grafana's service is installed."""
 
     prometheus_yml: str | None
     grafana: bool
@@ -72,7 +78,8 @@ class File:
 
 @dataclass(frozen=True)
 class Setup:
-    """The files in the order of writing: none names a later one, so an interruption leaves a valid configuration."""
+    """The files for a monitoring host, in the order of writing. No file refers to a later one, so an interruption
+    leaves a valid configuration."""
 
     files: tuple[File, ...]
 
@@ -86,8 +93,8 @@ def files(cluster: Monitored, host: MonitoringHost) -> Setup:
 
 
 def _prometheus(cluster: Monitored, settings: str) -> list[File]:
-    """Prometheus's files. The last one is prometheus.yml:
-    the present text `settings`, with the rules and jobs added."""
+    """Prometheus's files: the rules, the lists of targets, the TLS files, and last prometheus.yml. That is its present
+    text `settings`, with the rule file and the scrape jobs added."""
     # The rules and dashboards take every job with "kvorum" in its name for members, and etcd's every one with "etcd".
     job = f"kvorum-etcd-{cluster.name}"
     backup_job = "continuous-backup-" + cluster.name.replace("kvorum", "Kvorum").replace("etcd", "Etcd")
@@ -129,7 +136,8 @@ def _job(name: str, targets: str) -> dict[str, object]:
 
 
 def _with_item(text: str, key: str, item: str | dict[str, object]) -> str:
-    """The YAML `text` with `item` inserted first in the list `key`, unless the list has it, or a job of its name."""
+    """The YAML `text` with `item` inserted first in the list `key`. It is unchanged if the list already has the item,
+    or a scrape job of the same name. Raises MonitoringError if the text cannot be edited safely."""
     before = _parsed(text)
     items = before.get(key) or []
     if not isinstance(items, list):

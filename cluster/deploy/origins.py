@@ -26,7 +26,11 @@ def random_text() -> str:
 
 
 def establish(site: Site) -> Iterator[Keep]:
-    """Complete the secrets directory, and check that it fits the members. Raises Refusal."""
+    """The steps that give the secrets directory what it lacks: first its ID, and then the CAs and the CURVE key.
+
+    Those are generated for a new cluster, and copied from the members of an existing one. Raises Refusal if the
+    directory's keys are damaged, or are not the members'.
+    """
     keyring = site.keyring
     domains = [Domain(site, ca) for ca in (PEER_CA, CLIENTS_CA)]
     keys = CurveKeys(site)
@@ -80,7 +84,11 @@ def _check(site: Site, domains: list[Domain], keys: CurveKeys) -> None:
 
 
 def requested(site: Site) -> Iterator[Keep]:
-    """Record the rotations that the operator asks for. A rotation in progress is not begun again. Raises Refusal."""
+    """The steps for the options ROTATE and RETIRE: add a new generation of the CAs or of the CURVE key to the secrets
+    directory, or mark the older generations as retired. Raises Refusal.
+
+    The options take effect only once in a run, and a rotation in progress is not begun again.
+    """
     if site.run.is_granted:
         return
     inventory = site.inventory
@@ -120,13 +128,13 @@ def requested(site: Site) -> Iterator[Keep]:
 
 
 def _following(site: Site, secret: str) -> int:
-    """The number of the secret's next generation."""
+    """The number for the next generation of `secret`, which is a CA or the CURVE key."""
     return max((*site.keyring.generations(secret), site.keyring.record.retired.get(secret, 0))) + 1
 
 
 def _new_ca(site: Site, ca: str) -> Keep:
-    """The step that makes a CA's next generation.
-    It writes the key first: a generation exists once its certificate does."""
+    """The step that writes a new generation of the CA into the secrets directory. It writes the key first, because a
+    generation counts as present as soon as its certificate exists."""
     name = stem(ca, _following(site, ca))
     pair = issuing.make_ca(f"kvorum {name} {site.keyring.record.id[:8]}", site.now)
     return Keep("", f"make the CA {name}", {f"{name}.key": as_text(pair.key), f"{name}.pem": as_text(pair.certificate)})

@@ -1,7 +1,11 @@
-"""Where a recovery stands in this round (recovery.py has the course). Pure.
+"""Works out how far a recovery has come in this round. Pure.
 
     NONE ──▶ PREPARING ──▶ SWITCHING ──▶ NONE
                                └──▶ LEAVING_ETCD ──▶ NONE
+
+A recovery is a restore of a backup, a move from etcd, or one member, the *survivor*, continuing alone (recovery.py). A
+restore or a move first *prepares* the new data beside the present data of each host. Then it is recorded in
+recovery.json, and the hosts *switch* to the new data.
 
 The phase is not recorded. Each round derives it from the request, the secrets directory and the hosts.
 """
@@ -17,13 +21,14 @@ from cluster.deploy.site import Site
 
 class Phase(Enum):
     PREPARING = auto()
-    """The run asks for a recovery that has not begun to switch. The present cluster still counts."""
+    """The run asks for a recovery that is not in recovery.json yet. The present cluster is untouched, and may serve."""
     SWITCHING = auto()
     """The recovery is in recovery.json, but a host has yet to swap its data, or the survivor to continue alone."""
     LEAVING_ETCD = auto()
-    """Every host has etcd's final state, and no member has started. Until one has, etcd must stay stopped."""
+    """In a move from etcd, every host has switched to etcd's final data, and no kvorum member has started yet. If etcd
+    ran again now, that data would be outdated."""
     NONE = auto()
-    """There is no recovery, or the planner's usual stages do what is left of it."""
+    """There is no recovery, or all that is left of it is to start and join members, as in any other run."""
 
     @property
     def awaits_data(self) -> bool:
@@ -62,7 +67,8 @@ def _asks_for_new_recovery(site: Site) -> bool:
 
 
 def _begins_again(site: Site) -> bool:
-    """Whether the command of the recorded recovery, given once more, means a new one."""
+    """Whether a run that repeats the options of the recovery in recovery.json starts a new recovery, instead of
+    continuing that one or skipping it as complete."""
     inventory = site.inventory
     recorded = site.keyring.recovery
     if inventory.survivor:  # the survivor's cluster has lost its majority too
@@ -79,7 +85,8 @@ def _begins_again(site: Site) -> bool:
 
 
 def _may_have_served(site: Site) -> bool:
-    """Whether the restored cluster may have served. From then on, its members must not be restored one by one."""
+    """Whether the restored cluster may have served clients: the restore is recorded as done, or a member with the
+    restored data is enabled. From then on, a single member must not get the backup's data again."""
     if site.keyring.recovery.done:
         return True
     return any(holder.facts.unit().enabled and holder.facts.data for holder in site.holders)

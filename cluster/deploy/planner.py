@@ -1,4 +1,9 @@
-"""Chooses the steps of the next round: those of the first stage that has any. Pure, but for new keys."""
+"""Chooses the steps of the next round. Pure, but for new keys.
+
+A run of the playbook is a loop of *rounds*: observe the hosts, plan, and execute the steps. The planner tries a fixed
+list of *stages* (credentials, installation, founding, restarts and so on), and returns the steps of the first stage
+that has any. recovery.py describes the stages of a restore and of the other recoveries.
+"""
 
 from __future__ import annotations
 
@@ -35,16 +40,21 @@ from cluster.deploy.steps import File, Keep, Refusal, Step, Write, private
 from cluster.deploy.trust import Domain
 
 ROUNDS_MAX = 1000
-"""The limit on rounds, beyond which a plan counts as endless.
-Replacing the most members that a cluster can have takes about 300."""
+"""The limit on rounds, beyond which a plan counts as endless. Replacing every member of the largest possible cluster
+takes about 300."""
 
 
 @dataclass(frozen=True)
 class Plan:
     """The result of planning one round.
 
-    The steps are all `Keep`, or all on hosts. Without steps the run is over, and `problems` says what it has not
-    achieved; without problems, `checks` test the result. `following` is the Run to pass to the next round.
+    Attributes:
+      steps: either all of them write to the secrets directory (`Keep`), or all run on hosts. If there are none,
+        the run is over.
+      following: the Run to pass to the next round.
+      notes: messages for the operator.
+      problems: at the end of the run, what it has not achieved.
+      checks: at the end of a run without problems, the steps that test the result.
     """
 
     steps: tuple[Step, ...]
@@ -62,7 +72,15 @@ def plan(
     now: float,
     shipped: watching.Shipped,
 ) -> Plan:
-    """Check the hosts and the request, and choose the steps of the next round. Raises Refusal."""
+    """Check the hosts and the request, and choose the steps of the next round. Raises Refusal.
+
+    Undoing a move from etcd takes precedence over all else. Otherwise, after the checks of every round:
+
+    1. Once per run, a new recovery is simulated to its end, and the operator is asked to confirm it.
+    2. The secrets directory gets its ID and its keys, if it lacks them.
+    3. Once per run, the requested recovery is chosen, and recorded if it is new.
+    4. The first stage that has work gives the steps.
+    """
     keyring = Keyring(inventory.secrets, secrets)
     if inventory.undo or run.falls_back:
         if not run.is_checked:
@@ -79,7 +97,7 @@ def plan(
         if not run.is_rehearsal:
             whole = replace(inventory, prepare=False)  # PREPARE would end the rehearsal before the switch
             for _ in rehearse(whole, run, facts, secrets, now, shipped):
-                pass  # a refusal in any later round comes now
+                pass  # only raises now what a later round would refuse
         recovery_checks.confirm(site)
     elif phase is Phase.SWITCHING and not run.is_checked:
         run = replace(run, is_checked=True)
@@ -105,7 +123,7 @@ def rehearse(
     now: float,
     shipped: watching.Shipped,
 ) -> Iterator[Plan]:
-    """The plans of a whole run in which every step succeeds. Raises Refusal."""
+    """Simulate a whole run in which every step succeeds, and yield the plan of each round. Raises Refusal."""
     state = Prediction(dict(facts), dict(secrets), inventory.package)
     run = replace(run, is_rehearsal=True)
     for _ in range(ROUNDS_MAX):
@@ -132,6 +150,8 @@ def _check(site: Site, phase: Phase) -> None:
 
 
 def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Shipped) -> Plan:
+    """The plan with the steps of the first stage that has any. If none has, the plan ends the run: it names the
+    unreachable hosts as problems, or else has the checks of the result."""
     inventory = site.inventory
     facts = site.facts
     if inventory.prepare and phase is Phase.PREPARING and not restoring.unprepared(site, site.keyring.prepared):
@@ -163,7 +183,7 @@ def _next_stage(site: Site, phase: Phase, following: Run, shipped: watching.Ship
 
 
 def granted(run: Run) -> Run:
-    """The run, marked as past its initial checks and its one chance to begin ROTATE and RETIRE."""
+    """`run`, marked so that later rounds neither repeat its one-time checks nor act on ROTATE and RETIRE again."""
     return replace(run, is_checked=True, is_granted=True)
 
 
@@ -173,12 +193,14 @@ def is_local(steps: Iterable[Step]) -> bool:
 
 
 def _install(site: Site, phase: Phase) -> Iterable[Step]:
-    """The steps that install the package. With SURVIVOR there are none until the survivor serves."""
+    """The steps that install the package on new hosts. With the option SURVIVOR, there are none until that member has
+    continued alone."""
     return () if site.inventory.survivor and phase.awaits_data else members.install(site)
 
 
 def _files(site: Site) -> Iterator[Step]:
-    """The steps that write each host's keys, certificates and marks. Members reload them while they run."""
+    """The steps that write each host's keys and certificates, its mount dependencies, and the files that name its
+    secrets directory and its recovery. None of them needs a restart."""
     sources = Domain(site, PEER_CA), Domain(site, CLIENTS_CA), CurveKeys(site)
     for machine in (machine for machine in site.machines if machine.facts.version):
         wanted = {file.path: file for file in (*copies.marks(site), _mounts(machine))}

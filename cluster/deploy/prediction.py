@@ -23,7 +23,7 @@ class Prediction:
         self.view = next(
             (observed.view for observed in facts.values() if observed.view and observed.view.members), None
         )
-        """The cluster; None until it is founded, or if no member serves."""
+        """The predicted cluster, as its members would report it. None until it is founded, or if no member serves."""
         self._cluster = next(
             (observed.data.cluster for observed in facts.values() if observed.data and observed.view), "new"
         )
@@ -121,6 +121,8 @@ class Prediction:
         self.facts[alias] = replace(self.facts[alias], units=self.facts[alias].units | {name: unit})
 
     def _start(self, alias: str) -> None:
+        """Predict the start of a member. The first start makes the cluster serve, and a host without data gets the data
+        directory of the member with its peer URL."""
         self._set_unit(alias, MEMBER_UNIT, _RUNNING)
         config = settings.parse(self.facts[alias].files[CONFIG])
         first = [entry.partition("=") for entry in settings.listed(config, "initial-cluster")]
@@ -143,7 +145,8 @@ class Prediction:
         self.facts[alias] = replace(self.facts[alias], etcd=etcd)
 
     def _switch(self, step: steps.Switch) -> None:
-        """Predict a host's switch to the restored data. The first host's switch replaces the cluster's member list."""
+        """Predict that a host replaces its data by the restored data. The first host to do so also replaces the
+        cluster's member list."""
         config = settings.parse(step.config)
         recovery = self.facts[step.host].files[PREPARED][:6]
         name = settings.text_of(config["name"])
@@ -170,7 +173,8 @@ class Prediction:
         self._set_unit(step.host, MEMBER_UNIT, _RUNNING)
 
     def _view_with_members(self, members: tuple[Member, ...]) -> View:
-        """A view of the cluster with other members. If the cluster does not serve, its users are not known."""
+        """The predicted view with `members` as its member list, led by the first. If there is no view yet, the result
+        has no users, and has authentication on if root has a password."""
         known = self.view or View("", auth="clients/root/password" in self.secrets)
         return replace(known, leader=members[0].id, members=members)
 

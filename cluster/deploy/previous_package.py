@@ -36,7 +36,8 @@ class History:
     paths: tuple[str, ...] = ()
 
     def after(self, package: Package, facts: Mapping[str, Facts]) -> History:
-        """The history after a run that installs `package`. A second attempt at a failed upgrade keeps `previous`."""
+        """The history after a run that installs `package`. Of the other packages that members have, the most common
+        becomes `previous`. A second attempt at a failed upgrade keeps `previous`."""
         others = [
             observed.package
             for observed in facts.values()
@@ -49,7 +50,8 @@ class History:
         return History(previous, package.checksum, tuple(dict.fromkeys((package.path, *self.paths)))[:PATHS_MAX])
 
     def find(self, checksum: str, *others: str) -> str:
-        """The path of the package with this checksum, or "". `others` are further paths at which it may be."""
+        """The path of the package with this checksum, or "". It is searched at `others` and at the recorded paths, and
+        then among the packages in their directories."""
         if not checksum:
             return ""
         paths = (*others, *self.paths)

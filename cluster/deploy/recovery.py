@@ -1,4 +1,5 @@
-"""The course of RESTORE, SURVIVOR and FROM_ETCD. No I/O; only a recovery's ID is random.
+"""The steps of a *recovery*: a restore of a backup (RESTORE), a move from etcd (FROM_ETCD), or one member, the
+*survivor*, continuing alone after a loss of quorum (SURVIVOR). No I/O; only a recovery's ID is random.
 
     check     recovery_checks.py, and a rehearsal of the whole run (planner.py)
     prepare   record the request in prepared.json, install, and restore beside whatever serves (restoring.py)
@@ -31,7 +32,10 @@ from cluster.deploy.steps import Keep, Step
 
 
 def choose(site: Site, phase: Phase) -> tuple[str, tuple[Keep, ...]]:
-    """The recovery that this run carries out (`Run.chosen`), and the step that records a new one."""
+    """Decide which recovery this run carries out.
+
+    Returns its ID, or SKIPPED if it is already complete, and for a new recovery the step that writes prepared.json.
+    """
     recorded = site.keyring.recovery
     if phase is Phase.PREPARING:
         wanted = _requested(site)
@@ -43,6 +47,8 @@ def choose(site: Site, phase: Phase) -> tuple[str, tuple[Keep, ...]]:
 
 
 def _requested(site: Site) -> Recovery:
+    """The record for the recovery that the run asks for. Its revision is far above any that is known to be used, except
+    in a move from etcd, which loses no writes."""
     source = site.run.source
     highest_used = max(site.keyring.recovery.revision, site.revision, source.highest if source else 0)
     wanted = Recovery(
@@ -65,9 +71,11 @@ def steps(site: Site, phase: Phase) -> Iterator[Step]:
 
 
 def _prepare(site: Site) -> Iterator[Step]:
-    """The steps of the preparation. Each round takes the first branch that has work; a survivor needs only the last.
+    """The next steps before the switch: restore the backup beside each host's data, and then write recovery.json. A
+    survivor needs only the latter.
 
-    A move restores twice: it prepares the trial, stops etcd, takes the final state, and prepares that.
+    A move from etcd restores twice: first a snapshot of the running etcd, as a trial, and after etcd has been stopped,
+    its final state.
     """
     keyring = site.keyring
     wanted = site.keyring.prepared
@@ -91,7 +99,11 @@ def _begin_switch(site: Site, wanted: Recovery) -> Keep:
 
 
 def finish(site: Site) -> Iterator[Keep]:
-    """Record that a recovery is done. A later run with CONFIRM, and without a recovery, frees its guarded archives."""
+    """The step that records the recovery as done, once the new cluster serves and all old data is set aside.
+
+    In a later run with CONFIRM and without a recovery, the step instead lets the backup agents write again to the
+    archives that a restore of another cluster's data has blocked.
+    """
     recorded = site.keyring.recovery
     has_former_data = any(machine.is_former for machine in site.machines)
     if not recorded.done and site.view and site.is_cluster_replaced and not has_former_data:
@@ -117,9 +129,10 @@ def is_foreign(site: Site) -> bool:
 
 
 def _archives_to_guard(site: Site) -> tuple[str, ...]:
-    """The archives to which no backup agent may write after the switch.
+    """The archives to which no backup agent may write after the switch, unless the operator confirms that.
 
-    The cluster keeps its ID, so its agents would store another cluster's data as its newest state.
+    This matters when the restored data is another cluster's. The cluster keeps its ID, so its agents would store the
+    foreign data as the newest state in its own archives.
     """
     inventory = site.inventory
     guarded = site.keyring.recovery.guarded_archives
@@ -134,8 +147,8 @@ def _archives_to_guard(site: Site) -> tuple[str, ...]:
 
 
 def without_guarded_agents(inventory: Inventory, keyring: Keyring) -> Inventory:
-    """The inventory without the backup agents that would write to a guarded archive.
-    The stages work towards this one."""
+    """The inventory without the backup agents whose archive is blocked after a restore of another cluster's data
+    (`Recovery.guarded_archives`). The planner works with the result, and so keeps those agents off."""
     guarded = keyring.recovery.guarded_archives
     hosts = [replace(host, backup_agent=None) if host.archive in guarded else host for host in inventory.hosts]
     return replace(inventory, hosts=tuple(hosts))

@@ -1,4 +1,9 @@
-"""The reasons to refuse a recovery, and what the operator is told before it (recovery.py has the course). Pure."""
+"""The reasons to refuse a recovery, and what the operator is told before it. Pure.
+
+A recovery is a restore of a backup (RESTORE), a move from etcd (FROM_ETCD), or one member, the *survivor*, continuing
+alone (SURVIVOR). A restore or a move first *prepares* the new data beside the present data of each host, and then the
+hosts *switch* to it. recovery.py describes the steps.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +19,16 @@ from cluster.deploy.steps import Refusal, Unconfirmed
 from storage.sizes.disk import REWRITE_BYTES_MAX
 
 ROOM = 3
-"""The free space that a running restore needs, as a multiple of the backup's size.
-Its footprint may show that less will do."""
+"""The free space that a restore is assumed to need, as a multiple of the backup's size. Less is required if an estimate
+from the backup's content (`Source.footprint`) is lower."""
 
 
 def check_round(site: Site, phase: Phase) -> None:
-    """Check what must hold about recoveries in every round of any run. Raises Refusal."""
+    """Raise Refusal if the run cannot go on with the recovery in its present `phase`. This runs in every round.
+
+    An unfinished restore must be continued before anything else. A recovery in progress must still be recorded in the
+    secrets directory. A restore needs all hosts, and a move needs etcd to stay stopped once the switch has begun.
+    """
     inventory = site.inventory
     if phase is Phase.NONE:
         _check_leftovers(site)
@@ -48,7 +57,8 @@ def check_round(site: Site, phase: Phase) -> None:
 
 
 def _is_displaced(site: Site, phase: Phase) -> bool:
-    """Whether the secrets directory has ceased to record the recovery that this run has chosen and shown."""
+    """Whether the recovery that this run has chosen is no longer the one in the secrets directory, because the operator
+    has cancelled it, or another run has recorded its own."""
     chosen = site.run.chosen
     keyring = site.keyring
     recorded = keyring.prepared if phase is Phase.PREPARING else keyring.recovery
@@ -56,10 +66,17 @@ def _is_displaced(site: Site, phase: Phase) -> bool:
 
 
 def _check_leftovers(site: Site) -> None:
-    """Refuse or note what an earlier recovery has left: an unfinished survivor, a preparation, or idle etcd units."""
+    """Check for unfinished work of an earlier run, in a round that carries out no recovery.
+
+    - A SURVIVOR run was interrupted after it had made its member the only one: raise Refusal.
+    - A restore was begun, but has not replaced the data: tell the operator how to finish or cancel it. If there is
+      no cluster yet, raise Refusal instead, because this run would found an empty one.
+    - A host would start etcd at its next boot: warn the operator.
+    """
     keyring = site.keyring
     if keyring.recovery.id and not site.is_cluster_replaced and len(site.members) == 1:
-        # A survivor serves alone, but lacks its mark. If others joined it now, the recovery could never be completed.
+        # The survivor serves alone, but its file RECOVERED was not written. If others joined it now, the recovery could
+        # never be completed.
         raise Refusal(
             f"a recovery is unfinished. Continue it with:\n{commands.resume(site.inventory, keyring.recovery)}"
         )
@@ -80,7 +97,9 @@ def _check_leftovers(site: Site) -> None:
 def check_request(site: Site, buckets: list[str]) -> None:
     """Make the one-time checks before a new recovery changes anything. Raises Refusal.
 
-    `buckets` are those of the inventory, including the guarded ones, which `site` does not show.
+    A restore needs free space on every host, and a majority of the old cluster must not keep running outside the
+    inventory. `buckets` are all buckets to which the inventory's backup agents write. `site` lacks the agents that an
+    earlier restore has turned off.
     """
     if site.inventory.survivor:
         survivor.check_request(site)
@@ -88,7 +107,7 @@ def check_request(site: Site, buckets: list[str]) -> None:
     for machine in site.machines:
         needed = _needed_bytes(site, machine)
         free = machine.facts.system.free_bytes
-        if free < needed and PREPARED not in machine.facts.files:  # a new preparation replaces the last one
+        if free < needed and PREPARED not in machine.facts.files:  # else earlier restored data is freed first
             raise Refusal(
                 f"{machine.alias} has {free >> 20} MiB free for {settings.data_dir(machine.settings)}, but the "
                 f"restore needs {needed >> 20} MiB. The present data is kept, so it frees nothing"
@@ -113,7 +132,8 @@ def _needed_bytes(site: Site, machine: Machine) -> int:
 
 
 def _majority_elsewhere(site: Site) -> list[str]:
-    """The running members outside the inventory, if they are a majority of the present cluster."""
+    """The names or endpoints of the present cluster's voters that run on hosts outside the inventory, if they are a
+    majority. Otherwise the list is empty."""
     if site.view:
         count = sum(not member.is_learner for member in site.members)
         running = [member.name for member in site.strangers if member.listening and not member.is_learner]
@@ -125,7 +145,8 @@ def _majority_elsewhere(site: Site) -> list[str]:
 
 
 def _is_drill(site: Site, buckets: list[str]) -> bool:
-    """Whether the restore is a drill: a copy of the cluster on other hosts, which writes to no shared archive."""
+    """Whether the restore can pass for an exercise that leaves the real cluster alone: no host of the inventory serves
+    or is a member of that cluster, and no backup agent would write to a bucket."""
     shares_a_host = any(machine.endpoint in clients.endpoints(site.keyring) for machine in site.machines)
     return not (site.view or shares_a_host or buckets)
 
@@ -134,7 +155,12 @@ def _is_drill(site: Site, buckets: list[str]) -> bool:
 
 
 def confirm(site: Site) -> None:
-    """Describe a new recovery. Raises Unconfirmed if it replaces something, and the operator has not been asked."""
+    """Tell the operator what a new recovery will replace, in the site's notes.
+
+    Raises Unconfirmed with that text instead if the recovery is risky, and the operator has not been asked yet. It is
+    risky if it replaces data, restores another cluster's data, or creates a second cluster beside a running one. A run
+    with PREPARE or a simulated run replaces nothing, and so does not ask.
+    """
     inventory = site.inventory
     lines = list(_description(site))
     has_data = any(machine.facts.data for machine in site.machines) or bool(inventory.from_etcd)
@@ -146,8 +172,11 @@ def confirm(site: Site) -> None:
 
 
 def confirm_resumption(site: Site) -> None:
-    """Describe a recovery that an earlier run has recorded. Raises Unconfirmed for a survivor that does not serve yet:
-    the old cluster may have returned and written on since the operator was asked."""
+    """Tell the operator about an interrupted recovery that this run continues.
+
+    If it is a SURVIVOR recovery and no member serves yet, the operator must confirm it again (Unconfirmed): the old
+    cluster may have returned and accepted writes since the first confirmation.
+    """
     recorded = site.keyring.recovery
     if source := recorded.source:
         state = _state(source.cluster, source.revision, source.time, source.keys)
@@ -195,6 +224,7 @@ def _present_data(site: Site) -> Iterator[str]:
 
 
 def _backup(site: Site, source: Source) -> Iterator[str]:
+    """The lines that tell the operator what the backup contains, what its restore loses, and which risks it has."""
     backup = site.inventory.restore
     reached = max(site.revision, source.highest)
     state = _state(source.cluster, source.revision, source.time, source.keys)

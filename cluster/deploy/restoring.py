@@ -1,6 +1,8 @@
-"""The steps that give every host the data of a backup or of etcd (recovery.py has the course). Pure.
+"""The steps that give every host the data of a backup or of etcd (recovery.py describes the whole recovery). Pure.
 
-No member stops before every host has restored the backup, and none starts before all have switched.
+Each host first *prepares*: it restores the backup beside its data directory, while its member keeps running. Then it
+*switches*: it stops the member, renames the old data, and puts the restored data in its place. No member stops before
+every host has prepared, and none starts before all have switched.
 """
 
 from __future__ import annotations
@@ -19,7 +21,11 @@ BUMP = 10**9
 
 
 def planned(site: Site, wanted: Recovery) -> Recovery:
-    """Fill in the new recovery `wanted`, or return the prepared recovery if that has the same result."""
+    """Complete the record `wanted` of a new restore with its backup, and with the new cluster's members, token and ID.
+
+    If an earlier run has already prepared the same data for the same cluster, its record is returned instead, so that
+    the hosts need not restore again.
+    """
     source = site.run.source
     record = site.keyring.record
     prepared = site.keyring.prepared
@@ -44,9 +50,11 @@ def planned(site: Site, wanted: Recovery) -> Recovery:
 
 
 def _request(wanted: Recovery, prepared: Recovery) -> str:
-    """The options to record for the recovery. Those of the preparation are kept if they had no AT.
+    """The options to record for the restore `wanted`: its own, or those of the earlier run `prepared` if that asked for
+    the same restore without AT.
 
-    The command that a preparation prints adds AT, and repeating the one without AT must not restore a second time.
+    A run with PREPARE prints a command that adds AT. If that were recorded, repeating the original command without AT
+    would count as a new request, and restore a second time.
     """
     if prepared.is_asked_for_by(wanted.request) and "AT" not in options_of(prepared.request):
         return prepared.request
@@ -77,14 +85,15 @@ def _prepared_id(machine: Machine) -> str:
 
 
 def _has_data_of(machine: Machine, recovery: Recovery) -> bool:
-    """Whether the machine has the recovery's data prepared. The package that prepared it does not matter, because a
-    switch that has begun on a host cannot be prepared again."""
+    """Whether the recovery's restored data is waiting on the machine. It does not matter which package restored it,
+    because a host that has begun to switch cannot restore it again."""
     assert recovery.source
     return machine.facts.files.get(PREPARED, "").split("\n")[:2] == [recovery.id, recovery.source.identity]
 
 
 def package_of(site: Site, recovery: Recovery) -> str:
-    """The checksum of the package that prepared the recovery's data, or "" if no host has that data prepared."""
+    """The checksum of the package with which the hosts restored the recovery's data, or "" if that data is waiting on
+    no host."""
     for machine in site.machines:
         if recovery.source and _has_data_of(machine, recovery):
             return machine.facts.files[PREPARED].split("\n")[2]
@@ -127,6 +136,7 @@ def _config(recovery: Recovery, machine: Machine) -> str:
 
 
 def _flags(site: Site, recovery: Recovery) -> Iterator[str]:
+    """The flags of `kvorum snapshot restore` for this recovery, which are the same on every host."""
     source = recovery.source
     assert source
     yield f"--initial-cluster={recovery.founders}"
@@ -144,7 +154,7 @@ def _flags(site: Site, recovery: Recovery) -> Iterator[str]:
 
 
 def discard(site: Site) -> Iterator[Step]:
-    """Free the space of a preparation that is no longer recorded."""
+    """The steps that delete restored data which is still waiting on a host, although its restore was cancelled."""
     for machine in site.machines:
         if _prepared_id(machine) not in ("", site.keyring.prepared.id):
             yield Discard(machine.alias, "remove the data of a cancelled restore")
@@ -162,6 +172,12 @@ def unswitched(site: Site, recovery: Recovery) -> list[Machine]:
 
 
 def switch(site: Site) -> Iterator[Step]:
+    """The steps that switch the remaining hosts to the restored data. If a host lacks that data, the steps only prepare
+    it again.
+
+    Before a host switches, its backup agent is turned off if the data is another cluster's, and etcd's units are
+    disabled if the data is etcd's.
+    """
     recovery = site.keyring.recovery
     assert recovery.source
     left = unswitched(site, recovery)

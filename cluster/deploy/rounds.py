@@ -47,7 +47,8 @@ from cluster.deploy.run import CONFIRMED, SKIPPED, UNATTENDED, Findings, Run
 from cluster.deploy.steps import Keep, Refusal, Step, StopEtcd, Unconfirmed
 
 MOMENT_SECONDS = 12 * 3600
-"""How long a repeated command with a relative AT continues the preparation that its first attempt began."""
+"""How long after an interrupted restore the same command still restores the same point of the archive. A relative time
+in AT would otherwise mean a later point at each attempt."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,9 +56,9 @@ class Progress(Findings):
     """The state that each round passes to the next. The action plugin keeps it as JSON, and `_run` makes a `Run` of it.
 
     Attributes:
-      granted: the run is checked, and no ROTATE or RETIRE is waiting for its turn.
-      is_unattended: there was no terminal for the question.
-      answer: what the operator has typed at the question, or None.
+      granted: the run's one-time checks are over, and ROTATE and RETIRE, if given, have been acted on.
+      is_unattended: there was no terminal at which to ask the operator for confirmation.
+      answer: what the operator has typed when asked for confirmation, or None.
       may_fall_back: etcd is stopped for a move, and kvorum has not served. A failure then starts etcd again.
       failure: the error because of which the run is starting etcd again.
     """
@@ -78,7 +79,7 @@ class Request:
       fetched: by host, the controller's copy of a backup or of etcd's database.
       scratch: a path for a file that lasts as long as the run.
       failure: the error of a step of the last round, while the run may fall back to etcd.
-      verified: the checks of the result have passed.
+      verified: the checks at the end of the run have passed.
     """
 
     given: Given
@@ -97,7 +98,7 @@ class Response:
     """What a round returns to the playbook.
 
     Attributes:
-      hosts: the context of each host's observations and steps.
+      hosts: by alias, the parameters for each host's observations and steps.
       verifying: the steps only check the result.
       question: a question for the operator. The playbook repeats the request with the answer.
       done: what the round has changed on the controller, or with --check the whole plan.
@@ -118,6 +119,8 @@ class Response:
 
 
 def respond(request: Request) -> Response:
+    """Plan one round. The first request of a run has no facts, and only learns what to observe on each host. A refusal
+    or an OSError is returned in `problems`."""
     response = Response(request.progress)
     try:
         inventory = _inventory(request, response)
@@ -201,7 +204,8 @@ def _run(inventory: Inventory, progress: Progress) -> Run:
 
 
 def _consent(inventory: Inventory, progress: Progress) -> str:
-    """The value of `Run.consent`. Any given name counts, because `_inventory` has refused all but the cluster's."""
+    """The value of `Run.consent`: CONFIRMED if the operator has given a cluster name, UNATTENDED if there was no
+    terminal to ask at, and otherwise "". `_inventory` has already refused a wrong name."""
     if inventory.confirm or progress.answer is not None:
         return CONFIRMED
     return UNATTENDED if progress.is_unattended else ""
@@ -234,8 +238,12 @@ def _newest_in_buckets(inventory: Inventory, response: Response) -> Source | Non
 
 
 def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) -> Source | None:
-    """The backup that an earlier run of the same command has read, if this run must restore the same point
-    of the archive."""
+    """The backup as an earlier run of the same command has recorded it, if this run must restore the same point of the
+    archive; otherwise None.
+
+    That is so if the earlier run was interrupted recently while the hosts restored the point that AT names, or if it
+    has begun to replace the data, and no second restore is wanted.
+    """
     recorded = keyring.recovery
     prepared = keyring.prepared
     has_moment = inventory.restore is not None and bool(inventory.restore.moment)
@@ -253,7 +261,8 @@ def _earlier_source(request: Request, inventory: Inventory, keyring: Keyring) ->
 
 
 def _source_of_etcd(request: Request, inventory: Inventory) -> Source | None:
-    """The data of a move: a trial snapshot while etcd runs, and its final state once all its members have stopped."""
+    """The data for a move from etcd: a snapshot for a trial restore while etcd runs, and its final state once all its
+    members have stopped."""
     known = request.progress.source
     if not _takes_from_etcd(inventory) or (known and known.is_final):
         return known
@@ -270,6 +279,8 @@ def _takes_from_etcd(inventory: Inventory) -> bool:
 
 
 def _plan_or_fall_back(request: Request, inventory: Inventory, response: Response) -> None:
+    """Plan the round into `response`, or put a question for the operator there. If a move from etcd has failed before
+    kvorum has served, plan the steps that start etcd again instead."""
     if not response.progress.failure:
         response.progress = replace(response.progress, may_fall_back=_may_fall_back(request, inventory))
         try:
@@ -299,7 +310,8 @@ def _plan_forward(request: Request, inventory: Inventory, response: Response) ->
 
 
 def _fall_back(request: Request, inventory: Inventory, response: Response) -> None:
-    """Plan the way back to etcd. At its end, raises Refusal with the failure that has led to it."""
+    """Plan the next steps that start etcd again after a failed move. When none is left, raises Refusal with the move's
+    original error."""
     run = replace(_run(inventory, request.progress), source=None, falls_back=True, is_checked=True)
     _plan(request, inventory, run, response)
     if not response.steps:
@@ -330,6 +342,8 @@ def _may_fall_back(request: Request, inventory: Inventory) -> bool:
 
 
 def _plan(request: Request, inventory: Inventory, run: Run, response: Response) -> None:
+    """Plan the round into `response`, or with --check the whole run. Before hosts get a new package, packages.json
+    records the one that they have, for PACKAGE=previous."""
     if request.check:
         _show_plan(request, inventory, run, response)
         return
@@ -349,7 +363,8 @@ def _plan(request: Request, inventory: Inventory, run: Run, response: Response) 
 def _plan_for_hosts(
     request: Request, inventory: Inventory, run: Run, shipped: watching.Shipped, response: Response
 ) -> planner.Plan:
-    """Carry out the plans that only change the secrets directory, and return the first other one."""
+    """Plan repeatedly, and carry out each plan that only writes to the secrets directory. Returns the first plan that
+    has steps for hosts, or no steps. The progress and the notes go into `response`."""
     while True:
         secrets = secrets_directory.load(inventory.secrets)
         plan = planner.plan(inventory, run, request.facts, secrets, time.time(), shipped)
@@ -369,8 +384,8 @@ def _plan_for_hosts(
 
 
 def _hand_over(request: Request, inventory: Inventory, plan: planner.Plan, response: Response) -> None:
-    """Put the plan's steps into the response.
-    When there are none, the playbook gets the checks once, and then the summary."""
+    """Put the plan's steps and problems into the response. If the plan has no steps, the response gets the final
+    checks, or the run's summary once those have passed."""
     steps = plan.steps
     if not steps and not request.verified:
         steps = plan.checks
@@ -406,8 +421,8 @@ def _described(step: Step) -> str:
 
 
 def _contexts(inventory: Inventory, progress: Progress) -> dict[str, dict[str, Any]]:
-    """By alias, what each host needs for its observations and steps.
-    A host that only runs etcd takes part only in a move."""
+    """By alias, the parameters for the code that runs on each host: what it must observe, and what its steps need. A
+    host that only runs etcd is included only during a move from etcd."""
     keyring = _keyring(inventory)
     common: dict[str, Any] = {"wait_seconds": inventory.wait_seconds, "checksum": inventory.package.checksum}
     common["programs"] = [*inventory.package.programs, monitoring.INSTALLER]

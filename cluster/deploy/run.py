@@ -19,7 +19,8 @@ class Findings:
     """What a run works out once, and keeps for its later rounds.
 
     Attributes:
-      source: what RESTORE or etcd contains, once it has been read. With SURVIVOR, the configured bucket.
+      source: the backup or the data of etcd to restore, once it has been read. With SURVIVOR, the newest state in the
+        backup buckets, to compare the member with.
       chosen: the ID of the recovery that this run carries out, or SKIPPED. It is "" until the first round has chosen.
       former_package: the value of PACKAGE that undoes this run's change of package, or "" if that is not known. It is
         None until it is worked out.
@@ -35,11 +36,11 @@ class Run(Findings):
     """The state of one run of the playbook. Each plan gets a Run, and returns the one for the next plan.
 
     Attributes:
-      consent: CONFIRMED, UNATTENDED, or "" before the question.
+      consent: CONFIRMED, UNATTENDED, or "" while the operator has not been asked to confirm.
       is_checked: the checks that precede a recovery or an UNDO are over.
-      is_granted: ROTATE and RETIRE have had their turn, which they get only once.
-      is_rehearsal: the steps are only predicted.
-      falls_back: a move from etcd has failed, so the run goes on as with UNDO.
+      is_granted: the options ROTATE and RETIRE have been acted on, which must happen only once in a run.
+      is_rehearsal: the steps are only simulated.
+      falls_back: a move from etcd has failed, so the run starts etcd again, as with the option UNDO.
     """
 
     consent: str = ""

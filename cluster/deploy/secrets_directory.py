@@ -17,10 +17,11 @@ FILE_BYTES_MAX = 1 << 20
 
 
 def locate(inventory: str, configured: str, note: Callable[[str], None]) -> str:
-    """The path of an inventory's secrets directory. Raises Refusal.
+    """The path of an inventory's secrets directory: `configured`, else the one that exists, else .NAME.secrets beside
+    the inventory. Raises Refusal if several exist, or if Ansible would read it as part of the inventory.
 
-    Ansible reads every file below an inventory's directory as a list of hosts, except hidden ones. So the default is
-    hidden. Release 0.3.0 made a visible one.
+    If the inventory is a directory, Ansible reads every file below it as a list of hosts, except hidden ones. So the
+    default name begins with a dot. Release 0.3.0 used NAME.secrets, for which `note` gets a warning.
     """
     source = Path(inventory)
     visible = source.with_name(re.sub(r"\.(ya?ml|ini|json|toml)$", "", source.name) + ".secrets")

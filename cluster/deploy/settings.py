@@ -56,8 +56,8 @@ def listed(settings: Settings, *names: str) -> tuple[str, ...]:
 
 
 def path(settings: Settings, name: str) -> str:
-    """The absolute path that a setting names, or "" if it is not set.
-    A relative one starts at HOME, where the unit runs."""
+    """The absolute path that a setting names, or "" if it is not set. A relative path starts at HOME, the working
+    directory of the member's unit."""
     text = text_of(settings.get(name))
     return (text if text.startswith("/") or not text else f"{HOME}/{text}").rstrip("/")
 

@@ -1,7 +1,8 @@
 """Matches the hosts of the inventory with the members of the cluster, and works out the settings of each. Pure.
 
 A host is the member whose data it has. Only a host without data is matched by its address or its name. The order of the
-inventory plays no part.
+inventory plays no part. A *recovery* replaces the cluster: by a restore, a move from etcd, or one member continuing
+alone (recovery.py).
 """
 
 from __future__ import annotations
@@ -27,11 +28,19 @@ DAMAGED = 65
 
 
 class Machine:
-    """A reachable host. `installed` are the settings that it has, and `settings` those that it should have.
-    `is_former`: its data is that of a cluster which a recovery has replaced."""
+    """A reachable host of the inventory, with its observed facts and the settings that it should have.
+
+    Attributes:
+      installed: the settings that its configuration file has now.
+      own_part: the text of the file's part that does not come from the inventory (settings.py).
+      settings: the settings that it should have.
+      member: its entry in the cluster's member list, or None.
+      is_former: its data is that of a cluster which a recovery has replaced.
+    """
 
     def __init__(self, host: Host, facts: Facts, model: Settings | None, is_former: bool) -> None:
-        """Work out the host's settings. `model` has those of an existing member, if there is one. Raises Refusal."""
+        """Work out the host's settings. A host without a usable configuration file copies `model`, the settings of an
+        existing member, or gets secure defaults if that is None. Raises Refusal."""
         self.host = host
         self.alias = host.alias
         self.is_former = is_former
@@ -67,10 +76,10 @@ class Machine:
         return bool(urls and others) and is_here and urls[0].partition(":")[0] == others[0].partition(":")[0]
 
     def _addresses(self) -> tuple[str, str]:
-        """The address to listen on, and the host to advertise in URLs.
+        """The IP address to listen on, and the host to advertise in URLs. Raises Refusal.
 
-        The latter is the address too, so that members do not depend on DNS, unless the inventory or the operator's
-        certificates ask for a name.
+        The advertised host is that same address, so that members do not depend on DNS. It is a name only if
+        kvorum_address gives one, or if the operator's certificates do not cover the address.
         """
         host = self.host
         system = self.facts.system
@@ -96,15 +105,16 @@ class Machine:
         )
 
     def config(self, **first_start: str | None) -> str:
-        """The text of the host's configuration file, with these changes to the settings in FIRST_START."""
+        """The text of the host's configuration file. The keywords set settings that matter only at a first start, such
+        as `initial_cluster`; a value of None removes one."""
         changes = {name.replace("_", "-"): value for name, value in first_start.items()}
         return settings.render(
             settings.assign(self.own_part, changes) if changes else self.own_part, self.host.settings
         )
 
     def urls(self, advertise: str, listen: str, default: str) -> tuple[str, ...]:
-        """The URLs of the setting `advertise`, else of `listen`, else `default`.
-        A wildcard becomes the host's address."""
+        """The URLs of the setting `advertise`, else of the setting `listen`, else `default`. A wildcard host such as
+        0.0.0.0 is replaced by the host's address."""
         found = listed(self.settings, advertise, listen) or (default,)
         return tuple(
             settings.with_host(url, self.facts.system.addresses[0]) if settings.is_wildcard(host_of(url)) else url
@@ -134,7 +144,8 @@ class Machine:
 
     @property
     def directories(self) -> tuple[str, ...]:
-        """The directories that the member writes to, and that its unit does not provide."""
+        """The directories outside /var/lib/kvorum that the member writes to. The playbook must set them up, because the
+        member's systemd unit does not provide them."""
         logs = [
             self.path("audit-log"),
             *(output for output in listed(self.settings, "log-outputs") if output.startswith("/")),
@@ -151,7 +162,10 @@ class Machine:
 
     @property
     def revocation_lists(self) -> tuple[str, ...]:
-        """The paths of its CRL files. A member starts without them, but then refuses every certificate."""
+        """The paths of the certificate revocation lists (CRLs) that the member's settings name.
+
+        The playbook checks that these files exist. If one is missing, the member starts, but refuses every certificate.
+        """
         return tuple(filter(None, map(self.path, ("client-crl-file", "peer-crl-file"))))
 
     @property
@@ -181,7 +195,8 @@ class Machine:
 
 
 class Site:
-    """Everything that a round knows. `notes` collects what the operator should read."""
+    """The state that one round plans from: the inventory, the secrets directory and the facts of the hosts, with the
+    hosts matched to the cluster's members. `notes` collects messages for the operator."""
 
     def __init__(
         self, inventory: Inventory, run: Run, facts: Mapping[str, Facts], keyring: Keyring, now: float
@@ -202,10 +217,11 @@ class Site:
         self.expects_restored_data = keyring.has_unfinished_restore or self._asks_for_restore()
         """Whether the cluster is about to get its data from a backup or from etcd, or has just got it."""
         self.is_cluster_replaced = _is_cluster_replaced(keyring.recovery, seen)
-        """Whether the recorded recovery has replaced the cluster, or is doing so. It stays true afterwards."""
+        """Whether the recovery in recovery.json has replaced the former cluster, or is doing so. It stays true after
+        the recovery is done."""
         self.mark = keyring.recovery.id if self.is_cluster_replaced else keyring.recovery.previous
-        """The recovery ID that the present cluster's hosts have in the file RECOVERED,
-        or "" if it was never recovered."""
+        """The ID of the recovery that created the present cluster, or "" if there was none. The cluster's hosts have it
+        in the file RECOVERED."""
 
         self.model = _model([(host, facts[host.alias]) for host in reachable], self.expects_restored_data)
         model = self._model_settings()
@@ -216,7 +232,8 @@ class Site:
         self._check_distinct()
 
         self.caller = self._choose_caller()
-        """The member that is asked to change the cluster: the leader, if it is in the inventory."""
+        """The member through which the playbook calls the cluster's API: the leader if it is in the inventory, else any
+        serving voter, else None."""
         self.view: View | None = self.caller.facts.view if self.caller else None
         self.members = self.view.members if self.view else ()
         self.absent: dict[str, Member] = {}
@@ -225,7 +242,8 @@ class Site:
         """The members that the inventory does not name."""
 
     def _asks_for_restore(self) -> bool:
-        """Whether the run names a backup or etcd, and has chosen either no recovery yet or the prepared one."""
+        """Whether the run has the option RESTORE or FROM_ETCD, and is still before the point at which it begins to
+        replace the data. A run that has found its restore already begun or complete does not count."""
         if not self.inventory.restore and not self.inventory.from_etcd:
             return False
         return not self.run.chosen or self.run.chosen == self.keyring.prepared.id
@@ -289,7 +307,8 @@ class Site:
 
     @cached_property
     def holders(self) -> list[Machine]:
-        """The members whose keys and certificates are in use, or can be at any moment."""
+        """The machines that count as present members, so that their keys and certificates are in use or can be at any
+        moment. A member that has lost its data, or whose data a recovery has replaced, is left out."""
         if self.view is None:
             return [machine for machine in self.machines if machine.facts.data and not machine.is_former]
         return [
@@ -302,7 +321,8 @@ class Site:
 
     @property
     def is_complete(self) -> bool:
-        """Whether the files of all members are known. Only then may a rotation go on."""
+        """Whether every member is on a reachable host of the inventory, so that the files of all members are known.
+        Only then may a rotation of keys go on."""
         if self.view is None:
             return not self.holders and not self.unreachable
         return not self.absent and not self.strangers
@@ -328,9 +348,10 @@ def _mark_of(facts: Facts) -> str:
 
 
 def _is_cluster_replaced(recovery: Recovery, seen: list[Facts]) -> bool:
-    """Whether the recorded recovery has replaced the cluster, or is doing so.
+    """Whether `recovery` has replaced the former cluster, or is doing so. `seen` are the facts of the reachable hosts.
 
-    A restore counts as soon as it is recorded. A survivor must first continue alone, which marks its host.
+    A restore counts as soon as it is recorded. A recovery with SURVIVOR counts only once that member has continued
+    alone, after which its host has the recovery's ID in the file RECOVERED.
     """
     if not recovery.id:
         return False
@@ -340,7 +361,8 @@ def _is_cluster_replaced(recovery: Recovery, seen: list[Facts]) -> bool:
 
 
 def _with_former_data(seen: list[Facts], mark: str) -> list[Facts]:
-    """The hosts that have data, but neither the present cluster's mark nor a place in its member list."""
+    """The facts of the hosts whose data is from before the recovery with the ID `mark`: their file RECOVERED lacks that
+    ID, and the recovered cluster does not list their member."""
     if not mark:
         return []
     views = [facts.view for facts in seen if facts.view and _mark_of(facts) == mark]
@@ -356,7 +378,11 @@ def _highest_revision(seen: list[Facts]) -> int:
 
 
 def _model(hosts: list[tuple[Host, Facts]], expects_restored_data: bool) -> str:
-    """The alias of the member that new members copy their settings from, or "". In a restore, it need not have data."""
+    """The alias of the host whose settings new members copy, or "" if there is none.
+
+    That is a member with its data, preferably one that serves. During a restore, a host that has a configuration file
+    but no data will do too.
+    """
     for host, facts in sorted(hosts, key=lambda each: each[1].view is None):
         with contextlib.suppress(ValueError):  # Machine reports it
             text = facts.files.get(CONFIG, "")

@@ -13,7 +13,8 @@ _FAILED = (65, 69, 74)
 
 
 class Lost(Refusal):
-    """The cluster cannot return by itself. A caller that can read its buckets gets an exact remedy from `text`."""
+    """The refusal for a cluster that cannot return by itself. Its message has the cause, and the commands that recover
+    the cluster. A caller that has read the backup buckets can use `text` to get a command with an exact point."""
 
     def __init__(self, cause: str, site: Site) -> None:
         self.cause = cause
@@ -53,7 +54,8 @@ def check(site: Site) -> None:
 
 
 def way_back(site: Site, archived: Source | None = None) -> str:
-    """The advice on what to run if the cluster cannot return. `archived` is the newest state in its buckets."""
+    """The advice for a cluster that cannot return: the commands that let its newest member continue alone, or restore a
+    backup. `archived` is the newest state in its backup buckets, if that is known."""
     best = newest(site)
     restore = _restore(site, archived)
     advice = "Add CHECK=yes to see what would be lost (docs/repair/recovery.md)"
@@ -90,7 +92,7 @@ def newest(site: Site) -> Machine | None:
 
 
 def can_return(site: Site) -> bool:
-    """Whether a majority is known to have its data, or to run."""
+    """Whether the cluster can regain its quorum: a majority of the voters is known to have its data or to run."""
     voters = _voters(site)
     return 2 * sum(_is_available(site, member) for member in voters) > len(voters)
 
@@ -112,10 +114,10 @@ def _voters(site: Site) -> list[Member]:
 
 
 def _is_available(site: Site, member: Member) -> bool:
-    """Whether a voter counts towards a quorum that can return.
+    """Whether a voter can help to regain the quorum: a reachable host has its data, or it runs outside the inventory.
 
-    A founder without a name counts, because it has yet to start. A member that has failed gets another try, unless
-    SURVIVOR is given.
+    A founding member that has never started, and so has no name, counts too. So does a member that has exited with a
+    fatal error, because it gets another try, unless the option SURVIVOR is given.
     """
     hosts = [machine for machine in site.holders if machine.facts.data and machine.facts.data.member == member.id]
     if hosts:

@@ -37,8 +37,8 @@ def inspect(backup: Backup, path: str, key: str, known: Source | None, note: Not
     Args:
       path: where the backup is for this machine: `backup.location`, or the copy that was fetched from `backup.host`.
       key: the file that may have the private key of an encrypted archive.
-      known: what an unfinished restore has found. For an archive it is used again, because the same moment may mean
-        another point by now.
+      known: what an earlier run of the same restore has read. For an archive it is used again, because the same
+        value of AT may mean another point by now.
       now: the time from which a relative moment is counted.
     """
     if backup.host and tarfile.is_tarfile(path) and not _is_snapshot(path):
@@ -114,7 +114,8 @@ def of_snapshot(backup: Backup, path: str, *, counts_keys: bool = True) -> Sourc
 
 
 class _Meter:
-    """Adds up the disk space that the pieces of a backup need on a host, as a Footprint."""
+    """Adds up the disk space that a host needs to restore a backup: for the copy of its snapshot, and for the store
+    that the snapshot and the later changes become."""
 
     def __init__(self, copied_bytes: int = 0) -> None:
         self._compressed = copied_bytes
@@ -144,7 +145,8 @@ def _etcd_members(database: Database) -> dict[str, str]:
 def newest_in(bucket: Backup, note: Note) -> Source | None:
     """The newest state of the archive in a bucket, or None if it cannot be read.
 
-    This needs no decryption key, and a failure is only noted: a survivor must be able to continue without the archive.
+    This needs no decryption key. A failure is only reported through `note`, because a recovery with SURVIVOR must work
+    without the archive.
     """
     try:
         with _settings_of_bucket(bucket), open_store(bucket.location, wait=False) as store:
@@ -158,7 +160,8 @@ def newest_in(bucket: Backup, note: Note) -> Source | None:
 
 
 def _last_point(archive: Archive, catalogue: Catalogue, note: Note) -> str:
-    """Where a restore without AT would end now, or "" if it would fail or need the operator's choice."""
+    """The exact point that a restore without the option AT would restore now, or "" if that restore would fail, or the
+    operator would have to choose among several histories."""
     try:
         history = choice.make(archive, catalogue, Target(), note).history
     except point.Unavailable:
@@ -182,7 +185,8 @@ def _target(backup: Backup, now: float | None) -> Target:
 
 
 def _of_point(reading: Reading, path: str) -> Source:
-    """Describe the chosen point of an archive. This reads every piece, and so verifies it."""
+    """Describe the point of an archive that `reading` leads to. This reads the snapshot and all changes up to that
+    point, and so verifies them."""
     meter = _Meter(2 * _directory_bytes(path))  # on a host, packed and unpacked
     keys = past.keys_at(reading, meter.add)
     size = reading.chain.snapshot.size + reading.chain.change_bytes

@@ -14,8 +14,8 @@ class Refusal(Exception):
 
 
 class Unconfirmed(Refusal):
-    """The run needs the operator's consent to the text.
-    It goes on without that if there is no terminal at which to ask."""
+    """The refusal for an action that the operator must confirm first. The text describes the action. If there is no
+    terminal at which to ask, the run goes on without confirmation."""
 
 
 @dataclass(frozen=True)
@@ -52,7 +52,8 @@ class Keep(Step):
 
 @dataclass(frozen=True)
 class Install(Step):
-    """Install the package, and restart nothing. It fails if a firewall hides one of `urls` from the host."""
+    """Install the package, and restart nothing. The step fails if a firewall keeps the host from reaching one of
+    `urls`, which are those of the other members."""
 
     urls: tuple[str, ...]
 
@@ -66,8 +67,13 @@ class Write(Step):
 
 @dataclass(frozen=True)
 class Configure(Step):
-    """Check and install the settings of a member that has no data yet. It may write to `directories`, and the
-    files `needs` must exist."""
+    """Check and install the configuration file of a member that has no data yet.
+
+    Attributes:
+      config: the text of the file.
+      directories: the directories outside /var/lib/kvorum that the member must be able to write to.
+      needs: the files that must exist on the host.
+    """
 
     config: str
     directories: tuple[str, ...]
@@ -76,18 +82,23 @@ class Configure(Step):
 
 @dataclass(frozen=True)
 class Start(Step):
-    """Enable the member, start it unless it runs, and wait until it serves. Without `quorum`, only until it
-    responds."""
+    """Enable the member, start it unless it runs, and wait until it serves. If `quorum` is false, wait only until it
+    responds, with or without a leader."""
 
     quorum: bool = True
 
 
 @dataclass(frozen=True)
 class Restart(Step):
-    """Check the settings with the package that will run them; stop the member; install both; then `Start`.
+    """Check `config` with the package that will run it, stop the member, install `config`, and start the member again.
 
-    Files change only while the member is stopped, so a member that runs has read them. With `guarded`, the member
-    is stopped only when `kvorum can-stop` agrees.
+    Files change only while the member is stopped, so a member that runs has read them.
+
+    Attributes:
+      config, directories, needs: as for `Configure`.
+      install: also install the inventory's package while the member is stopped.
+      guarded: stop the member only when `kvorum can-stop` says that the quorum survives.
+      quorum: as for `Start`.
     """
 
     config: str
@@ -107,7 +118,7 @@ class SetAside(Step):
 
 @dataclass(frozen=True)
 class Snapshot(Step):
-    """Save a snapshot of about `size` bytes as `path`, unless the member needs that space."""
+    """Save a snapshot of about `size` bytes as `path`, unless that would leave the member too little disk space."""
 
     path: str
     size: int
@@ -115,15 +126,15 @@ class Snapshot(Step):
 
 @dataclass(frozen=True)
 class Prepare(Step):
-    """Restore a backup beside `data_dir` and `wal_dir`, check `config` with the result, and write `marker` to PREPARED.
-    A member that runs is not touched.
+    """Restore a backup beside `data_dir` and `wal_dir`, and check `config` with the result. The member keeps running.
 
     Attributes:
+      marker: the text for the file PREPARED (facts.py), which is written last and shows that the data is ready.
       urls: as for `Install`.
       unpack: the host has another package, so the inventory's is used without installing it.
       flags: the flags for `kvorum snapshot restore`.
       location: a bucket, or "" for the backup that the controller sends.
-      key: decrypts an archive.
+      key: the private key of an encrypted archive.
     """
 
     config: str
@@ -147,14 +158,17 @@ class Discard(Step):
 
 @dataclass(frozen=True)
 class Switch(Step):
-    """Stop the member, set its data aside, and put in place what `Prepare` has made, with `config`
-    and `mark`. PREPARED is removed last, so an interrupted step is repeated. The backup units become stale.
+    """Stop the member, rename its old data, and put in its place the data that `Prepare` has restored.
+
+    The step also installs `config`, and marks the backup units for a restart. It removes the file PREPARED (facts.py)
+    last, so an interrupted step is repeated.
 
     Attributes:
       former: the data directory and the WAL directory that the host uses now. Either can be "".
       suffix: what is appended to their names.
-      can_undo: that data is of the cluster that this recovery replaces, so it is reported as `set_aside`.
-      marker: what PREPARED must still have. Otherwise the step fails, and changes nothing.
+      can_undo: restoring the old data would undo this recovery, so later facts report it as `set_aside`.
+      mark: the file that shows that the host belongs to the recovered cluster.
+      marker: the text that PREPARED must still have. Otherwise the step fails, and changes nothing.
     """
 
     config: str
@@ -169,8 +183,11 @@ class Switch(Step):
 
 @dataclass(frozen=True)
 class Force(Step):
-    """`Restart` a member once with --force-new-cluster, which raises the revision by `bump`. Before that, copy its data
-    to where `Switch` would set it aside. When it serves, write `mark`."""
+    """Make a member continue alone: restart it once with --force-new-cluster, and raise its revision by `bump`.
+
+    Before that, its directories `former` are copied to names with `suffix`, so that the step can be undone. When the
+    member serves, the file `mark` is written, which shows that the host belongs to the recovered cluster.
+    """
 
     config: str
     directories: tuple[str, ...]
@@ -239,8 +256,11 @@ class InstallFromDebian(Step):
 
 @dataclass(frozen=True)
 class Serve(Step):
-    """Write the files of a unit, run the command `check`, and enable and restart the unit. If `check` fails, the former
-    files are put back. The unit is `stale` until the step is complete."""
+    """Write the files of a systemd unit, run the command `check`, and enable and restart the unit.
+
+    If `check` fails, the former files are put back. Until the step is complete, the host's facts report the unit as
+    `stale`, so an interrupted step is repeated.
+    """
 
     unit: str
     files: tuple[File, ...] = ()

@@ -1,4 +1,5 @@
-"""SURVIVOR: one member continues alone, and the other hosts then join it (recovery.py has the course). Pure."""
+"""The option SURVIVOR: after a loss of quorum, one member continues alone, and the other hosts then join it.
+recovery.py describes the whole recovery. Pure."""
 
 from __future__ import annotations
 
@@ -26,7 +27,8 @@ def named(site: Site) -> Machine:
 
 
 def check(site: Site, phase: Phase) -> None:
-    """Check what must hold until the survivor continues alone: no quorum, and no newer data. Raises Refusal."""
+    """Raise Refusal if a quorum still serves, or if another member has a newer log than the survivor. This is checked
+    in every round until the survivor continues alone."""
     survivor = named(site)
     if phase is not Phase.PREPARING and site.members == (survivor.member,):
         return  # an interrupted run has made it the only member
@@ -44,7 +46,8 @@ def check(site: Site, phase: Phase) -> None:
 
 
 def check_request(site: Site) -> None:
-    """Make the checks that need the running members, before the run stops them. Raises Refusal."""
+    """Raise Refusal if the old cluster may still regain its quorum, if one of its members runs outside the inventory,
+    or if the package cannot read the data. This needs the members' reports, so it comes before the run stops them."""
     running = [machine.facts.alone for machine in site.holders if machine.facts.alone]
     if situations.can_return(site):
         raise Refusal("SURVIVOR is refused, because a majority still has its data or runs: run without it")
@@ -60,6 +63,7 @@ def check_request(site: Site) -> None:
 
 
 def describe(site: Site) -> Iterator[str]:
+    """The lines that tell the operator what the recovery loses, and whether a backup archive has newer data."""
     survivor = named(site)
     archived = site.run.source
     yield (

@@ -70,7 +70,8 @@ class Authority:
 
     @property
     def chain(self) -> str:
-        """The certificate that signs, and those above it. Without the key, all certificates of the file."""
+        """The CA's certificate that belongs to its key, followed by the CAs that have signed it, as PEM. If the key is
+        missing, all certificates of the file. Raises Refusal."""
         try:
             return _signers(self.pem, self.key) if self.key else self.pem
         except CertificateError as error:
@@ -85,8 +86,11 @@ class Authority:
         return anchor(chain, self.anchors) is not None
 
     def issue(self, site: Site, name: str, hosts: Iterable[str], old: str, key: str) -> tuple[str, str]:
-        """Issue a certificate, and return it with its key. Without a `name`, it has the subject and the names of `old`.
-        `key` is kept if it belongs to `old`."""
+        """Issue a certificate with the common name `name` for `hosts`, and return it with its key. Raises Refusal.
+
+        `old` and `key` are the certificate and the key that it replaces. The key is kept if it belongs to `old`. If
+        `name` is "", the new certificate has the subject and the hosts of `old`.
+        """
         ca = issuing.Pair(as_bytes(self.pem), as_bytes(self.key))
         days = site.inventory.certificate_days
         kept = as_bytes(key) if is_pair(old, key) else None
@@ -171,16 +175,18 @@ class Domain:
     def _sees_all(self) -> bool:
         """Whether the files of all members are known.
 
-        Once the members' certificates have expired, no member list is available, so the inventory stands in for it.
+        If the members' certificates have expired, the cluster cannot report its members. It is then enough that all
+        hosts of the inventory are reachable.
         """
         site = self.site
         has_expired = any(certificate.ends < site.now for chain in self.served for certificate in parsed(chain)[:1])
         return site.is_complete or (site.view is None and not site.unreachable and has_expired)
 
     def is_accepted(self, chain: str) -> bool:
-        """Whether all members trust `chain` (rule 2 above).
+        """Whether all members trust the certificate `chain` (rule 2 in the module's header).
 
-        A member that is not seen is assumed to trust the CAs of the certificates in use, and a CA that is the only one.
+        The bundle of an unreachable member is unknown. That member is assumed to trust the CAs that have signed the
+        certificates in use, and the playbook's CA if there has only ever been one.
         """
         anchors = [anchor(chain, bundle) for bundle in self.bundles]
         if not all(anchors):
@@ -217,7 +223,8 @@ class Domain:
                     yield from (private(key, pair[1]), File(chain, pair[0]))
 
     def _bundle(self, current: str) -> str:
-        """The bundle `current` with every wanted CA added, and without retired CAs that are unused (rules 1 and 3)."""
+        """The bundle `current` with every wanted CA added, and without the retired CAs once no certificate in use
+        depends on them (rules 1 and 3 in the module's header)."""
         wanted = parsed(self.wanted)
         old = parsed(current if self.supplied else "".join(authority.pem for authority in self.retired))
         needed = self.in_use if self.ca == PEER_CA or not self.supplied else []
@@ -239,7 +246,12 @@ class Domain:
         return all(parsed(chain) and (self.ca == CLIENTS_CA or self.is_accepted(chain)) for chain in chains)
 
     def _certificate(self, machine: Machine, prefix: str) -> tuple[str, str] | None:
-        """The certificate and the key to install, or None if the files stay as they are. Raises Refusal."""
+        """The certificate and the key to install for the setting `prefix` + "cert-file", or None if the files stay as
+        they are. Raises Refusal.
+
+        The operator's own certificate takes precedence. Otherwise a certificate is issued if the present one is missing
+        or damaged, does not suit a joining host, is from a retired CA, lacks a name, or expires soon.
+        """
         installed = _Installed(
             chain=machine.file(f"{prefix}cert-file"),
             key=machine.file(f"{prefix}key-file"),
@@ -270,7 +282,8 @@ class Domain:
         return oldest if oldest.key and self.is_accepted(oldest.chain) else None
 
     def _signer_of(self, chains: list[str]) -> Authority | None:
-        """A CA of either domain that has signed one of `chains`, and whose key is at hand."""
+        """A CA in the secrets directory, for peers or for clients, that has signed one of `chains` and whose private
+        key is there too; None if there is none."""
         for ca in _BUNDLES:
             for authority in reversed(authorities(self.site, ca).values()):
                 if authority.key and any(authority.has_signed(chain) for chain in chains):
@@ -278,6 +291,8 @@ class Domain:
         return None
 
     def _supplied_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
+        """The operator's own certificate and key for the machine. For a peer certificate, None until all members trust
+        its CA. Raises Refusal if it is not valid now, or does not name the advertised host."""
         site = self.site
         where = installed.where
         host = installed.host
@@ -308,7 +323,8 @@ class Domain:
         return issuer.issue(self.site, self._common_name(machine), hosts, installed.chain, installed.key)
 
     def _renewed_certificate(self, machine: Machine, installed: _Installed) -> tuple[str, str] | None:
-        """A certificate from the same CA, if the installed one lacks a name or expires soon."""
+        """A new certificate from the same CA, with its key, if the installed one lacks a name or expires soon;
+        otherwise None. If the CA's key is missing, the operator gets a note instead."""
         site = self.site
         chain = installed.chain
         key = installed.key
@@ -337,8 +353,8 @@ class Domain:
         )
 
     def _common_name(self, machine: Machine) -> str:
-        """The common name for a member's certificate. It is not just the member's name, because with client-cert-auth
-        it would be a user's name."""
+        """The common name for a member's certificate: one that peer-cert-allowed-cn requires, or else "member NAME".
+        With client-cert-auth, the bare name would authenticate as the user of that name."""
         allowed = settings.listed(machine.settings, "peer-cert-allowed-cn") if self.ca == PEER_CA else ()
         return allowed[0] if allowed else f"member {machine.name}"[: issuing.NAME_BYTES_MAX]
 

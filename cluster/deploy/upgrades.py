@@ -1,4 +1,5 @@
-"""Whether a package reads the members' data, the snapshot before a change of package, and the way back. Pure."""
+"""What a change of package needs: a check that the new release reads the members' data, a snapshot beforehand, and
+advice on how to return to the former release. Pure."""
 
 from __future__ import annotations
 
@@ -21,7 +22,8 @@ def numbers(version: str) -> list[int]:
 
 
 def newest_formats(version: str, declared: Formats) -> Formats:
-    """The newest stored formats that a release reads and writes. Releases up to 0.3.0 declare none."""
+    """The versions of the newest on-disk formats that a release reads and writes: those that its package has
+    `declared`, or the known ones of releases up to 0.3.0, which declare none."""
     return declared or {"directory": 1, "wal": 2, "store": 5 if numbers(version) < [0, 3] else 6}
 
 
@@ -37,12 +39,14 @@ def restores_compressed(package: Package, compatible_with: object) -> bool:
 
 
 def fences_holders(package: Package) -> bool:
-    """Whether the package can give leases new IDs, and raise the revision of a survivor."""
+    """Whether the package can make clients notice a loss of writes after a recovery: by giving leases new IDs, and by
+    raising the revision of a member that continues alone."""
     return numbers(package.version) >= [0, 5]
 
 
 def check(site: Site) -> None:
-    """Raise Refusal if the package cannot read a member's data, or if the operator has not chosen it."""
+    """Raise Refusal if the package cannot read a member's data, or if it is named only by an outdated command that the
+    playbook printed before a later upgrade."""
     _check_outdated_command(site)
     package = site.inventory.package
     readable = newest_formats(package.version, package.formats)
@@ -70,9 +74,11 @@ def _check_outdated_command(site: Site) -> None:
 
 
 def _formats(site: Site, machine: Machine) -> Formats:
-    """The stored formats of the member's data. If its release does not report them, the newest that they can be.
+    """The versions of the on-disk formats of the member's data. If its release does not report them, the highest
+    versions that they can have.
 
-    The store's format rises on all members together, once each of them reads the new one.
+    The store's format rises on all members together, once each of them reads the new one. So the oldest release among
+    the serving members limits it.
     """
     facts = machine.facts
     if facts.data and facts.data.formats:
@@ -93,8 +99,8 @@ def _last_snapshot(site: Site) -> str:
 
 
 def snapshot(site: Site) -> Iterator[Step]:
-    """The step that saves a snapshot before the first member gets a new package. One from an interrupted run is reused
-    for an hour."""
+    """The step that saves a snapshot before the first member gets a new package. There is no step if an interrupted run
+    has saved that snapshot within the last hour."""
     members = [machine for machine in site.holders if machine.facts.data]
     if not site.view or any(map(site.is_current, members)):
         return

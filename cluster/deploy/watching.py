@@ -23,9 +23,10 @@ READS = (
 
 
 def steps(site: Site, shipped: Shipped) -> Iterator[Step]:
-    """The steps that set up the monitoring hosts.
+    """The steps that install and configure Prometheus, and provision Grafana, on the monitoring hosts.
 
-    There are none while a member is not seen: it must stay a target, so that its alerts do not end because it is down.
+    There are none unless every member is on a reachable host. A member that is down would otherwise be dropped from
+    Prometheus's targets, which would end its alerts.
     """
     if not site.view or not site.is_complete:
         return
@@ -76,6 +77,8 @@ def _described(site: Site, shipped: Shipped) -> monitoring.Monitored:
 
 
 def _steps(alias: str, facts: Facts, setup: monitoring.Setup) -> Iterator[Step]:
+    """The steps that write the changed files of `setup`, and restart Prometheus or Grafana if they need it. The
+    dashboards need no restart."""
     changed: dict[str, tuple[File, ...]] = {"": (), monitoring.PROMETHEUS: (), monitoring.GRAFANA: ()}
     for file in setup.files:
         if (text := as_text(file.content)) != facts.files.get(file.path):
