@@ -21,8 +21,7 @@ CA_DAYS = 3650
 DAYS = 365
 DAYS_MAX = 36500
 BACKDATED_SECONDS = DAY
-"""How long before its issue a certificate becomes valid,
-for machines whose clock is behind or in the wrong time zone."""
+"""How long before its issue a certificate becomes valid, for clocks that are behind or in the wrong time zone."""
 NAME_BYTES_MAX = 64
 """The maximum length of a common name (RFC 5280)."""
 
@@ -49,8 +48,11 @@ def make_ca(name: str, now: float, days: int = CA_DAYS) -> Pair:
 def issue(
     ca: Pair, name: str, hosts: Iterable[str] = (), *, now: float, days: int = DAYS, key: bytes | None = None
 ) -> Pair:
-    """Issue a member's certificate, for server and client use, or without `hosts` a client's. It expires with its CA at
-    the latest. Without `key`, it gets a new key. Raises CertificateError."""
+    """Issue a certificate with the common name `name`. With `hosts`, it is a member's, for server and client use;
+    without any, it is for client use only.
+
+    It expires with its CA at the latest. If `key` is None, a new key is made. Raises CertificateError.
+    """
     signer = signers(ca)[0]
     if _subject(name) == signer.parsed.subject:  # some programs would take it for self-signed
         raise CertificateError(f"a certificate needs another name than its CA, {signer.subject}")
@@ -126,7 +128,8 @@ def _again(ca: Pair, old: reading.Certificate, now: float, days: int, key: Publi
 
 
 def signers(ca: Pair) -> list[reading.Certificate]:
-    """The certificate of the CA's key, and those above it. The file may hold others too. Raises CertificateError."""
+    """The certificate that belongs to the CA's key, followed by the CAs that have signed it. Unrelated certificates in
+    the same file are left out. Raises CertificateError."""
     listed = reading.certificates(ca.certificate)
     key = _key(ca.key)
     own = [certificate for certificate in listed if certificate.has_key(key)]

@@ -110,7 +110,8 @@ def _described(parsed: x509.Certificate) -> Certificate:
 
 
 def private_key(pem: bytes) -> PrivateKeyTypes:
-    """The first private key. As in a node, its content decides the format, not its label. Raises CertificateError."""
+    """The first private key in `pem`. Its format is detected from its content, as a node does, and not from its PEM
+    label. Raises CertificateError."""
     found = _KEY.search(pem)
     if not found:
         raise CertificateError("it contains no private key in PEM format")
@@ -128,8 +129,11 @@ def key_matches(chain: bytes, key: bytes) -> bool:
 
 
 def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: float | None = None) -> list[Certificate]:
-    """The first certificate of `chain` and its signers, up to a trusted one if there is any. Of several such paths, one
-    that is valid at `now` is preferred, and then the signer that lasts longer."""
+    """The certification path of the first certificate of `chain`: that certificate and its signers, up to one in
+    `trusted` if that can be reached.
+
+    Of several such paths, one that is valid at `now` is preferred, and then the one whose signer expires later.
+    """
 
     def extensions(found: list[Certificate]) -> Iterator[list[Certificate]]:
         candidates = () if found[-1] in trusted else dict.fromkeys((*trusted, *chain))
@@ -146,14 +150,15 @@ def path(chain: Sequence[Certificate], trusted: Sequence[Certificate], now: floa
 
 
 def anchor(chain: bytes, trusted: bytes) -> Certificate | None:
-    """The certificate of the bundle `trusted` that the chain leads to. Raises CertificateError."""
+    """The certificate in the bundle `trusted` at which the chain's certification path ends, or None if the chain is not
+    trusted. Raises CertificateError."""
     anchors = certificates(trusted)
     last = path(certificates(chain), anchors)[-1]
     return last if last in anchors else None
 
 
 def ends(chain: bytes, trusted: bytes = b"") -> float:
-    """When the certificate or one of its signers expires. Raises CertificateError."""
+    """The earliest expiry among the first certificate of `chain` and its signers. Raises CertificateError."""
     presented = certificates(chain)
     anchors = certificates(trusted) if trusted else []
     return min(certificate.ends for certificate in path(presented, anchors))

@@ -38,8 +38,8 @@ def explain(error: Exception) -> str:
 
 
 def away(directory: str | Path) -> str:
-    """The words after "move" in a remedy that clears `directory`.
-    A mount point cannot be moved, so it must be emptied."""
+    """The words that follow "move" in advice to clear `directory`: "DIR away", or "everything out of DIR" for a mount
+    point, which cannot be moved."""
     return f"everything out of {directory}" if _is_mount_point(Path(directory)) else f"{directory} away"
 
 

@@ -1,9 +1,12 @@
-"""DATA-DIR/attempts.json: the introductions of the provisional members that were discarded here.
+"""DATA-DIR/attempts.json: the log IDs that discarded provisional members have exchanged with their peers.
 
-A waiting founder and its peers have recorded the IDs of each other's logs (cluster/replica/identity/decision.py). If
-its settings change and then change back, a new log would look like a lost one, and the founder would have forgotten
-what it has promised. So it resumes its attempt: the new log gets the ID of the discarded one, and peers.json its former
-content.
+A member is provisional until its peers have admitted it. Until then, a change of its settings discards it
+(provisional.py). An *attempt* is what such a member leaves behind: its own log ID, and those of its peers.
+
+A founding member that waits for admission and its peers have recorded the IDs of each other's logs
+(cluster/replica/identity/decision.py). If its settings change and then change back, a new log would look like a lost
+one, and the founder would have forgotten what it has promised. So it resumes its attempt: the new log gets the ID of
+the discarded one, and peers.json its former content.
 
 That is safe because the discarded log was never used. An attempt is deleted durably before its log can be used, so a
 log that is lost afterwards never gets its ID again. A crash before that deletion only repeats the steps.
@@ -24,14 +27,13 @@ class Attempt(NamedTuple):
 
 
 def find(directory: str, identity: Identity) -> Attempt | None:
-    """The recorded attempt of the member with this identity, or None.
-    Raises UnusableDataDir, as do `keep` and `forget`."""
+    """The recorded attempt of the member with this identity, or None. Raises UnusableDataDir."""
     return _read(directory).get(_key(identity))
 
 
 def keep(directory: str, identity: Identity, attempt: Attempt) -> None:
-    """Record the attempt of a member that is being discarded. An earlier attempt that is still recorded has not been
-    resumed completely, so its peers' log IDs are kept."""
+    """Record the attempt of a member that is being discarded. If an earlier attempt of the same member is still
+    recorded, it was not resumed completely, so the peers' log IDs of both are merged. Raises UnusableDataDir."""
     attempts = _read(directory)
     if earlier := attempts.get(_key(identity)):
         attempt = attempt._replace(peer_logs=attempt.peer_logs | earlier.peer_logs)
@@ -39,6 +41,7 @@ def keep(directory: str, identity: Identity, attempt: Attempt) -> None:
 
 
 def forget(directory: str, identity: Identity) -> None:
+    """Delete the recorded attempt of the member with this identity. Raises UnusableDataDir."""
     attempts = _read(directory)
     del attempts[_key(identity)]
     _write(directory, attempts)

@@ -1,8 +1,8 @@
 """DATA-DIR/contacts.json: the running clusters that an empty node has seen, until it is admitted.
 
-The file outlasts a change of the settings, because the clusters exist whatever those say. It has the evidence, so that
-cluster/replica/identity/known_clusters.py can judge it again for another token or list. A crash before a write is
-durable is like a message that was lost.
+The file outlasts a change of the settings, because the clusters exist whatever those say. It keeps what each cluster
+has said about itself, so that cluster/replica/identity/known_clusters.py can decide again, for another token or member
+list, whether that cluster is the node's own. A crash before a write is durable is like a message that was lost.
 """
 
 from __future__ import annotations
@@ -16,14 +16,20 @@ from cluster.ipc.sighting import Relation, Sighting
 
 
 class Contact(NamedTuple):
-    """The most telling sighting of a cluster while the node had the token `own_token`, and what it showed then."""
+    """The record of one running cluster that the node has seen.
+
+    Attributes:
+      sighting: of the messages from that cluster, the one that says most about it.
+      own_token: a fingerprint of the node's --initial-cluster-token at that time.
+      relation: what the node concluded then about whether the cluster is its own.
+    """
 
     sighting: Sighting
     own_token: str
     relation: Relation
     confirms_token: bool
-    """Whether the cluster is known to have `own_token`. A later change of that setting then asks for a new cluster, and
-    does not correct a typo."""
+    """Whether the cluster is known to have the token `own_token`. If so, a later change of --initial-cluster-token
+    means that the operator wants a new cluster, rather than that a typo was corrected."""
 
 
 def read(directory: str) -> list[Contact]:
@@ -32,7 +38,7 @@ def read(directory: str) -> list[Contact]:
 
 
 def write(directory: str, contacts: Sequence[Contact], *, is_required: bool = False) -> None:
-    """Replace the stored contacts. `records.write` explains `is_required` and the errors."""
+    """Replace the stored contacts durably. Raises UnusableDataDir. Unless `is_required`, a full disk is only logged."""
     items = [{**contact._asdict(), "sighting": contact.sighting._asdict()} for contact in contacts]
     records.write(directory, CONTACTS, items, is_required=is_required)
 

@@ -62,8 +62,7 @@ class DataDir:
 
     @classmethod
     def locked(cls, config: NodeConfig) -> DataDir:
-        """Create the directory if it doesn't exist, and lock it without checking its content.
-        Raises UnusableDataDir."""
+        """Create the directory if necessary, and lock it without checking its content. Raises UnusableDataDir."""
         try:
             _create(config.data_dir)
             return cls(config, lock(os.path.join(config.data_dir, "LOCK")))
@@ -78,12 +77,13 @@ class DataDir:
         os.close(self._lock_fd)
 
     def next_epoch(self) -> int:
-        """Allocate the epoch for a process that is about to start (`epochs.next_epoch`)."""
+        """Allocate the epoch for a process that is about to start: a number above that of every earlier process in this
+        directory (`epochs.next_epoch`)."""
         return epochs.next_epoch(self.path)
 
     def release_reserve(self) -> None:
-        """Delete the reserve file (cluster/apply/space/reserve_file.py) to free its space. Call this while apply is not
-        running; apply creates the file again."""
+        """Delete the file that reserves disk space for emergencies (cluster/apply/space/reserve_file.py), so that the
+        node can start on a full disk. Call this while the apply process is not running; it creates the file again."""
         with contextlib.suppress(FileNotFoundError):
             os.unlink(os.path.join(self.path, files.RESERVE))
             log.warn(f"the disk is full: using the space of {self.path}/reserve to start")
@@ -117,8 +117,8 @@ class DataDir:
                     break  # the start of that process will get the same error, and report it
 
     def discard_provisional(self) -> None:
-        """Delete the provisional member in favor of its recorded successor (`provisional.discard`).
-        Raises UnusableDataDir."""
+        """If successor.json exists, delete the member, which has never participated in its cluster, and install the
+        identity in that file, if it has one (`provisional.discard`). Raises UnusableDataDir."""
         config = self.config
         try:
             provisional.discard(self.path, config.wal_dir, config.store_dir)
@@ -138,8 +138,8 @@ class DataDir:
             replace_file(self.path, "pids.json", json.dumps(pids) + "\n", durable=False)
 
     def _claim(self) -> None:
-        """Decide with which member the node starts, join the cluster if necessary,
-        and record that member in the directory."""
+        """Decide with which identity the node starts, ask the running cluster for one if the node joins, and record it
+        in `config` and in member.json. Raises UnusableDataDir."""
         seen = observe_node(self.config)
         decision = decide_without_discarding(seen, self.config)
         self.config = _checked(decision, seen, self.config)
@@ -170,7 +170,11 @@ class DataDir:
         replace_file(self.path, files.MEMBER, identity.encode())
 
     def _join(self) -> None:
-        """Adopt the identity that `member add` has assigned. Without one, a member with --auto-join applies later."""
+        """Ask the running cluster for the identity that `member add` gave this node, and put it into `config`.
+
+        Raises UnusableDataDir if that fails, except with --auto-join: the node then starts anyway, and later asks the
+        cluster to add it.
+        """
         from cluster.ipc.join import CannotJoin, NoResponse, join  # loads ZeroMQ
 
         try:
@@ -194,7 +198,8 @@ def inspect(config: NodeConfig) -> NodeConfig:
 
 
 def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeConfig:
-    """The settings with the identity in the directory, once etcd's files there are checked. Raises UnusableDataDir."""
+    """The settings with the identity that `decision` has found in the directory, or unchanged if it has none. Raises
+    UnusableDataDir if the decision is a refusal, or if etcd's files there forbid the start."""
     if decision.action is Action.REFUSE:
         raise UnusableDataDir(decision.code, decision.reason) from seen.failure
     if decision.action is Action.IMPORT:
@@ -208,7 +213,8 @@ def _checked(decision: Decision, seen: Observation, config: NodeConfig) -> NodeC
 
 
 def _adopted(seen: Observation, config: NodeConfig) -> NodeConfig:
-    """The settings with the identity in etcd's files."""
+    """The settings with the identity of the etcd member whose files are in the directory. Raises UnusableDataDir if
+    those files cannot be imported automatically."""
     with _reading_etcd():
         if seen.etcd is not Etcd.DATABASE:
             holder = Path(seen.wal_dir if seen.etcd is Etcd.WAL else seen.data_dir)
@@ -221,8 +227,8 @@ def _adopted(seen: Observation, config: NodeConfig) -> NodeConfig:
 
 
 def check_etcd_data(config: NodeConfig, others: Sequence[Path] = ()) -> None:
-    """Check that etcd's data in `others`, or else in the member's directories, is what the member has imported.
-    Raises UnusableDataDir."""
+    """Check that any data of etcd in the directories `others`, or else in the member's own, is empty or is what the
+    member has imported or replaced. Raises UnusableDataDir."""
     _, identity = recorded_identity(config.data_dir)
     with _reading_etcd():
         etcd_data.check_known(config, others, may_lack_receipt=identity is not None and identity.may_lack_receipt)
@@ -252,7 +258,8 @@ def begin_restored(config: NodeConfig, snapshot_id: int, *, adopts: bool = False
 
 
 def record_successor(path: str, successor: NodeConfig | None) -> None:
-    """Record the identity that replaces the provisional member; None for an empty directory. Raises UnusableDataDir."""
+    """Write successor.json with the identity that is to replace a member which has never participated (provisional.py).
+    None means that the directory is to become empty. Raises UnusableDataDir."""
     text = provisional.NO_SUCCESSOR if successor is None else Identity.of(successor).encode()
     try:
         replace_file(path, files.SUCCESSOR, text)
@@ -267,9 +274,12 @@ def _create(path: str) -> None:
 
 
 def _make_private(path: str) -> None:
-    """Set the mode to 0700. Call this only for this member's directory: a mistaken --data-dir may be one that other
-    programs need. If etcd's files in it are another user's, that user must still reach them to go back to etcd, so
-    only the member's subdirectories become private. Its records beside them have the mode 0600."""
+    """Make the data directory inaccessible to other users (mode 0700). Call this only once it is known to be this
+    member's: a mistaken --data-dir may be one that other programs need.
+
+    If it has files of etcd that belong to another user, that user must still reach them to go back to etcd. Then only
+    the subdirectories store/ and wal/ become private. The member's files beside them have the mode 0600 anyway.
+    """
     if not is_shared_with_etcd(path):
         _restrict(path)
         return

@@ -4,7 +4,10 @@ docs/internals/startup.md shows the decision as a table, and tests/datadir/test_
 of the inputs. A start carries it out (cluster/startup/opening.py); the other commands only ask. Three things remain to
 be found out afterwards, because they need other programs' data or other machines: whether etcd's files are complete
 (etcd/etcd_data.py), whether a cluster runs (cluster/ipc/join.py), and whether the peers admit an empty log
-(cluster/replica/identity/participation.py). Pure.
+(cluster/replica/identity/participation.py).
+
+A member is *provisional* from its first start until its peers have admitted it. It has no data of its own, so it can be
+discarded if the settings change (provisional.py). Pure.
 """
 
 from __future__ import annotations
@@ -38,12 +41,12 @@ class Action(Enum):
 
 
 class Discard(Enum):
-    """What happens to a provisional member first (discarding.py)."""
+    """Whether a provisional member is deleted before the node starts (discarding.py)."""
 
     NOTHING = auto()
     EVERYTHING = auto()
     IF_ADDED_AGAIN = auto()
-    """Replace the member if the cluster has another identity for its peer URL, and take that identity."""
+    """Ask the running cluster, and replace the member if `member add` has since given its peer URL another identity."""
 
 
 class Decision(NamedTuple):
@@ -52,7 +55,7 @@ class Decision(NamedTuple):
     code: Exit = Exit.USAGE
     """The exit code of a refusal."""
     owner: Owner | None = None
-    """The recorded member that continues; None if the caller has no settings of a node."""
+    """The member that the directory records, if the action is CONTINUE. None if `decide` got no settings."""
     discard: Discard = Discard.NOTHING
 
 
@@ -90,8 +93,9 @@ def _wants_backup(config: NodeConfig | None) -> bool:
 def _after_interrupted_restore(seen: Observation, config: NodeConfig | None) -> Decision:
     """The decision for a directory with an interrupted restore.
 
-    A start repeats its own restore, but not an operator's, which can be of another backup. An import compares its data
-    with that of the interrupted restore.
+    The node repeats a restore of --initial-backup by itself. It refuses to start after an operator's restore, which can
+    be of another backup. If etcd's database is there, the decision is to import it, and the import checks that it may
+    replace the interrupted restore.
     """
     if seen.etcd is Etcd.DATABASE:
         return Decision(Action.IMPORT, "the directory has etcd's database and an interrupted restore")
@@ -106,8 +110,10 @@ def interrupted_restore(data_dir: str) -> str:
 
 
 def _without_member(seen: Observation, config: NodeConfig | None) -> Decision:
+    """The decision for a directory without member.json: refuse if it has content that suggests a mistake, import etcd's
+    data if there is any, and otherwise join, restore or found a cluster, as the settings say."""
     if config is not None and config.initial_cluster_error and seen.etcd is not Etcd.DATABASE:
-        return _refuse(Exit.USAGE, config.initial_cluster_error)  # it seemed to have a member when they were read
+        return _refuse(Exit.USAGE, config.initial_cluster_error)  # deferred while the directory had a member
     if refusal := _lost_member_file(seen):
         return refusal._replace(reason=f"{refusal.reason}. {seen.wrong_path}") if seen.wrong_path else refusal
     if seen.wrong_path:
@@ -182,11 +188,12 @@ def owner_of(identity: Identity, members: tuple[Member, ...], config: NodeConfig
 
 
 def _first_members(identity: Identity, config: NodeConfig) -> tuple[Member, ...] | None:
-    """The initial members of a directory of release 03e358d, which records none; None if the settings do not fit it.
+    """The initial members for a directory of release 03e358d, which did not record them; None if the settings do not
+    fit the directory.
 
     They are taken from the settings, once. With a wrong member list, this member could form a separate quorum. The
-    cluster's id is a hash of the members' ids, so it can verify that the settings list the original members, or that
-    this member was the only one.
+    recorded cluster ID is a hash of the members' IDs, so it can prove that the settings list the original members, or
+    that this member was the only one.
     """
     if identity.cluster_id == config.cluster_id and identity.member_id in {member.id for member in config.members}:
         return config.members
@@ -208,7 +215,7 @@ def _unknown_members(data_dir: str, identity: Identity, config: NodeConfig) -> s
 
 
 def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
-    """The refusal if the WAL is not the one that the member has used with this directory."""
+    """The refusal if the WAL is missing, or is not the one that the member has used with this directory; else None."""
     if seen.wal is Wal.FOREIGN and identity.restored_wal_dir is not None and not (seen.is_admitted or seen.has_mark):
         return _refuse(
             Exit.DAMAGED,
@@ -247,8 +254,8 @@ def _wrong_wal(seen: Observation, identity: Identity) -> Decision | None:
 
 
 def _replacement(seen: Observation, config: NodeConfig) -> Decision | None:
-    """How the node starts if its provisional member gives way to the settings; None if the member stays. Its contacts
-    with running clusters outlast it (discarding.py)."""
+    """The decision if the provisional member is to be discarded, because the settings no longer fit it or the cluster
+    may have added the node again; None if the member stays."""
     identity = seen.identity
     if identity is None or identity.members is None or config.initial_cluster_error:
         return None

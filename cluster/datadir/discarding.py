@@ -1,7 +1,8 @@
-"""Replaces a provisional member (provisional.py) at a node's start, if the decision says so.
+"""Replaces a provisional member at a node's start, if decision.py says so.
 
-Its contacts and its introductions outlast it (contacts.py, attempts.py). Both are durable before the member is deleted,
-and harmless if it stays after a crash.
+A member is provisional until its peers have admitted it, and has no data of its own until then (provisional.py). Two
+records outlast it: the running clusters that it has seen (contacts.py), and the log IDs that it has exchanged with its
+peers (attempts.py). Both are durable before the member is deleted, and harmless if it stays after a crash.
 """
 
 from __future__ import annotations
@@ -72,7 +73,8 @@ def _keep_attempt(seen: Observation, identity: Identity) -> None:
 
 
 def _assigned(config: NodeConfig) -> NodeConfig | None:
-    """The identity that the cluster has for this node; None if it can't be asked, or has none."""
+    """The settings with the identity that the running cluster has for this node. None, after a warning, if the cluster
+    does not respond or has no such member."""
     from cluster.ipc.join import CannotJoin, NoResponse, join  # loads ZeroMQ
 
     try:

@@ -23,10 +23,10 @@ from kvorum._shared.filesystem import sync_dir
 from storage.failpoint import hit
 
 NONCE_BITS = 61
-"""The size of a nonce. It is small enough that a nonce plus a request's number is still an unboxed integer
-in compiled code."""
+"""The size of a nonce: small enough that a nonce plus a request's number is an unboxed integer in compiled code."""
 EPOCH_MAX = 1 << 31
-"""The exclusive limit for epochs. Every release uses an epoch as the upper half of 64-bit numbers."""
+"""The exclusive limit for epochs. An epoch must fit into the upper half of the 64-bit numbers that all releases build
+from it."""
 
 
 def new_nonce() -> int:

@@ -41,7 +41,8 @@ class Meaning(Enum):
     NOTHING = auto()
     """The file is ignored, so the directory still counts as empty."""
     NOT_EMPTY = auto()
-    """The file makes the directory non-empty, even if a setting names it."""
+    """The file keeps the directory from counting as empty, so no new member starts in it. A file of the table has this
+    effect even if a setting, such as --log-outputs, names it."""
     MEMBER_DATA = auto()
     """The file is data of a member whose member.json is lost."""
 
@@ -49,8 +50,11 @@ class Meaning(Enum):
 class File(NamedTuple):
     """A row of the table of files.
 
-    With `is_record`, the file is deleted with a provisional member. With `is_restored`, it is deleted with an
-    incomplete restore. Both clean-ups also empty the store and the WAL.
+    Attributes:
+      is_record: the file is deleted when a member that has never participated is discarded (provisional.py).
+      is_restored: the file is deleted when an incomplete restore is cleaned up (restore/target_dirs.py).
+
+    Both clean-ups also empty the store and the WAL.
     """
 
     name: str
@@ -135,8 +139,8 @@ def meaning(name: str, named_entries: Collection[str] = ()) -> Meaning:
 
 
 def entries(directory: Path) -> set[str]:
-    """The names in the directory of a WAL or a store, without those that the table says mean nothing. Empty if it is
-    missing. Raises OSError."""
+    """The names in the directory of a WAL or a store, without those that FILES marks as Meaning.NOTHING, such as
+    lost+found. Empty if the directory is missing. Raises OSError."""
     if not is_dir(directory):
         return set()
     return set(os.listdir(directory)) - {file.name for file in FILES if file.meaning is Meaning.NOTHING}
@@ -149,7 +153,7 @@ def has_member(directory: str | Path) -> bool:
 
 
 def database_may_exist(database: Path) -> bool:
-    """Whether there is such a database of etcd, or its data directory exists and this user cannot search it."""
+    """Whether etcd's database file `database` exists, or may exist in a data directory that this user cannot search."""
     try:
         return is_file(database)
     except PermissionError:

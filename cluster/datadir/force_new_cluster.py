@@ -92,8 +92,11 @@ def forced_entry(
 
 
 def open_store(store: Path, found: Recovered) -> RocksEngine:
-    """Open the best store that the log continues: a received snapshot, else the member's own, even if it is damaged.
-    Raises OSError."""
+    """Open the store from which the member continues alone. Raises OSError.
+
+    A snapshot that was received from a peer is installed first, if the log needs it. Otherwise this is the member's own
+    store, which is moved back if it was set aside as damaged.
+    """
     replacement.recover(store)
     snapshot = replacement.ready(store)
     if snapshot is not None and _is_needed(store, snapshot, found):
@@ -105,7 +108,8 @@ def open_store(store: Path, found: Recovered) -> RocksEngine:
 
 
 def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
-    """Whether the log continues the snapshot, and the store is damaged or precedes the log."""
+    """Whether the received snapshot must replace the store: the log continues from that snapshot, and the store is
+    missing, damaged, or older than the log's first entry."""
     terms = [found.prev[1], *(term for first, term in found.terms if first <= snapshot.index)]
     if not found.prev[0] <= snapshot.index <= found.last_index or terms[-1] != snapshot.term:
         return False
@@ -118,7 +122,11 @@ def _is_needed(store: Path, snapshot: Contents, found: Recovered) -> bool:
 
 
 def force(config: NodeConfig, wal: WriteAheadLog, found: Recovered, engine: RocksEngine) -> int:
-    """Make this member the only one, or log why it can't be. Returns the exit code. It may close the engine."""
+    """Make this member the only one, or log why it can't be. Returns the exit code.
+
+    This checks that the store and the log fit together, that the member was not removed, and that no other member runs.
+    Then it commits the entry that removes the others. With a revision bump, it closes `engine` and replaces the store.
+    """
     keyspace = Keyspace(engine, first_members(config))
     own = config.member_id
     applied = keyspace.applied[0]

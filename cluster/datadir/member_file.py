@@ -16,7 +16,16 @@ from storage import formats
 
 
 class Identity(NamedTuple):
-    """The fields of member.json (docs/internals/formats.md). One that an earlier release has omitted is None."""
+    """The fields of member.json (docs/internals/formats.md). A field that the file lacks, as it may if an earlier
+    release wrote it, has its default.
+
+    Attributes:
+      joined: the member got its identity from a running cluster.
+      members: the members at its first start.
+      snapshot_id: identifies the backup from which the cluster was restored; 0 if there was none.
+      adopted: whether the restore was an automatic import of etcd's data.
+      restored_wal_dir: where the restore put the WAL. The first start removes this field.
+    """
 
     cluster_id: int
     member_id: int
@@ -37,12 +46,14 @@ class Identity(NamedTuple):
 
     @property
     def history_id(self) -> int:
-        """The ID of the cluster together with the data that its log builds on, as in NodeConfig.history_id."""
+        """The cluster's ID combined with that of the backup from which it was restored, if any. It tells apart clusters
+        that have the same ID but began with different data (NodeConfig.history_id)."""
         return self.cluster_id ^ self.snapshot_id
 
     @property
     def may_lack_receipt(self) -> bool:
-        """Whether an earlier release has restored this member, perhaps beside etcd's data."""
+        """Whether an earlier release has restored this member. Such a release did not record which data of etcd in the
+        same directory the restore replaced (etcd/etcd_receipt.py)."""
         return bool(self.snapshot_id) and not self.joined and self.adopted is None
 
     def encode(self) -> str:

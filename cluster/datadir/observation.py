@@ -2,6 +2,9 @@
 
 For an admitted member it reads only small files and one header, so an ordinary start loads neither the C library nor
 RocksDB.
+
+A new member is *provisional* until its peers have *admitted* it to the cluster (provisional.py). They may instead
+*refuse* it, for example because they know that it has lost an earlier log.
 """
 
 from __future__ import annotations
@@ -43,10 +46,10 @@ class Wal(Enum):
     UNUSED = auto()
     """The WAL exists, but the member has neither voted nor received an entry with it."""
     RESTORED = auto()
-    """The WAL begins after a backup, and has no vote or entry since."""
+    """The WAL is as the restore of a backup created it: the member has neither voted nor received an entry since."""
     USED = auto()
-    """The WAL has a vote or an entry. A WAL also counts as used without being examined if the files show that the
-    member was admitted, or that there is no member."""
+    """The WAL has a vote or an entry. That is assumed, without a search for one, if log.json has the WAL's ID, or if
+    nothing marks the member as provisional or refused."""
     FOREIGN = auto()
     """The member has used the WAL, but not with this data directory."""
 
@@ -69,7 +72,7 @@ class Observation(NamedTuple):
     identity: Identity | None = None
     """The content of member.json, under any of its names. None only in the stage NONE."""
     has_mark: bool = False
-    """Whether the file `provisional` exists."""
+    """Whether the file `provisional` exists, which a first start creates and the member's admission removes."""
     is_refused: bool = False
     is_admitted: bool = False
     has_store: bool = False
@@ -79,17 +82,16 @@ class Observation(NamedTuple):
     """Whether a member with data has contacted this provisional one, and may still admit it
     (cluster/replica/identity/lookout.py)."""
     has_other_backup: bool = False
-    """Whether this provisional member has restored another --initial-backup, or another point,
-    than the settings name."""
+    """Whether this provisional member has restored another --initial-backup or point than the settings name."""
     content: tuple[str, ...] = ()
     """The entries that keep the data directory from being empty, apart from etcd's. Set only if there is no member."""
     wal_content: tuple[str, ...] = ()
     """The entries that keep the WAL's directory from being empty, apart from etcd's. Set only if there is no member."""
     where_to_act: str = ""
-    """The end of a remedy that moves files (access.py). Set only if there is no member."""
+    """The text to append to advice that moves files, which names the volume if the node runs in a container
+    (access.py). Set only if there is no member."""
     wrong_path: str = ""
-    """A hint at a data directory near this one, which the operator may have meant (wrong_path.py).
-    Set only if there is `content`."""
+    """A hint at a nearby data directory that the operator may have meant (wrong_path.py). Set only with `content`."""
     failure: UnusableDataDir | None = None
     """The error if something could not be read. The other fields are then unknown."""
 
@@ -159,8 +161,7 @@ def _observe(seen: Observation, named_entries: Collection[str]) -> Observation:
 
 
 def recorded_identity(data_dir: str) -> tuple[Stage, Identity | None]:
-    """The directory's stage, and the identity in its member.json under any of that file's names.
-    Raises UnusableDataDir."""
+    """The directory's stage, and the identity in member.json under any of that file's names. Raises UnusableDataDir."""
     names = {
         Stage.MIGRATING: files.MEMBER_MIGRATING,
         Stage.COMPLETE: files.MEMBER,
@@ -192,6 +193,8 @@ def _etcd(data: Path, wal: Path) -> Etcd:
 
 
 def _content(data: Path, wal: Path, named_entries: Collection[str]) -> tuple[str, ...]:
+    """The names that keep a data directory without a member from counting as empty. Left out are etcd's files, the
+    WAL's directory, an empty store, and what files.py tolerates."""
     if not is_dir(data):
         return ()
     names = set(os.listdir(data)) - etcd_files.entries(data)
@@ -213,6 +216,7 @@ def _has_no_epochs(data: Path) -> bool:
 
 
 def _wal(seen: Observation) -> Wal:
+    """The state of the WAL, judged by its segments and by the data directory's marker files, as `seen` has them."""
     wal = Path(seen.wal_dir)
     if files.is_vacant(seen.wal_dir):
         return Wal.VACANT
@@ -233,8 +237,11 @@ def _wal(seen: Observation) -> Wal:
 
 
 def _admitted_wal(seen: Observation) -> Wal:
-    """The state of an admitted member's WAL, after a comparison of its ID with log.json. A damaged log.json or WAL
-    counts as USED, because the raft process reports either with its remedy."""
+    """The state of an admitted member's WAL: USED if it has the ID that log.json records. A WAL with another ID is
+    FOREIGN if it has a vote or an entry, and else UNUSED or RESTORED.
+
+    A damaged log.json or WAL counts as USED, because the raft process reports either with its remedy.
+    """
     wal = Path(seen.wal_dir)
     try:
         admitted_id = int(json.loads(Path(seen.data_dir, files.ADMITTED).read_bytes())["log_id"], 16)
@@ -276,7 +283,8 @@ def _is_longer_than_restored(wal: Path) -> bool:
 
 
 def _has_served(wal: Path, member_id: int) -> bool:
-    """Whether the WAL has a proposal of this member, or no longer has its first entries."""
+    """Whether the WAL shows that the member has served: it has a proposal of this member, or a snapshot or a compaction
+    has removed its first entries."""
     from native.segments import dump
 
     for record in dump(wal):

@@ -55,8 +55,7 @@ def _encode(digest: str) -> str:
 
 
 def _read(config: NodeConfig) -> str | None:
-    """The text of origin.json; None if it is missing.
-    A file that cannot be read gives "", which matches no settings."""
+    """The text of origin.json; None if it is missing. An unreadable file gives "", which matches no settings."""
     try:
         return Path(config.data_dir, files.ORIGIN).read_text(errors="replace")
     except FileNotFoundError:

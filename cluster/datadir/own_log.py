@@ -25,10 +25,12 @@ from cluster.runtime.exits import Exit
 
 
 class OwnLog:
-    """The records about the Raft log `log_id` of the member in `directory`. `is_new`: the log has never been written.
-    `may_apply`: the member can ask for its own replacement.
+    """Reads and writes log.json and refused.json for the member in `directory`, whose Raft log has the ID `log_id`.
 
-    Raises UnusableDataDir if the log was refused at an earlier start, or a file can't be read.
+    `is_new` says that the log has never been written. `may_apply` says that the node can ask the cluster to add it as a
+    new member (--auto-join), so that a refusal need not stop it.
+
+    Raises UnusableDataDir if the log was refused at an earlier start and `may_apply` is false, or a file can't be read.
     """
 
     def __init__(self, directory: str, log_id: int, *, is_new: bool, may_apply: bool = False) -> None:
@@ -57,7 +59,8 @@ class OwnLog:
             raise UnusableDataDir(Exit.DISK_FAILED, f"cannot write to {self._directory}: {error.strerror}") from error
 
     def record_successor(self, successor: NodeConfig) -> None:
-        """Ask the supervisor to restart the member with this identity. Raises UnusableDataDir."""
+        """Write successor.json, from which the supervisor replaces the member by one with the identity in `successor`.
+        Raises UnusableDataDir."""
         record_successor(self._directory, successor)
 
     def record_refusal(self, reason: str) -> None:

@@ -22,7 +22,8 @@ from cluster.config.urls import for_clients, without_scheme
 
 
 class Owner(NamedTuple):
-    """What member.json records. `name` is that of the last start; `members` are those of the first start."""
+    """The member that a data directory belongs to, as member.json records it. `name` is that of the last start;
+    `members` are those of the first start."""
 
     cluster_id: int
     member_id: int
@@ -128,7 +129,8 @@ def _has_other_token(owner: Owner, config: NodeConfig, *, is_known: bool) -> boo
 
 
 def derives_id(member: Member, token: str) -> bool:
-    """Whether the member is a founder of a cluster with this token."""
+    """Whether the member's ID is the one derived from its peer URLs and `token`, which shows that it has founded a
+    cluster with that token."""
     return member.id == member_id(member.peer_urls, token)
 
 

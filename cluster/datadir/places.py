@@ -25,7 +25,8 @@ def _homes() -> tuple[Path, ...]:
 
 
 def candidates(given: str, name: str, home: Path | None = None) -> list[Path]:
-    """The directories that the setting `given` can mean for the member `name`. `home`: its working directory."""
+    """The directories that the value `given` of --data-dir or --wal-dir can mean for the member `name`; "" means the
+    default. `home` is the member's working directory, if it is not this process's."""
     if os.path.isabs(given):
         return [Path(os.path.abspath(given))]
     names = [given] if given else data_names.default_names(name)
@@ -56,7 +57,8 @@ def only(used: list[Path], setting: str) -> Path | None:
 
 
 def alternatives(directory: Path, name: str) -> list[Path]:
-    """The other directories that a --data-dir which means `directory` could also mean."""
+    """The other directories that the node's --data-dir could have meant, given that it led to `directory`: the same
+    relative path in the other working directory, and the other default name."""
     try:
         settings = ["", *(str(directory.relative_to(home)) for home in _homes() if directory.is_relative_to(home))]
     except FileNotFoundError:  # the working directory was removed
@@ -76,7 +78,8 @@ def for_new_data(given: str, name: str) -> Path:
 
 
 def for_restore(values: Mapping[str, str]) -> dict[str, str]:
-    """The settings, with the directories in which a node with the same settings finds the restored data."""
+    """The settings `values`, with data-dir and wal-dir made absolute, so that a restore writes where a node with the
+    same settings will look."""
     name = values.get("name", "default")
     wal = {"wal-dir": str(for_new_data(values["wal-dir"], name))} if values.get("wal-dir") else {}
     return {**values, **wal, "data-dir": str(for_new_data(values.get("data-dir", ""), name))}

@@ -64,8 +64,11 @@ def has_successor(data_dir: str) -> bool:
 
 
 def discard(data_dir: str, wal_dir: str, store: str) -> None:
-    """Replace the member by its successor, if it has one. The directory must be locked, and no process of the member
-    may run. Raises OSError or UnusableDataDir."""
+    """If successor.json exists, delete the member's WAL, store and records, and make that file the new member.json, or
+    leave no member if it holds `null`. If the member has participated after all, only successor.json is deleted.
+
+    The directory must be locked, and no process of the member may run. Raises OSError or UnusableDataDir.
+    """
     data = Path(data_dir)
     if not has_successor(data_dir):
         return

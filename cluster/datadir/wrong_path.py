@@ -16,8 +16,8 @@ DIRECTORIES_MAX = 1000
 
 
 def explain(given: str | Path) -> str:
-    """A sentence that says where the data near `given` is.
-    "" if none is found, or if `given` is a data directory itself."""
+    """A sentence that names the data directory near `given` which the operator probably means. "" if none is found, or
+    if `given` is a data directory itself."""
     path = Path(os.path.realpath(given))
     if _is_data_dir(path) or os.path.isfile(path / files.EPOCH):  # the latter may have lost its member.json
         return ""

@@ -27,7 +27,8 @@ from native.edge import Edge, TlsError
 
 
 def load(front: Edge, tls: Tls | PeerTls) -> None:
-    """Configure TLS in the edge. Raises TlsError."""
+    """Load the certificate, the key and the other TLS settings into `front`, the C server behind the node's ports.
+    Raises TlsError."""
     front.tls(
         tls.certificate,
         tls.key,
@@ -62,6 +63,7 @@ class TlsLog:
 
 
 def main(argv: Sequence[str]) -> int:
+    """Create or renew the self-signed certificates, and try to load all the node's TLS files. Returns the exit code."""
     config = enter(argv)
     tls = config.tls
     peers = config.peer_tls

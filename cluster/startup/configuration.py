@@ -23,7 +23,8 @@ RESOLVE_RETRY_SECONDS = 1.0
 
 
 def configuration(values: Mapping[str, str]) -> NodeConfig:
-    """Validate the settings, waiting for peer host names to resolve if necessary. Raises ConfigError."""
+    """Validate the settings, and choose the data and WAL directories that they mean. This waits for peer host names to
+    resolve if necessary. Raises ConfigError."""
     name = values.get("name", "default")
     given = values.get("data-dir", "")
     wal = values.get("wal-dir", "")

@@ -16,10 +16,11 @@ def member(config: NodeConfig) -> driver.Member:
 
 
 def verify(config: NodeConfig, *, read_only: bool = False) -> OSError | None:
-    """Check that the node can start on the formats of its WAL and store. With `read_only`, it may be running.
+    """Check that the node can start on the formats of its WAL and store. With `read_only`, the check is safe while the
+    node runs.
 
-    Returns the error if the store does not open. That is no reason to refuse a start, because the member may replace
-    the store.
+    Returns the error if the store does not open, and otherwise None. Such an error is no reason to refuse a start,
+    because the member may get a new store from its peers.
 
     Raises CannotMigrate, ConfigError if the store is too new for --compatible-with, or OSError.
     """

@@ -26,10 +26,10 @@ EXTENSION_SECONDS = 60
 
 
 class Job(NamedTuple):
-    """A preparation of the start, which runs `module` in a process of its own. `what` names the work in errors.
+    """A task before the node's start, which runs `module` in a process of its own. `what` names the task in errors.
 
-    `lock` is the name under which the process holds a lock of the data directory, so that a later node waits for its
-    last write. An import and a restore lock the whole directory themselves.
+    If `lock` is set, the process holds the file LOCK.<lock> in the data directory, so that a later start waits until
+    the process has completely ended. An import and a restore need none: they lock the whole directory themselves.
     """
 
     module: str
@@ -73,7 +73,8 @@ def run(job: Job, config: NodeConfig, environment: Mapping[str, str]) -> None:
 
 @contextlib.contextmanager
 def _node_json(config: NodeConfig, environment: Mapping[str, str]) -> Iterator[str]:
-    """Provide the path of node.json: in the node's run directory or, before it has one, in a temporary one."""
+    """Provide the path of node.json, the file from which a job reads the node's settings. It is in the node's run
+    directory or, before the node has one, in a temporary directory."""
     if config.run_dir:
         yield config.ipc("node.json")
         return

@@ -79,7 +79,8 @@ def prune_and_compress(path: str, rotation: Rotation, now: float) -> None:
 
 
 def _backups(path: str, rotation: Rotation) -> dict[float, list[str]]:
-    """The files of each backup, by the time in their names. After a crash in `_compress` a backup has two."""
+    """The files of each backup, by the time in their names. After a crash in `_compress`, a backup has two files: the
+    original, and a compressed copy that may be incomplete."""
     directory, name = os.path.split(path)
     stem, extension = map(re.escape, os.path.splitext(name))
     pattern = re.compile(rf"{stem}-(\d{{4}}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{{3}}){extension}(\.gz)?", re.ASCII)

@@ -26,7 +26,8 @@ from cluster.runtime.last_quorum import LastQuorum
 from kvorum import etcd_pb2 as pb
 
 LEADER_AGE_MS = 500
-"""How recently a peer must have had a leader to count as having one now. The other peers are then not awaited."""
+"""How recently a peer must have had a leader to count as having one now. One such peer is enough to let this member
+start, so the responses of the others are not awaited."""
 RETRY_SECONDS = 1.0
 
 
@@ -85,7 +86,8 @@ def _led_ms(own: int, quorum: LastQuorum, now_ms: int, rosters: Mapping[int, pb.
 
 
 def _adopt(config: NodeConfig, quorum: LastQuorum, led_ms: int) -> None:
-    """Record `led_ms` in quorum.json if it is later than the time there, so that raft comes to the same verdict."""
+    """Record `led_ms`, the time at which the cluster last had a leader, in quorum.json if it is later than the time
+    there. The raft process repeats this module's check from that file, and must also let the member run."""
     try:
         if led_ms > quorum.time_ms:
             last_quorum.write(config.data_dir, quorum._replace(time_ms=led_ms), quorum)

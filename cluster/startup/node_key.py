@@ -1,4 +1,5 @@
-"""Creates and removes the node key (cluster/config/exposure.py).
+"""Creates and removes the node key: a CURVE key in the data directory, which protects the native ports by default when
+etcd's API is restricted (cluster/config/exposure.py). Only clients that can read its file can connect.
 
 The key outlives restarts, so that programs which were given its file keep working. It is not synced: a file that a
 crash has damaged is replaced at the next start, and only locks clients out until they read it again.
@@ -19,8 +20,11 @@ from kvorum.keys import NODE_KEY_NAME
 
 
 def prepare(config: NodeConfig) -> NodeConfig:
-    """Make sure that the node key exists if `config` needs one, and only then. Returns `config` with the key's final
-    path: on a full disk, where a node still serves reads, that is in the run directory. Raises OSError."""
+    """Create the node key if `config` needs one and it is missing, or remove it if `config` needs none. Raises OSError.
+
+    Returns `config` with the key's path. On a full disk, where a node still serves reads, a temporary key is created in
+    the run directory instead.
+    """
     path = os.path.join(config.data_dir, NODE_KEY_NAME)
     if config.curve is None or not config.curve.is_node_key:
         _remove(path)  # clients that have used the key keep using it while its file exists

@@ -82,7 +82,8 @@ class Ports:
         return config
 
     def requested(self) -> list[str]:
-        """The settings whose ports other nodes wait for. Call `move` for each, free the ports, and call `release`."""
+        """Accept other nodes' requests for this node's movable ports, and return the settings of those ports. The
+        caller must then call `move` for each, stop listening on the old ports, and call `release`."""
         wanted = []
         for setting, claim in self._movable.items():
             with contextlib.suppress(BlockingIOError):
@@ -132,7 +133,8 @@ class Ports:
         return port
 
     def _claim_fixed(self, urls: Iterable[str]) -> None:
-        """Claim the fixed ports. Returns when other nodes have released them or refused to, or after the timeout."""
+        """Claim the fixed ports, and ask the nodes that use one of them as a movable port to give it up. Returns when
+        they have done so or refused, or after MOVE_SECONDS_MAX."""
         addresses = [listeners.host_and_port(url) for url in urls if not listeners.path(url)]
         ports = {port for host, port in addresses if port and host in ("127.0.0.1", listeners.WILDCARD)}
         with contextlib.ExitStack() as stack:

@@ -32,8 +32,8 @@ from native.edge import TlsError
 RENEWAL_DAYS = 45
 """How many days before its expiry a self-signed certificate is renewed.
 
-That is before `check health` warns, but no earlier than necessary:
-a client that trusts a copy needs the new certificate.
+That is before `check health` warns, but no earlier than necessary, because every client that trusts a copy of the
+certificate needs the new one.
 """
 
 
@@ -51,6 +51,8 @@ def maintain(config: NodeConfig, now: float) -> None:
 
 
 def _maintain(tls: Tls | PeerTls, urls: Sequence[str], now: float) -> None:
+    """Create the certificate and key of `tls` for the hosts in `urls` if they are missing or damaged. Otherwise renew
+    the certificate if it expires soon."""
     days = 365 * tls.make_years
     try:
         pair = issuing.Pair(Path(tls.certificate).read_bytes(), Path(tls.key).read_bytes())

@@ -19,7 +19,8 @@ def is_within(path: str, directory: str) -> bool:
 
 
 def reader_of(path: str) -> pwd.struct_passwd | None:
-    """The service's user, if root runs this process and `path` is among the service's files."""
+    """The account of the service, which must be able to read `path`, if root runs this process and `path` is in the
+    service's settings or data directory. Otherwise, or if that account does not exist, None."""
     if os.geteuid() or not (is_within(path, SETTINGS) or is_within(path, STATE)):
         return None
     try:

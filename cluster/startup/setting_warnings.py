@@ -14,7 +14,7 @@ from storage.sizes.measuring import disk_sizes
 def find(config: NodeConfig) -> Iterator[str]:
     """Yield the warnings about `config`, which is the result of exposure.restrict().
 
-    This also fits the process's memory sizes to `config`.
+    As a side effect, this sets the process's cache and buffer sizes from the memory limit (`memory_limit.fit`).
     """
     yield from config.warnings
     if (quota := config.quota_backend_bytes) > QUOTA_BYTES_MAX:

@@ -46,7 +46,8 @@ class TlsWatch:
 
     @classmethod
     def for_raft(cls, node: NodeConfig) -> TlsWatch:
-        """Create the raft process's watch of the peers' TLS files, and of the metrics port's if no gateway has them."""
+        """Create the TlsWatch of the raft process. It covers the TLS files for peer traffic. If no gateway port uses
+        TLS, it also covers the client port's files, which the metrics port then uses alone."""
         from native._poller import ffi, lib
 
         peers = node.peer_tls
@@ -64,7 +65,8 @@ class TlsWatch:
         return watch
 
     def check(self) -> None:
-        """Reload changed files, log new errors, and publish the state. This happens at most once in CHECK_SECONDS."""
+        """Reload changed files, log new errors, and publish the files' validity and errors in the run directory. This
+        happens at most once in CHECK_SECONDS."""
         now = time.monotonic()
         if now < self._due:
             return
@@ -82,9 +84,10 @@ class TlsWatch:
 
 
 def files_of(state: tls_survey.State, for_peers: bool) -> Iterator[Loaded]:
-    """Yield an entry for each file of `state`.
+    """Yield an entry with the period of validity and any error for each file of the TLS configuration `state`.
 
-    The CA file can get two: one for the CA of this member's own chain, and one for all CAs that it trusts.
+    The CA file can get two entries: one for the CA that has signed this member's certificate, and one for all CAs in
+    the file. With `for_peers`, the second is left out if the file has the signing CA.
     """
     periods = [(state.certificate, state.chain), (state.key, None), (state.crl, None), (state.ca, state.anchor)]
     if not (for_peers and state.anchor):

@@ -6,6 +6,8 @@ node refuses to start and names the remedy.
     a member        the data in its receipt (etcd_receipt.py), or an empty etcd    ──▶ starts
                     anything else                                                  ──▶ refused
 
+The *receipt* is a file in which a member records which data of etcd it has imported or replaced.
+
 The databases of a larger cluster's members differ, and all must import the same one, so that takes an operator. An
 explicit restore beside etcd's files replaces their data on purpose, and therefore enters it into the receipt too.
 """
@@ -39,7 +41,8 @@ if TYPE_CHECKING:
 
 
 def adoptable(config: NodeConfig) -> Owner:
-    """The member that etcd's files in the data directory belong to. Raises Refused and OSError."""
+    """Check that etcd's files in the data directory can be imported automatically, and return the identity of their
+    member. Raises Refused, with the remedy, and OSError."""
     data = Path(config.data_dir)
     files = etcd_files.find(data / DATABASE, config.wal_dir)
     state = _checked_state(files)
@@ -87,8 +90,8 @@ def checked_source(database: Path, wal_dir: str) -> Iterator[None]:
 
 
 def _checked_state(files: Files) -> State:
-    """The state of etcd's files.
-    Raises Refused if they are in use or damaged, or if the WAL is ahead of the database."""
+    """Read the state of etcd's files. Raises Refused if they are in use or damaged, or if the WAL has a change that the
+    database lacks."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._shared.bbolt import Damaged
     from kvorum.backup import snapshot_file
@@ -130,8 +133,7 @@ def _discard(files: Files) -> str:
 
 
 def _owner(state: State, config: NodeConfig) -> Owner:
-    """The identity that the imported member gets from etcd's state.
-    Raises ConfigError if kvorum cannot use a peer URL."""
+    """The identity that the imported member gets from etcd's state. Raises ConfigError for an unusable peer URL."""
     named = {id: (name or config.name, urls) for id, (name, urls) in state.members.items()}
     return Owner(
         cluster_id=state.cluster_id,
@@ -145,13 +147,14 @@ def _owner(state: State, config: NodeConfig) -> Owner:
 
 
 def import_needed(directory: Path, reason: str, config: NodeConfig, state: State | None = None) -> str:
-    """The refusal for data that needs the explicit import."""
+    """The error message for data of etcd that is not imported automatically because of `reason`. It ends with the
+    command by which the operator can import it."""
     remedy = import_command.remedy(config, next(_databases(config), None), state)
     return f"{directory} holds the data of an etcd that is not imported automatically: {reason}. {remedy}"
 
 
 def _start_without(files: Files, config: NodeConfig) -> str:
-    """The remedy that starts an empty member in the place of etcd's."""
+    """The advice on which of etcd's files to move away, so that the node starts empty instead of importing them."""
     data = Path(config.data_dir)
     wal = Path(config.wal_dir)
     moved = f"`member` out of {data}"
@@ -161,7 +164,8 @@ def _start_without(files: Files, config: NodeConfig) -> str:
 
 
 def record_replaced(config: NodeConfig) -> None:
-    """Write the receipt of a restore, before that is committed, if there is data of etcd. Raises OSError."""
+    """Record in the receipt which data of etcd, if any, a restore replaces, so that later starts accept those files.
+    Call this before the restore is committed. Raises OSError."""
     databases = _databases(config, places.alternatives(Path(config.data_dir), config.name))
     if present := [_identify(database, config, None) for database in databases]:
         etcd_receipt.save(config.data_dir, present)
@@ -171,8 +175,11 @@ def record_replaced(config: NodeConfig) -> None:
 
 
 def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_receipt: bool) -> None:
-    """Check that the member may serve beside etcd's data in `others`, or else in its own directories.
-    `may_lack_receipt` says that an earlier release has restored the member. Raises Refused and OSError."""
+    """Check that any data of etcd in the directories `others`, or else in the member's own, is empty or is what the
+    member has imported or replaced. Raises Refused and OSError.
+
+    `may_lack_receipt` says that an earlier release, which wrote no receipt, has restored the member.
+    """
     databases = _in(others) if others else _databases(config)
     for database in databases:
         receipt = etcd_receipt.load(config.data_dir)
@@ -184,7 +191,8 @@ def check_known(config: NodeConfig, others: Sequence[Path] = (), *, may_lack_rec
 
 
 def renew_receipt(config: NodeConfig, *, may_lack_receipt: bool) -> None:
-    """Update the receipt with the present stamps and times of the etcd data that it accepts. Raises OSError."""
+    """Update the receipt with the present sizes and times of the etcd files that it accepts, so that the next start
+    need not read their content again. Raises OSError."""
     receipt = etcd_receipt.load(config.data_dir)
     present = []
     for database in _databases(config, places.alternatives(Path(config.data_dir), config.name)):
@@ -250,7 +258,8 @@ def _two_stores(directory: Path, found: Data, config: NodeConfig) -> str:
 
 
 def _databases(config: NodeConfig, others: Iterable[Path] = ()) -> Iterator[Path]:
-    """etcd's databases in the node's directories and in `others`. --wal-dir may be etcd's directory or its WAL's."""
+    """The paths of etcd's databases in the node's directories and in `others`. --wal-dir is searched too, because it
+    may name etcd's data directory, or the directory member/wal in it."""
     wal = Path(config.wal_dir)
     own = [directory for directory in (Path(config.data_dir), wal) if os.path.isdir(directory / "member")]
     above = [wal.parents[1]] if wal.parent.name == "member" else []

@@ -23,7 +23,8 @@ from kvorum._shared.filesystem import is_dir
 
 DATABASE = ETCD_DATABASE
 OWN_WAL_FILES = "kvorum's files out of {} (etcd's stay: `member`, *.tmp, and those with a hyphen in their names)"
-"""What to move so that only etcd's files remain in a WAL directory, as the words after "move"."""
+"""The words that follow "move" in advice to take kvorum's files out of a WAL directory that it shares with etcd. The
+placeholder is for that directory."""
 _WAL_FILE = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?")
 _PREALLOCATED = {"0.tmp", "1.tmp"}
 
@@ -39,15 +40,14 @@ class Files(NamedTuple):
     wal: tuple[Path, ...]
 
     def stamp(self) -> str:
-        """A fingerprint of the files' sizes, times and inodes, which changes with every write and with a copy.
-        Raises OSError."""
+        """A fingerprint of the files' sizes, times and inodes. Any write or copy changes it. Raises OSError."""
         stats = (path.stat() for path in (self.database, *self.wal))
         return " ".join(f"{stat.st_size}:{stat.st_mtime_ns}:{stat.st_ino}" for stat in stats)
 
     @contextmanager
     def locked(self) -> Iterator[int]:
-        """Yield a descriptor of the database while holding bbolt's lock, so that etcd cannot start.
-        Raises Refused and OSError."""
+        """Yield a descriptor of the database while holding bbolt's lock, so that etcd cannot start. Raises Refused if
+        etcd has the lock, and OSError."""
         with open(self.database, "rb") as file:
             try:
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
@@ -57,7 +57,8 @@ class Files(NamedTuple):
 
 
 def find(database: Path, wal_dir: str) -> Files:
-    """The files of the member with this database, if it has run with this --wal-dir or none. Raises OSError."""
+    """The files of the etcd member with this database. Its WAL files are looked for in `wal_dir`, and else in etcd's
+    default place. Raises OSError."""
     separate = _wal_files(Path(wal_dir)) if wal_dir else ()
     return Files(database, separate or _wal_files(database.parent.parent / "wal"))
 

@@ -86,7 +86,8 @@ def replay(database: Database, entries: Sequence[Entry], *, is_whole: bool, appl
 
 
 def _last_stored_removal(changes: Sequence[_Change], stored_removed: set[int]) -> int:
-    """The index of the last removal that the database has, or 0. etcd 3.4 stores one without advancing its index."""
+    """The Raft index of the last removal of a member that the database reflects, or 0. etcd 3.4 stores a removal
+    without advancing `consistent_index`, so this index can be higher."""
     first: dict[int, int] = {}  # a repeated removal is refused, so the database does not show it
     for change in changes:
         if change.kind == REMOVE and change.id in stored_removed:

@@ -64,12 +64,12 @@ def _is_same_time(original: int, found: int) -> bool:
 
 
 _identified: dict[tuple[Path, str], Data] = {}
-"""A cache for `identify`, by database and stamp.
-A start asks more than once, and reading a large database takes long."""
+"""A cache for `identify`, by database path and stamp. A start asks repeatedly, and a large database is slow to read."""
 
 
 def identify(files: Files, receipt: Receipt | None) -> Data:
-    """The present state of the files, which etcd must not have open. Raises OSError."""
+    """The identity of the data in etcd's files, which etcd must not have open. The files are read only if `receipt` and
+    the cache do not have their stamp. Raises OSError."""
     stamp = files.stamp()
     if known := next((recorded for recorded in receipt.known if recorded.stamp == stamp), None) if receipt else None:
         return known
@@ -79,6 +79,8 @@ def identify(files: Files, receipt: Receipt | None) -> Data:
 
 
 def _read(files: Files, stamp: str) -> Data:
+    """Read etcd's files, and identify their data by a checksum of the database. If the WAL has changes that the
+    database lacks, or there are v2 keys, the WAL's last index is part of the identity."""
     from cluster.datadir.etcd import etcd_state  # loads protobuf
     from kvorum._shared.bbolt import Damaged
     from kvorum.backup import snapshot_file
@@ -121,8 +123,12 @@ def save(data_dir: str, known: Iterable[Data]) -> None:
 
 
 def is_newer_than_release(data_dir: str, files: Files, data: Data) -> bool:
-    """Whether etcd has written since the member's last start, or etcdutl since its import. This check stands in for the
-    receipt of a member that an earlier release has restored. Raises OSError."""
+    """Whether etcd has written since the member's last start, or etcdutl has restored a snapshot since the member's
+    import. Raises OSError.
+
+    This check goes by times. It is for a member that an earlier release has restored, which has no receipt to compare
+    the content with.
+    """
     receipt, member, epoch = (Path(data_dir, name) for name in (NAME, "member.json", "epoch"))
     if not data.restored_at:
         from cluster.datadir.etcd import etcd_state  # loads protobuf

@@ -54,8 +54,11 @@ _COMPARED = {
 
 
 def v2_request(entry: bytes) -> dict[int, Any] | None:
-    """The fields of the entry's request to the v2 store; None if it has none. Such a request is bare or wrapped in an
-    InternalRaftRequest. A bare one has its method as field 2."""
+    """The protobuf fields of the entry's request to etcd's v2 store, by number; None if it has none.
+
+    An entry holds such a request directly, or in field 2 of an InternalRaftRequest. In the first case, field 2 is the
+    name of an HTTP method, which tells the two apart.
+    """
     request = fields(entry)
     if _V2 not in request:
         return None
@@ -63,7 +66,7 @@ def v2_request(entry: bytes) -> dict[int, Any] | None:
 
 
 def write_id(entry: bytes) -> int:
-    """The id of the request in a normal entry; 0 unless it can change something."""
+    """The request ID in a normal Raft entry of etcd, or 0 if the request cannot change the v3 data."""
     request = fields(entry)
     if not request.keys() - _HARMLESS - {_ID, _HEADER} or _V2 in request:
         return 0
@@ -93,7 +96,10 @@ def missing_change(database: Database, entries: Iterable[bytes]) -> str:
 
 
 class _State:
-    """The database, with the leases and alarms of the requests so far. `txns` name the keys that will be read."""
+    """etcd's database, plus the leases and alarms that the requests evaluated so far would add or remove.
+
+    `txns` are all transactions and deletions that will be evaluated. Only the keys that they read are loaded.
+    """
 
     def __init__(self, database: Database, txns: list[pb.TxnRequest]) -> None:
         self._database = database
@@ -135,8 +141,8 @@ class _State:
         return ""
 
     def _key_change(self, txn: pb.TxnRequest, user: bytes) -> str:
-        """What the transaction would change: "a put", "a deletion" or "".
-        It fails as a whole if one of its writes is invalid."""
+        """What the transaction would change: "a put", "a deletion" or "". The result is also "" if one of its writes
+        lacks a permission or a lease, because etcd then rejects the whole transaction."""
         change = ""
         for op in self._executed(txn):
             if op.HasField("request_put"):

@@ -40,7 +40,7 @@ class State(NamedTuple):
     """A change that only the WAL has, as a noun phrase; "" if there is none."""
     has_v2_keys: bool
     is_restore: bool
-    """Whether etcdutl has written the files, and etcd has decided nothing since."""
+    """Whether the files are as `etcdutl snapshot restore` left them: etcd has not voted or accepted an entry since."""
 
 
 def read(files: Files, database: Database) -> State:
@@ -54,6 +54,8 @@ def read(files: Files, database: Database) -> State:
 
 
 def _read(files: Files, database: Database) -> State:
+    """Read the database and the WAL, and work out the members and what the database lacks. Only the WAL files from the
+    database's index on are read, or from the last snapshot of the v2 store if that is earlier."""
     meta = dict(database.entries(b"meta"))
     applied = int.from_bytes(meta.get(b"consistent_index", b""), "big")
     may_have_v2 = b"storageVersion" not in meta  # etcd 3.6 does not start with keys in the v2 store
@@ -118,7 +120,8 @@ def is_empty(state: State, database: Database) -> bool:
 
 
 def content_id(database: Database) -> int:
-    """A checksum of all that storage/snapshot/restore.py reads. It does not depend on the layout of the file."""
+    """A checksum of the data that an import takes from the database (storage/snapshot/restore.py). It does not depend
+    on how the file lays out its pages."""
     checksum = hashlib.sha256()
     for number, bucket in enumerate((b"key", b"lease", b"alarm", b"meta", DELETIONS, *row_keys.AUTH)):
         for key, value in database.entries(bucket):

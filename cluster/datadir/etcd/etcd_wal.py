@@ -36,7 +36,8 @@ class Entry(NamedTuple):
 
 
 class Wal:
-    """Reads the files that can have entries after the index `after`. The attributes are set by `entries`."""
+    """A reader for those WAL files of etcd that can have entries after the index `after`. The IDs, the hard state and
+    the last index are 0 until `entries` has read them."""
 
     def __init__(self, files: Sequence[Path], after: int) -> None:
         files = sorted(files)
@@ -74,6 +75,8 @@ class Wal:
                 raise Damaged(f"etcd's WAL has a record of the unknown type {kind}")
 
     def _records(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the type and the data of each record, after checking its CRC. This ends at a torn record in the last
+        file, and raises Damaged at any other invalid one."""
         crc = None
         for path in self._files:
             for at, frame, size in _frames(path):
@@ -91,7 +94,8 @@ class Wal:
 
 
 def _frames(path: Path) -> Iterator[tuple[int, bytes, int]]:
-    """The offset of each record, its bytes with the padding, and its length. No bytes if it is cut off."""
+    """Yield each record of a WAL file as its offset, its bytes with the padding, and its length without the padding.
+    The bytes are empty if the end of the file cuts the record off."""
     with open(path, "rb") as file:
         at, end = 8, os.fstat(file.fileno()).st_size
         while head := int.from_bytes(file.read(8), "little"):

@@ -47,8 +47,8 @@ _CHOOSE = "Name the point to restore with --initial-backup-point HISTORY:REVISIO
 
 
 def restore_or_join(config: NodeConfig) -> None:
-    """Restore --initial-backup, unless a cluster is running that this node can join.
-    Raises one of from_snapshot.ERRORS."""
+    """Restore --initial-backup, unless a cluster is running that this node can join. In that case the directory stays
+    without a member, and the node joins later in its start. Raises one of from_snapshot.ERRORS."""
     target_dirs.discard_interrupted(config)
     data_dir.inspect(config)  # a directory that only looks empty gets the same error as without the setting
     source = config.initial_backup
@@ -96,8 +96,8 @@ def _restore_archive(config: NodeConfig, options: Options) -> str:
 
 
 def parse_point(text: str) -> tuple[Target, int | None]:
-    """Parse --initial-backup-point into the point to restore, and the revision to which the bump is added, if it names
-    one.
+    """Parse --initial-backup-point. Returns the point to restore, and the revision to which
+    --initial-backup-bump-revision is added, or None if the text names none.
 
     Raises ValueError, also for a time that depends on when or where it is read: each member reads the setting by
     itself.
@@ -119,8 +119,8 @@ def parse_point(text: str) -> tuple[Target, int | None]:
 
 
 def _is_being_written(archive: Archive) -> bool:
-    """Whether a backup agent still adds to the archive. To find out, it waits until the newest point is QUIET_SECONDS
-    old, but no longer than that."""
+    """Whether a backup agent still adds to the archive. If the newest point is younger than QUIET_SECONDS, this sleeps
+    until it is that old, and then checks whether the archive has grown."""
     before = _ends(archive)
     wait = min(QUIET_SECONDS, max((end.time for end in before), default=0) + QUIET_SECONDS - time.time())
     if wait <= 0:
@@ -134,6 +134,11 @@ def _ends(archive: Archive) -> list[Point]:
 
 
 def _restore_reading(config: NodeConfig, options: Options, base: int | None, reading: Reading) -> str:
+    """Restore the point that `reading` leads to, with the archive's cluster ID, and return a summary.
+
+    Unless `base` is given, the revision bump is added to the archive's highest revision, rounded up to a multiple of
+    the bump, so that all members arrive at the same revision.
+    """
     bump = options.bump_revision
     if not bump:
         base = None

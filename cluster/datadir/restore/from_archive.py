@@ -62,8 +62,7 @@ class PointFlags(NamedTuple):
 def main(
     settings: Mapping[str, str], location: str, identities: Sequence[str], flags: PointFlags, options: Options
 ) -> int:
-    """Restore a point of the archive at `location`. Returns the exit code.
-    Raises ConfigError for invalid settings and flags."""
+    """Restore a point of the archive at `location`. Returns the exit code. Raises ConfigError for invalid options."""
     try:
         exact = None if flags.to_point is None else ExactPoint.parse(flags.to_point)
         time = None if flags.to_time is None else times.parse(flags.to_time)
@@ -119,8 +118,11 @@ def _restore_from(config: NodeConfig, options: Options, base: int | None, readin
 def restore_reading(
     config: NodeConfig, options: Options, base: int | None, reading: Reading
 ) -> tuple[from_snapshot.Found, ExactPoint]:
-    """Fill the data directory with the point that `reading` leads to. Returns what was restored, and the exact point
-    for the other members. `base` is the revision to which the bump is added, by default the archive's highest."""
+    """Check the disk space, and fill the data directory with the state at the point that `reading` leads to.
+
+    Returns a description of the restored store, and the exact point with which to restore the other members. `base` is
+    the revision to which --bump-revision is added, by default the highest in the archive.
+    """
 
     space = Space(config, is_manual=not options.is_automatic)
     size = reading.chain.snapshot.size
@@ -163,7 +165,8 @@ def restore_reading(
 
 
 def _bump_base(highest: int, given: int | None, bump: int) -> int | None:
-    """The revision to which the bump is added. `given` is the one that another member's restore has used."""
+    """The revision to which `bump` is added: `given`, which another member's restore has used, or else the archive's
+    `highest`. None if there is no bump. Warns if the archive has already reached the bumped revision."""
     if given is None:
         return highest if bump else None
     if highest >= given + bump:
@@ -188,7 +191,8 @@ def build(
     is_space_tight: Callable[[], bool] = lambda: False,
     between: Callable[[Replay], None] = lambda replay: None,
 ) -> Built:
-    """Create a store with the reading's point. The snapshot is kept in `scratch` while it is loaded.
+    """Create a store with the state at the point that `reading` leads to: load the snapshot, and replay the changes.
+    A copy of the snapshot is kept in the directory `scratch` while it is loaded.
 
     Args:
       compatible_with: the release that must be able to open the store.
@@ -196,7 +200,8 @@ def build(
       inspect: called with the snapshot before it is loaded.
       compresses_copy: whether the temporary copy of the snapshot is compressed.
       is_space_tight: whether the store's build saves space rather than time. Called after `inspect`.
-      between: called before each change other than events, and at the end, when the current revision is complete.
+      between: called at moments when the store has a complete revision: before each change that has no key events,
+        and at the end.
     """
     with reading.snapshot(scratch, partial(progress.bar, "Reading"), compresses=compresses_copy) as snapshot:
         inspect(snapshot)

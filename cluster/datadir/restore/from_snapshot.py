@@ -55,8 +55,8 @@ class Options(NamedTuple):
     bump_revision: int = 0
     mark_compacted: bool = False
     inherits_members: bool = False
-    """Whether the members come from the node's settings,
-    because --initial-cluster is not given (initial_members.py)."""
+    """Whether the members come from the node's configuration file or environment, because the command line has no
+    --initial-cluster. That list may be outdated (initial_members.py)."""
     cluster_id: int = 0
     new_lease_ids: bool = False
     is_automatic: bool = False
@@ -150,7 +150,8 @@ def restore_file(snapshot: str, options: Options, config: NodeConfig) -> str:
 
 
 def lease_salt(config: NodeConfig, options: Options) -> bytes:
-    """What --new-lease-ids adds to the checksum from which both the snapshot ID and the lease IDs are derived."""
+    """The bytes that --new-lease-ids adds to the restore's checksum, from which the snapshot ID and the new lease IDs
+    are derived. They name the new cluster, so that its lease IDs are its own. Empty without the flag."""
     return f" leases {config.cluster_id} {config.initial_cluster_token}".encode() if options.new_lease_ids else b""
 
 
@@ -168,8 +169,11 @@ def check_members(config: NodeConfig, database: Database, options: Options) -> N
 
 
 def create_log(config: NodeConfig) -> None:
-    """Create the restored member's empty WAL, with the log ID of its earlier attempt if there was one (attempts.py).
-    Call this inside `target_dirs.restoring`."""
+    """Create the restored member's empty WAL. Call this inside `target_dirs.restoring`.
+
+    If the same member was restored here before and then discarded, the WAL gets the log ID that it had then, because
+    the peers may have recorded that ID (attempts.py).
+    """
     identity = member_file.read(config.data_dir, files.MEMBER_RESTORING)
     attempt = attempts.find(config.data_dir, identity) if identity else None
     log_id = attempt.log_id if attempt else None
@@ -178,7 +182,8 @@ def create_log(config: NodeConfig) -> None:
 
 
 def _checksum(file: int, options: Options) -> bytes:
-    """The SHA-256 of the database in a snapshot."""
+    """The SHA-256 of the database in a snapshot file. Unless --skip-hash-check is given, raises Damaged or Refused if
+    the checksum at the file's end is different or missing."""
     expected = snapshot_file.stored_checksum(file)
     if not expected and not options.skip_hash_check:
         missing = "snapshot missing hash but --skip-hash-check=false"
@@ -204,10 +209,11 @@ def fill(
     with_alarms: bool = True,
     saves_space: bool = False,
 ) -> restore.Found:
-    """Create a store that the release `compatible_with` can open.
+    """Load `database` into a new store in the directory `store`, in a format that the release `compatible_with` can
+    open. Returns the store's revision and counts.
 
-    `saves_space`: write as a member does when its disk is nearly full. An import is faster, but keeps more small
-    values in uncompressed tables.
+    With `saves_space`, RocksDB gets the options that a member uses on a nearly full disk. The default options for a
+    bulk import are faster, but keep more small values in uncompressed tables.
     """
     engine = RocksEngine.for_small_disk(store) if saves_space else RocksEngine.for_import(store)
     try:

@@ -35,10 +35,11 @@ from storage.sizes.measuring import disk_sizes
 
 _MIB = 1 << 20
 _GROWTH_MAX = 6
-"""The largest ratio of a store's size to that of its snapshot. A long key is in up to five rows."""
+"""The largest ratio of a store's size to that of its snapshot. It occurs with long keys, which the store repeats in up
+to five rows."""
 _GROWTH_USUAL = 3
-"""The ratio of a store's size to that of its snapshot that is assumed for keys of ordinary length. A small value is in
-two rows."""
+"""The ratio of a store's size to that of its snapshot that is assumed for keys of ordinary length. The store keeps a
+small value twice: in the key's history, and as its latest value."""
 
 
 class Shortage(Exception):
@@ -49,8 +50,8 @@ class Space:
     """Checks the free space on the disks of one restore. The methods raise Shortage and OSError.
 
     With `is_manual`, an operator runs the restore, and can still free space or move the result before a node starts. So
-    there is only a warning if the store fits and writes would not. A restore beside etcd's files is an import, which
-    must be able to serve.
+    there is only a warning if the store fits, but leaves too little space to accept writes. That leniency does not
+    apply if the directory has etcd's files: the member then replaces etcd in place, and must be able to serve.
     """
 
     def __init__(self, config: NodeConfig, *, is_manual: bool = False) -> None:
@@ -93,7 +94,8 @@ class Space:
         return bool(self._sizes.total_bytes) and self._free < self._advised(self._upper, self._sizes)
 
     def confirm(self) -> None:
-        """Check the store's real size, after it is built and closed."""
+        """Check that the store, at its real size, leaves the member enough space to accept writes. Call this after the
+        store is built and closed."""
         built = self._upper._replace(
             table_bytes=_allocated(self._store.glob("*.sst")), blob_bytes=_allocated(self._store.glob("*.blob"))
         )
@@ -136,8 +138,8 @@ class Space:
             log.warn(f"the member may not accept writes: {shortage}")
 
     def _for_writes(self, store: StoreSize, sizes: DiskSizes) -> int:
-        """The space that a member with this store needs to accept writes. With less, it raises NOSPACE
-        (cluster/apply/space/quota.py) or lacks its second WAL segment."""
+        """The total space that a member with this store needs to accept writes. With less, it raises the alarm NOSPACE
+        (cluster/apply/space/quota.py), or cannot create its second WAL segment."""
         wal = _wal_bytes() if self._shares_disk else 0
         rewrite = rewrite_bytes(store.file_bytes, store.blob_bytes, store.uncompressed_blob_bytes, store.mean_key_bytes)
         return wal + store.file_bytes + rewrite + sizes.reserve_bytes
@@ -157,7 +159,7 @@ class Space:
         return _refusal(self._shown, self._free, amount, parts)
 
     def _measure_free(self) -> int:
-        """The free space on the store's disk without this member's files."""
+        """The free space on the store's disk, counting the files that this member already has there as free."""
         own = _allocated(self._store.glob("*"))
         if self._shares_disk:
             own += _allocated(_wal_files(self._wal))
@@ -165,8 +167,8 @@ class Space:
 
 
 def forecast(config: NodeConfig, snapshot: Path) -> str:
-    """The error message if a start would refuse this snapshot for lack of space before it writes anything; otherwise
-    ""."""
+    """The error message if a start would refuse to restore this snapshot for lack of space, before it writes anything.
+    Otherwise, and if the snapshot cannot be read, ""."""
     try:
         with open(snapshot, "rb") as file:
             Space(config).expect(snapshot_file.database(file.fileno()))

@@ -22,7 +22,8 @@ _LARGE_SAMPLE_BYTES = 32 << 20
 _LZ4_TO_ZLIB_MAX = 4
 """The largest ratio of LZ4's output to zlib's. LZ4 compresses less because it has no entropy coding."""
 _LZ4_RUN_BYTES = 255
-"""The bytes of input for which LZ4 needs one byte of length, whether they repeat or not."""
+"""How many bytes of input one length byte covers in LZ4's output. So LZ4 adds an overhead of one byte per this many,
+even to data that does not compress."""
 
 
 class StoreSize(NamedTuple):
@@ -115,8 +116,7 @@ class _BlobSample:
             self._savings.append(max(0, len(value) - _LZ4_TO_ZLIB_MAX * size))
 
     def bounds(self, total_bytes: int) -> tuple[int, int]:
-        """The lower and upper bound for the size of all large values after LZ4.
-        Uncompressed, they have `total_bytes`."""
+        """The lower and upper bound for the size of all large values after LZ4. `total_bytes` is their raw size."""
         least = min(total_bytes, self._least_total(self._sizes))
         most = max(least, total_bytes - self._least_total(self._savings))
         return least, most + total_bytes // _LZ4_RUN_BYTES
@@ -128,8 +128,8 @@ class _BlobSample:
 
 
 class _Compression:
-    """Estimates how well a stream compresses, from a sample at the beginning of each period. It uses zlib, which does
-    better than RocksDB's LZ4."""
+    """Estimates how well a stream of small values compresses, from the first 32 KiB of each MiB. It uses zlib, which
+    does better than RocksDB's LZ4, so the estimate is a lower bound for the size."""
 
     def __init__(self) -> None:
         self._compressor = zlib.compressobj()

@@ -1,5 +1,7 @@
 """`kvorum snapshot verify ARCHIVE`: the part of `kvorumctl backup verify` that needs the node's package.
 
+A *chain* is a snapshot with the changes that follow it without a gap. A *point* is a state that can be restored.
+
 Each snapshot is restored into a temporary directory, with the changes up to the next snapshot or the end of its chain.
 So every piece that a restore can need is read, and the result is compared with the hashes that the agent recorded. The
 report is one JSON object on stdout.
@@ -32,7 +34,8 @@ from kvorum.backup.point import Reading, Target
 from storage.snapshot.replay import Replay
 
 HASHES_MAX = 8
-"""How many hashes of a chain are compared, always including the last. Each one reads the whole store."""
+"""How many of a chain's recorded hashes are compared at most, always including the last. Each comparison reads the
+whole store."""
 
 
 @dataclass
@@ -42,8 +45,8 @@ class Report:
     hashes_compared: int = 0
     last_hash_revision: int = 0
     last_good: dict[str, object] | None = None
-    """The newest point that was restored, or read up to a damaged piece, without a wrong hash. None also if
-    several histories can be the newest."""
+    """The newest point to which the archive could be restored without a wrong hash, which may be just before a damaged
+    file. None if there is none, or if it is unclear which of several histories is the newest."""
     faults: list[str] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)
 
@@ -85,8 +88,8 @@ def _end(number: int, frame: object) -> None:
 
 
 def verify(archive: Archive, directory: str | None) -> Report:
-    """Restore and check every chain of the archive, and start over if all of them expire meanwhile. Raises OSError, and
-    the errors of the archive's store and of decryption."""
+    """Restore and check every chain of the archive. If retention removes all of them meanwhile, start over with the new
+    ones. Raises OSError, and the errors of the archive's store and of decryption."""
     for _ in range(ATTEMPTS):
         report = _verify(archive, archive.catalogue(), directory)
         if report.snapshots or report.faults:
@@ -95,6 +98,8 @@ def verify(archive: Archive, directory: str | None) -> Report:
 
 
 def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Report:
+    """Make one pass over the chains in `catalogue`, and report their faults and the newest good point. The faults of a
+    chain that retention has removed meanwhile are dropped."""
     report = Report(conflicts=choice.conflict_texts(catalogue))
     for damage in catalogue.damage:
         report.fault(str(damage))
@@ -123,7 +128,8 @@ def _verify(archive: Archive, catalogue: Catalogue, directory: str | None) -> Re
 
 
 def _check_segments(archive: Archive, chains: list[Chain], report: Report) -> None:
-    """Check all segments of a history, also those after a gap and the duplicates of a second agent."""
+    """Read all segments (files of changes) of the history to which `chains` belong, and report the damaged ones. This
+    includes those that no restore reads: segments after a gap, and the duplicates of a second agent."""
 
     oldest = chains[0]
 
@@ -144,7 +150,8 @@ def _check_segments(archive: Archive, chains: list[Chain], report: Report) -> No
 
 
 def _restore(archive: Archive, chain: Chain, last: Point, directory: str | None, report: Report) -> Point | None:
-    """Restore a chain up to `last`. Returns the newest good point, or None if the snapshot cannot be trusted."""
+    """Restore a chain up to `last` in a temporary directory, compare it with the recorded hashes, and add any faults to
+    `report`. Returns the newest good point, or None if the snapshot cannot be trusted."""
     try:
         recorded = [each for each in archive.hashes(chain) if each.revision <= last.revision]
     except DamagedPiece as damage:
