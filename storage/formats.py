@@ -12,17 +12,18 @@ STORE: Final = 4
 of the state row."""
 
 STORE_SHARED: Final = 5
-"""The store's format from the first client session or large value on, once all members support it. It can have
-references (storage/engine/references.py) and blob files. Release 89e0005 refuses such a store, and a snapshot of it:
-that release cannot read references or blob files, and would apply resent writes twice."""
+"""The store's format from the first client session or large value on, once all members support it. A key's row can then
+refer to a large value instead of repeating it (storage/engine/references.py), and RocksDB can keep such values in blob
+files. Release 89e0005 refuses such a store, and a snapshot of it: that release cannot read references or blob files,
+and would apply resent writes twice."""
 
 STORE_DESCRIBED: Final = 6
-"""The store's format from the first entry of feature level 4 on. A reference to a large value also
-holds its key's metadata."""
+"""The store's format once it has applied a log entry of feature level 4. A reference to a large value then also holds
+its key's metadata."""
 
 STORE_COMPRESSED: Final = 7
-"""The store's format from the first entry of feature level 5 on. Blob files can be compressed, which releases up to
-0.5.0 would report as damage."""
+"""The store's format once it has applied a log entry of feature level 5. Blob files can then be compressed, which
+releases up to 0.5.0 would report as damage."""
 
 STORES: Final = (STORE, STORE_SHARED, STORE_DESCRIBED, STORE_COMPRESSED)
 """The formats that need no migration before the store is opened."""

@@ -4,8 +4,9 @@
     brief      key | create_revision | mod_revision | version | place | lease       place: `r` key, size u32
 
 A *brief* stands for a large KeyValue in requests that do not return its value. It is a valid KeyValue with one unknown
-field, so all that works on metadata accepts both. It must never reach a client. The fields are in this order, and only
-the value and the lease can be missing. Pure.
+field, so all code that reads only metadata accepts both. The field `place` has the key of the history row (`r` in
+storage.row_keys) that holds the whole KeyValue, and that KeyValue's size. A brief must never reach a client. The fields
+are in this order, and only the value and the lease can be missing. Pure.
 """
 
 from __future__ import annotations
@@ -92,8 +93,8 @@ def without_value(kv: bytes) -> bytes:
 
 
 def description(kv: bytes, row: bytes) -> bytes:
-    """The metadata that is stored with a reference to `kv`: its brief without the key field. `kv` is a whole KeyValue,
-    and `row` is the key of its `r` row."""
+    """The brief of `kv` without its key field. The engine stores it in the key's row in place of a large KeyValue
+    (storage.engine.references). `kv` is a whole KeyValue, and `row` is the key of its `r` row."""
     start = _value_start(kv)
     place = bytes([_PLACE, _PLACE_BYTES - 2]) + row + len(kv).to_bytes(4, "little")
     return b"".join([kv[_key_end(kv) : start], place, kv[_value_end(kv, start) :]])

@@ -13,6 +13,10 @@ engine loses only its newest batches, and the Raft log keeps every entry after t
 the store is therefore at some earlier entry, and replaying the log from there rebuilds the same store, because nothing
 here depends on a clock, a random number or local configuration.
 
+A *range tombstone* is a deletion of very many keys that is stored as one change. The *sweep* is the background work
+that deletes the rows of compacted revisions. A long read runs in *slices* of a few milliseconds, between which other
+requests are served.
+
 storage.state executes requests (start with `methods` and `write_txn`), storage.mvcc implements revisions, and
 storage.row_keys defines the rows. Pure.
 """
@@ -72,7 +76,7 @@ class Scan:
 
     @property
     def kept_bytes(self) -> int:
-        """The memory that the response has taken so far. Only ranges, transactions and deletions count it."""
+        """The memory that the response has taken so far. It is counted only for ranges, transactions and deletions."""
         return self._view.meter.kept
 
     def step(self) -> Result | None:
@@ -111,7 +115,9 @@ class Keyspace:
             row_keys.key_id(key): store_state.unpack_origin(value)
             for key, value in engine.scan(row_keys.ORIGIN, row_keys.ORIGIN_END)
         }
-        """The last applied (epoch, number) of each member that has made a proposal."""
+        """For each member that has made a proposal, the last one that was applied: the epoch, which identifies one
+        start of the proposing process, and the proposal's number in that epoch. They serve to skip duplicate entries.
+        """
         self.page_counts = PageCounts()
         self.journal = journal.stored(engine)
         self.sweep_limits: dict[str, int] = {}
@@ -120,7 +126,8 @@ class Keyspace:
         self.sweep_share = 1.0
         """The size of the sweep's next steps, as a fraction of the maximum step size."""
         self.read_operations = Operations()
-        """Counts of the operations in read-only transactions. The metrics code resets them when it reads them."""
+        """Counts of the operations in read-only transactions, for the metrics. Each range stream is also counted here,
+        as one range. The metrics code resets the counts when it reads them."""
         self.swept_changes = 0
         """How many changes the sweep has removed since the store was opened."""
         self.leases = Leases(engine)
@@ -132,7 +139,9 @@ class Keyspace:
         ]
         self._listing: Iterator[tuple[Batch, bool]] | None = None  # the remaining steps for _unlisted[0]
         self.lease_sweeps = int(self.sweeping)
-        """A counter that increases whenever a sweep may have processed the range tombstone of a revoked lease."""
+        """A counter that increases whenever the sweep may have processed the range tombstone of a revoked lease. While
+        earlier releases sweep such a tombstone, their hashes can be wrong, so the corruption check ignores them for a
+        while after each increase (cluster/apply/corruption.py)."""
         self.key_counts = KeyCounts(engine)
         self.key_counts.restore(self.state)
         self._recent = RecentKeys(self.state.revision)
@@ -180,7 +189,8 @@ class Keyspace:
 
     @property
     def sweep_held(self) -> bool:
-        """Whether the next step of `sweep` must wait for higher `sweep_limits`."""
+        """Whether the sweep is paused: compacted revisions remain to be freed, but a reader of events still needs them
+        (`sweep_limits`), and no range tombstone needs work."""
         sweep = self._sweep
         if self.tombstones.unclean or self._unlisted:
             return False
@@ -197,7 +207,8 @@ class Keyspace:
         return Times(self.engine, self.journal.rings)
 
     def change_feed(self) -> ChangeFeed:
-        """A reader for one response of the change feed. The journal must have a history."""
+        """A reader for one response of the change feed, the ordered list of all changes to keys, leases and users. Call
+        it only while the store keeps a journal (`journal.history` is not empty)."""
         return ChangeFeed(self.engine, self.state, self.journal, self._sweep.target)
 
     @property
@@ -301,8 +312,8 @@ class Keyspace:
         return Result(0, view.revision, body) if isinstance(body, bytes) else self._start_scan(view, body)
 
     def read_page(self, request: pb.RangeRequest, page: Page, keys_max: int, bytes_max: int) -> Result | Scan:
-        """Read the first page of a validated range (storage.mvcc.reads.page_steps). Returns the result, or a Scan if
-        one slice is not enough."""
+        """Read the first keys of a validated range, up to `keys_max` keys and about `bytes_max`. `page` receives their
+        number, the last key, and whether more follow. Returns the result, or a Scan if one slice is not enough."""
         view = self._view()
         try:
             steps = page_steps(view, request, view.meter, page, keys_max, bytes_max)
@@ -316,7 +327,8 @@ class Keyspace:
         return self._start_scan(self._view(), steps)
 
     def keys_of_lease(self, id: int, head: bytes) -> Result | Scan:
-        """A LeaseTimeToLiveResponse that begins with `head` and lists the lease's keys."""
+        """Build a LeaseTimeToLiveResponse from its encoded first fields `head` and the keys of lease `id`. Returns the
+        result, or a Scan if one slice is not enough."""
         if not self.tombstones.unclean:
             return self.read_in_slices(self.leases.attached(id, head))
         revision = self.revision
@@ -330,7 +342,8 @@ class Keyspace:
         return self.read_in_slices(self.leases.attached(id, head, holds))
 
     def attached(self, id: int) -> list[bytes]:
-        """The keys of a lease in order, regardless of the progress of storage.state.cleaning."""
+        """The keys of a lease, in order. Keys that a range tombstone has deleted are left out, even if the lease's
+        index still lists them."""
         keys = self.leases.keys(id)
         return [key for key in keys if self._lease_of(key) == id] if self.tombstones.unclean else keys
 
@@ -362,10 +375,11 @@ class Keyspace:
         self, first: int, last: int, max_bytes: int, *, unswept: bool = False, prev: bool = True
     ) -> list[Change]:
         """The changes of revisions `first` to `last` inclusive: whole revisions up to about `max_bytes`, and at least
-        one. A range tombstone counts as one change; `revision_changes` expands it. Without `prev`,
-        Change.prev is empty.
+        one. A range tombstone counts as one change; `revision_changes` expands it. Without `prev`, Change.prev is
+        empty.
 
-        Raises Compacted if `first` is below the compaction revision or, with `unswept`, once the sweep has reached it.
+        Raises Compacted if `first` is below the compaction revision. With `unswept`, compacted revisions stay readable
+        until the sweep begins to free them.
         """
         self._require_events(first, unswept)
         without_prev = self.compacted if prev else self.revision
@@ -383,7 +397,8 @@ class Keyspace:
             raise errors.Compacted
 
     def save_counts(self) -> None:
-        """Write a checkpoint of the key counts for the next start. No WriteTxn may be open."""
+        """Store the in-memory index that counts the keys in a range (storage.mvcc.key_counts), so that the next start
+        need not rebuild it. No WriteTxn may be open."""
         row = self.key_counts.checkpoint(self.revision)
         if row is not None:
             batch = Batch()
@@ -391,8 +406,12 @@ class Keyspace:
             self._write_with_state(batch)
 
     def sweep(self) -> bool:
-        """Run one bounded step of background work: list the keys of a range tombstone, clean up after it, free
-        compacted space, count keys, or convert large values. Returns False if nothing is left to do."""
+        """Run one bounded step of background work. Returns False if nothing is left to do.
+
+        The step belongs to the first of these jobs that can proceed: delete the rows that a range tombstone has left
+        behind, store the list of the keys that a range tombstone has deleted, free compacted revisions, rebuild the key
+        counts, and convert large values to the store's current format.
+        """
         if self.tombstones.unclean and self._clean(self.tombstones.unclean[0]):
             return True
         if self._unlisted:
@@ -423,8 +442,8 @@ class Keyspace:
         return True
 
     def _clean(self, tombstone: RangeTombstone) -> bool:
-        """Run one step of the cleanup after a range tombstone (storage.state.cleaning). Returns False, and does
-        nothing, if the tombstone's deleted keys must be listed first."""
+        """Run one step of deleting the stale rows that a range tombstone has left behind (storage.state.cleaning).
+        Returns False, and does nothing, if the list of the tombstone's deleted keys must be stored first."""
         by_index = tombstone.lease != 0 and tombstone.main > self._opened_at
         if not by_index and tombstone in self._unlisted:
             return False
@@ -456,8 +475,9 @@ class Keyspace:
         self.engine.write(batch)
 
     def _sweep_step(self, batch: Batch) -> compaction.Step | None:
-        """Add the next step of the sweep to `batch`, using the dense sweep if that is running or worthwhile. Returns
-        None if there is nothing to sweep."""
+        """Add the deletions of the sweep's next step to `batch`. Returns the sweep's new position and the bytes freed,
+        or None if there is nothing to sweep. If a large share of the history is obsolete, the sweep makes one pass over
+        all of it (storage.mvcc.dense_sweep) instead of looking up each obsolete change."""
         sweep = compaction.resumed(self._sweep, self._sweep_goal, self.tombstones.all)
         if sweep is None:
             return None

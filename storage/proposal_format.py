@@ -2,6 +2,9 @@
 
     origin member u64 | origin epoch u64 | number u64 | batch (kvorum.wire)         little-endian
 
+The *epoch* identifies one start of the proposing process. The batch is a sequence of *records*, each a request with a
+header. A *feature level* is a version of the replicated behaviour, which is used only once all members support it.
+
 From feature level 3 on, the batch begins with limits.MARK and a TIME record, whose ID is the proposer's wall-clock time
 in Unix milliseconds. From level 4 on, its status is the level, which selects the rules for the entry. Pure.
 """
@@ -23,8 +26,8 @@ _TIME_ID_AT: Final = TIME_BYTES - _TIME_ID.size
 _LEVEL_AT: Final = _TIME_ID_AT - 2
 _TIME_START: Final = wire.encode(Method.TIME, Kind.CALL, 0, 0, b"")[:_LEVEL_AT]
 RESULT_COSTS: Final = 4
-"""The feature level from which the keys that a range only counts cost little (storage.state.costs), and the store has
-format formats.STORE_DESCRIBED."""
+"""The feature level from which a range in a transaction is charged less for the keys that it only counts than for those
+that it returns (storage.state.costs). From this level on, the store also has format formats.STORE_DESCRIBED."""
 COMPRESSION: Final = 5
 """The feature level from which the store has format formats.STORE_COMPRESSED."""
 

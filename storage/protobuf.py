@@ -16,7 +16,8 @@ _FIRST_FIELD_TAG: Final = 1 << 3
 """The tag of field 1 with the varint wire type."""
 _EVENT_TYPE_TAG: Final = tags.EVENT_TYPE[0]
 _RANGE_TOMBSTONE: Final = 2
-"""An event type that exists only in the store (storage.mvcc.range_tombstones)."""
+"""The event type of a range tombstone, which deletes many keys as one change (storage.mvcc.range_tombstones). Clients
+never see this type."""
 DELETE_TYPE: Final = tags.EVENT_TYPE + bytes([pb.Event.DELETE])
 RANGE_TOMBSTONE_TYPE: Final = tags.EVENT_TYPE + bytes([_RANGE_TOMBSTONE])
 """The encoded type field that begins a range tombstone's event, as DELETE_TYPE begins a deletion's. A put's event has
@@ -112,8 +113,8 @@ def event_key(event: bytes) -> bytes:
 
 
 def creates_key(event: bytes) -> bool:
-    """Whether a put's event created its key: create_revision and mod_revision,
-    the two fields after the key, are equal."""
+    """Whether a put's event created its key: create_revision and mod_revision, the two fields after the key, are
+    equal."""
     create = _skip_varint_field(event, _skip_varint_field(event, 0)) + len(event_key(event))
     mod = _skip_varint_field(event, create)
     return event[create + 1 : mod] == event[mod + 1 : _skip_varint_field(event, mod)]

@@ -23,6 +23,8 @@ a user key each 00 is escaped as 00 FF, and 00 00 terminates the key. This prese
 contiguous: after a common prefix, 00 00 sorts before 00 FF and before every other continuation. `c` lists the changes
 that deleted a key or replaced its value, so that a compaction can find them without reading values.
 
+The *sweep* is the background work that deletes the rows of compacted revisions (storage.mvcc.compaction).
+
 native/src/fast_path/row_encoder.c encodes the rows of a put. Pure.
 """
 
@@ -47,15 +49,18 @@ VISITS_MAX: Final = 250
 STATE: Final = b"mstate"
 SWEEP = b"msweep"
 SWEEP_IN_ORDER = b"\xffsweep"
-"""The key of a copy of the SWEEP row. The copy is present if the sweep so far has deleted each key's changes oldest
-first (storage.mvcc.compaction)."""
+"""The key of a copy of the SWEEP row, which holds the sweep's position. A matching copy shows that the unfinished sweep
+has deleted each key's changes oldest first, which earlier releases do not always do
+(storage.mvcc.compaction.uncovered)."""
 KEY_COUNTS = b"\xffcounts"
 DELETED, DELETED_END = b"\xffdeleted/", b"\xffdeleted0"
 """The bounds of the rows that list the keys deleted by range tombstones (storage.mvcc.deleted_keys)."""
 SHARING = b"\xffsharing"
-"""The key of the row that holds the cursor of storage.engine.references.convert in format 5."""
+"""The key of the row that records how far the large values in `k` rows have been replaced by references to their `r`
+rows (storage.engine.references.convert). It is used in store format 5."""
 DESCRIBING = b"\xffdescribing"
-"""The key of the row that holds the cursor of storage.engine.references.convert from format 6 on."""
+"""The key of the row that records how far the large values in `k` rows have been replaced by references that include
+the key's metadata (storage.engine.references.convert). It is used from store format 6 on."""
 ORIGIN: Final = b"morigin/"
 ORIGIN_END = b"morigin0"
 MEMBER, MEMBER_END = b"mmember/", b"mmember0"
@@ -63,8 +68,8 @@ AUTH = {b"auth": (b"as", b"at"), b"authRoles": (b"ar", b"as"), b"authUsers": (b"
 """For each of etcd's auth buckets: the prefix of its rows in this store, and their exclusive upper bound."""
 
 LARGE_BYTES = 1024
-"""The size from which an event's value is stored once (storage.engine.references). The first such event changes the
-store's format, so all members must use the same value."""
+"""The size of an event from which its value is stored only in the `r` row, and the `k` row refers to it
+(storage.engine.references). The first such event changes the store's format, so all members must use the same value."""
 
 PADDED_ENTRY_BYTES: Final = 64 << 10
 BLOCK_BYTES = 8 << 10
@@ -86,8 +91,8 @@ SUB_MAX: Final = 0xFFFFFFFF
 _MAIN_MAX: Final = 0xFFFFFFFFFFFFFFFF
 _POSITION: Final = struct.Struct(">QI")
 _INVERTED = struct.Struct(">qI")
-"""The position in an `h` key. It is packed from ~main, which has the bytes of _MAIN_MAX - main but
-is a small number."""
+"""The layout of the position in an `h` key, which is inverted so that newer changes sort first. The revision is packed
+as the signed number ~main. That gives the same bytes as _MAIN_MAX - main, but avoids a large integer."""
 _pack_revision: Final = struct.Struct(">cQI").pack
 _ID: Final = struct.Struct(">Q")
 _MAIN = struct.Struct(">Q")
@@ -161,7 +166,8 @@ def lease_in_history(head: bytes) -> int:
 
 
 def size_in_history(head: bytes) -> int:
-    """How much a change adds to State.size, computed from the value of its `h` row."""
+    """The bytes that a change adds to the store's logical size (store_state.State.size), computed from the value of its
+    `h` row."""
     size = CHANGE_BYTES
     shift = 0
     for byte in head[1:]:
@@ -186,7 +192,8 @@ def deletions(keys: Sequence[bytes], main: int, sub: int) -> list[tuple[bytes, b
 
 
 def older_end(entry: bytes) -> bytes:
-    """An upper bound for the `h` rows of the user key in the `h` key `entry`. It equals `history_end` of that key."""
+    """An upper bound for all `h` rows of one user key, given any `h` key `entry` of that user key. It equals
+    `history_end` of the user key."""
     return entry[:-13] + b"\x01"
 
 
@@ -198,14 +205,14 @@ Visit = tuple[bytes, int]
 """A change that deleted a key or replaced its value: its `h` key and its *age*, the number of revisions since the key's
 previous change. The age is negative for a deletion, and 0 if it is unknown."""
 AGE_MAX = 0x7FFFFFFF
-"""The highest age that a Visit records. If an age is capped, the compaction's lookup misses and falls
-back to a scan."""
+"""The highest age that a Visit records. The sweep uses the age to look up the key's previous change. If the age was
+capped, that lookup misses, and the sweep scans the key's `h` rows instead."""
 _INT32S: Final = [struct.Struct(f"<{count}i").pack for count in range(VISITS_MAX + 2)]
 _INVERT: Final = bytes(range(255, -1, -1))
 
 
 def visits_row(visits: list[Visit]) -> tuple[bytes, bytes]:
-    """The `c` row for up to VISITS_MAX changes, in their order."""
+    """The key and value of the `c` row that lists these changes, in their order. There must be at most VISITS_MAX."""
     count = len(visits)
     changes = [change for change, _ in visits]
     sizes = _INT32S[count + 1](count, *[len(change) for change in changes])
@@ -226,7 +233,8 @@ def visits_in(row: bytes) -> list[Visit]:
 
 
 def replaced(visit: Visit) -> bytes:
-    """The `h` key of the change that the visited change replaced, assuming that its sub-revision was 0."""
+    """A guess of the `h` key of the change that `visit` replaced or deleted. The age gives its revision, and its
+    sub-revision is assumed to be 0, so the row may not exist."""
     change, age = visit
     main, _ = history_position(change)
     return change[:-POSITION_SIZE] + history_bound(main - abs(age), 0)

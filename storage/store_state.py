@@ -1,6 +1,8 @@
 """The state machine's metadata rows: the applied state, the progress of the sweep, and each origin's last proposal.
 
-Their keys are in storage.row_keys. Pure.
+The *sweep* deletes the rows of compacted revisions in the background. An *origin* is a member that proposes log
+entries. storage.row_keys has the keys of these rows, and describes the tables `h` (each key's changes) and `c` (the
+changes that made an older one obsolete). Pure.
 """
 
 from __future__ import annotations
@@ -69,10 +71,12 @@ def unpack_state(data: bytes) -> State:
 
 
 class Sweep(NamedTuple):
-    """The progress of the physical compaction: complete up to `done`, working towards `target`, next at (main, sub).
+    """The progress of the physical compaction: it is complete up to revision `done`, works towards revision `target`,
+    and continues at the change with revision `main` and sub-revision `sub`.
 
     range_cursor: if set, (main, sub) is a range tombstone, and this is the next `h` key to visit in its range.
-    older: that user key's changes from this `h` key on are already deleted. It only shortens a scan and is not stored.
+    older: set while one user key takes several steps: its changes from this `h` key on are already deleted. It only
+      shortens a scan and is not stored.
     key_cursor: if set, the next `h` key of storage.mvcc.dense_sweep. It is not stored.
     visited: how many changes of the next `c` row are done. It is not stored.
     """

@@ -1,5 +1,9 @@
 """The ordered map under the keyspace: the Engine protocol.
 
+The keyspace stores each key's latest KeyValue in a row that begins with `k`, and each change in one that begins with
+`r` (storage.row_keys). A *brief* is a large KeyValue with the key of its `r` row in place of its value
+(storage.key_values), for reads that need only the metadata.
+
 A write is one atomic batch. A crash leaves an exact prefix of the written batches: never a part of one, and never a
 later one without an earlier one. An engine may lose only the newest batches that `flushed()` does not cover yet.
 `storage.engine.rocks`, `storage.engine.write_buffer` and the tests' memory engine implement it and pass the same tests.
@@ -111,8 +115,8 @@ class Rows(Protocol):
 
 
 class Probe(Protocol):
-    """A cursor that can seek in both directions, and that *stops* instead of passing many deleted rows. So each call
-    takes little time. It may or may not see later writes."""
+    """A cursor that can seek in both directions, and that *stops* when it meets a long run of deleted rows instead of
+    stepping over all of them. So each call takes little time. It may or may not see later writes."""
 
     @property
     def has_stopped(self) -> bool:
@@ -167,7 +171,8 @@ class Engine(Protocol):
         ...
 
     def probe(self, start: bytes, end: bytes) -> Probe:
-        """A Probe of the rows below `end`, positioned at `start`. It must not be used for `k` rows."""
+        """A Probe of the rows below `end`, positioned at `start`. It must not be used for `k` rows, because it does not
+        resolve their references to large values."""
         ...
 
     def write(self, batch: Batch) -> None:
@@ -175,13 +180,14 @@ class Engine(Protocol):
         ...
 
     def share_values(self, format: int) -> None:
-        """Let the engine store each large value only once, in the layout of `format`. No visible row changes. The
-        caller must have written a state of that format, or be filling a store that is unusable until it does."""
+        """Let the engine store each large value only once, instead of in both its `k` and its `r` row. `format` is the
+        store's format (storage.formats), which selects the layout. No visible row changes. The caller must have written
+        a state row of that format, or be filling a store that is unusable until it does."""
         ...
 
     def convert_values(self) -> bool:
-        """Do one step of converting the values that were written before `share_values`.
-        Returns False if none are left."""
+        """Do one step of rewriting the large values that were written before `share_values` in the layout that it
+        selected. Returns False if none were left."""
         ...
 
     def begin_flush(self, mark: int) -> None:
@@ -192,8 +198,8 @@ class Engine(Protocol):
         ...
 
     def flushed(self) -> int:
-        """The newest durable mark, 0 if there is none since opening. Raises OSError on every call once
-        a flush has failed."""
+        """The newest mark passed to `begin_flush` whose flush has finished, or 0 if there is none since opening. Raises
+        OSError on every call once a flush has failed."""
         ...
 
     def size_bytes(self) -> int:
@@ -201,7 +207,8 @@ class Engine(Protocol):
         ...
 
     def blob_bytes(self) -> BlobBytes:
-        """The part of `size_bytes` that holds large values, each of them once."""
+        """The part of `size_bytes` that is in blob files, where RocksDB keeps large values: in total, and without dead
+        values."""
         ...
 
     def saved_table_bytes(self) -> int:

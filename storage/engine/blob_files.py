@@ -41,7 +41,8 @@ _BLOB_ERROR = re.compile(
     r"(?i)\bblob (?:file|log|record|crc|size|offset)|(?:reading|reading a|uncompress) blob|column family ID mismatch"
 )
 _TAGGED_ROWS = (row_keys.LATEST, row_keys.REVISIONS, *row_keys.PADDING_KEYS)
-"""The key prefixes of the rows whose values begin with a byte below 0x80: a protobuf tag, or the 0 of padding."""
+"""The key prefixes of the rows whose uncompressed values always begin with a byte below 0x80: a protobuf tag, or the 0
+of padding. A compressed value never does, so `_contradicts` can tell the two apart."""
 _FILE_NAME = re.compile(r"\d\.(?:blob|sst)")
 
 

@@ -19,8 +19,8 @@ are deleted before there is this much."""
 GARBAGE_BYTES_MIN = 16 << 20
 """The garbage that a store may keep on a disk that is nearly full."""
 SMALL_FILE_BYTES = 1 << 20
-"""The size below which a blob file's shortfall counts as garbage. That bounds the number of files, since any flush can
-add one."""
+"""The size below which a blob file is considered too small: the bytes that it lacks count as garbage. Many small files
+thus start a collection, which merges them. That bounds the number of files, since any flush can add one."""
 STEP_BYTES = 512 << 20
 """The most live data that one step of a collection moves before the old files are deleted."""
 
@@ -30,7 +30,8 @@ class BlobFile(NamedTuple):
     records: int
     size: int
     garbage: int
-    """The bytes of the values whose rows a compaction has dropped."""
+    """The bytes of the file's dead values. RocksDB counts a value as dead once a compaction has dropped the row that
+    refers to it."""
 
     @property
     def name(self) -> str:
@@ -50,8 +51,8 @@ def allowance(live_bytes: int, free_bytes: int) -> int:
 
 
 def waste(files: int, size: int, garbage: int) -> int:
-    """The wasted bytes of `files` blob files of this total size: their garbage,
-    plus what they lack of SMALL_FILE_BYTES each."""
+    """The wasted bytes of `files` blob files of total `size`: their `garbage`, plus the bytes by which that size falls
+    short of SMALL_FILE_BYTES per file."""
     return garbage + max(0, files * SMALL_FILE_BYTES - size)
 
 

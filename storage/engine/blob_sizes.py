@@ -44,7 +44,9 @@ class BlobSizes:
         return self._job is None or self._job.done()
 
     def update(self, on_disk: BlobBytes) -> None:
-        """Begin to measure if the files have changed. Raises OSError if the last measurement could not list them."""
+        """Begin a measurement in the background if the files' sizes `on_disk` have changed since the last one began,
+        unless one is running or the pause after it has not ended. Raises OSError if the last measurement could not list
+        the files."""
         if not self.idle:
             return
         job = self._job
@@ -100,7 +102,8 @@ class BlobSizes:
 
 
 def _scaled(now: int, then: int, uncompressed_then: int) -> int:
-    """Estimate the uncompressed size of `now` bytes on disk, given that `then` bytes were `uncompressed_then`."""
+    """Estimate the uncompressed size of `now` bytes on disk, given that an earlier measurement found `then` bytes on
+    disk and `uncompressed_then` without compression."""
     if now >= then:
         return uncompressed_then + now - then
     return uncompressed_then * now // then

@@ -93,8 +93,8 @@ class PinnedCopy:
 @contextmanager
 def isolated(path: Path, fd: int) -> Iterator[Path]:
     """Provide a temporary directory that holds only the data file that is open as `fd`. The store's owner may have
-    deleted that file from `path`. The directory is named like a pinned copy. Without /proc, the file is copied instead
-    of linked."""
+    deleted that file from `path`. The directory is named like that of a PinnedCopy, so `remove_pinned` removes it after
+    a crash. Without /proc, the file is copied instead of linked."""
     directory = _new_directory(path.parent)
     try:
         if exists(_DESCRIPTORS):
@@ -119,6 +119,7 @@ def _new_directory(store: Path) -> Path:
 
 
 def remove_pinned(store: Path, pid: str = "*") -> None:
-    """Remove the pinned copies of a process that has ended, or those of all processes."""
+    """Remove the store's view.PID.N directories (see PinnedCopy): those of process `pid`, which must have ended, or by
+    default those of all processes."""
     for path in store.glob(f"view.{pid}.*"):
         shutil.rmtree(path, ignore_errors=True)

@@ -3,6 +3,9 @@
 A cursor that hits a damaged block or many deletion markers only looks exhausted, so every iteration ends with `resume`.
 rocksdict's value iterator is slightly faster, but it cannot report a disk error and would end a scan silently.
 
+RocksDB keeps a *deletion marker* for each deleted row until it compacts that row's files. A cursor can be set to *stop*
+after many markers in a row, so that its handle can find a faster way past them.
+
 An iterator advances only when the next row is requested, because very many markers can follow the last row that is
 needed. `targets` looks up the target of a reference (storage.engine.references), as of the cursor's creation. Without
 it, values are returned as they are stored. `handle` owns the cursor (storage/engine/rocks_handles.py). Pure.
@@ -49,8 +52,8 @@ class Cursor:
         return False
 
     def check(self) -> None:
-        """Raise OSError if an error ended the iteration. Only for a cursor that cannot have
-        stopped at deletion markers."""
+        """Raise OSError if an error ended the iteration. Call it only for a cursor that cannot have stopped at deletion
+        markers."""
         stopped = self.has_stopped()
         assert not stopped
 
@@ -138,7 +141,8 @@ class Keys:
 
 
 class RowProbe:
-    """Implements storage.engine.base.Probe, starting at the cursor's position."""
+    """A cursor that reports a stop at deletion markers to its caller instead of resuming. It starts at the position of
+    `cursor`. Implements storage.engine.base.Probe."""
 
     def __init__(self, cursor: Cursor, handle: Handle) -> None:
         self._cursor = cursor
@@ -168,8 +172,8 @@ class RowProbe:
 class RowValues:
     """Returns the values from the cursor's position on, in batches. Implements storage.engine.base.Values.
 
-    Fetching the keys too would take a third longer. Resuming needs a key, so only a cursor over `k` rows, whose values
-    contain their keys, may stop at deletion markers.
+    Fetching the keys too would take a third longer. But resuming after a stop at deletion markers needs the last key.
+    So the cursor may be one that stops only if it reads `k` rows, whose values are KeyValues and contain their keys.
     """
 
     def __init__(self, cursor: Cursor, handle: Handle, targets: Lookup | None) -> None:

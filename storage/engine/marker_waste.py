@@ -1,8 +1,9 @@
 """Decides when a range is compacted because its deletion markers slow down scans.
 
-Gaps (storage/engine/gaps.py) do not help where live rows and markers alternate. Only a compaction removes markers, and
-its cost depends on the files around them. So a range is compacted once scans have wasted a fixed share of that cost in
-it. Ranges that no one reads are left to RocksDB's own compactions. Pure.
+RocksDB keeps a *marker* for each deleted row, and a scan steps over each of them. Seeking past known empty ranges
+(storage/engine/gaps.py) does not help where live rows and markers alternate. Only a compaction removes markers, and its
+cost depends on the files around them. So a range is compacted once scans have wasted a fixed share of that cost in it.
+Ranges that no one reads are left to RocksDB's own compactions. Pure.
 """
 
 from __future__ import annotations
@@ -33,8 +34,9 @@ class MarkerWaste:
         self._has_grown = False
 
     def add(self, start: bytes, end: bytes, bound: bytes, seconds: float) -> None:
-        """Record that deletion markers in [start, end) have cost a scan `seconds`.
-        `bound` is the end of the scan's range."""
+        """Record that deletion markers in [start, end) have cost a scan `seconds`. `bound` is the end of the whole
+        range that the scan reads. The waste of all scans with the same `bound`, such as the pages of one list, is added
+        up."""
         known = self._ranges.get(bound, Range(0.0, start, end))
         self._ranges[bound] = Range(known.seconds + seconds, min(known.start, start), max(known.end, end))
         self._has_grown = True

@@ -4,6 +4,9 @@ Each hand-over of a lock sorts its waiters six times on three members, and Rocks
 sort needs for it. A range of `k` rows is loaded at its second scan for briefs or keys, and every write then updates it.
 So it always equals the store, and dropping it only costs time.
 
+A `k` row holds a key's latest KeyValue or, if that is large, a *reference* to it (storage.engine.references). A *brief*
+is such a KeyValue's metadata without the value (storage.key_values).
+
 A program with many locks scans each of them too rarely for that. But they usually share a *parent*, the prefix up to
 the preceding slash, which has few rows at any time. That is then loaded, and serves every range within it. Pure.
 """
@@ -27,8 +30,8 @@ PARENT_BYTES = 128 << 10
 RETRY_SCANS = 10_000
 """The number of scans after which a range that was too large is tried again."""
 IDLE_ROWS = 20_000
-"""The number of rows written without a scan of a cached range after which the range is dropped, because each write must
-be compared with it."""
+"""How many rows can be written to the store after the last scan of a cached range before that range is dropped. An
+unused range is not free, because every written row is compared with its bounds."""
 _ROW_BYTES: Final = 160
 _BOUND_BYTES_MAX: Final = 4096
 
@@ -57,7 +60,7 @@ class CachedRange:
             self.size += _ROW_BYTES + len(key) + len(value)
 
     def part(self, start: bytes, end: bytes) -> CachedRange:
-        """The rows of a range within this one, only for reading."""
+        """The rows of [start, end), which must lie within this range. The result must not be modified."""
         if start == self.start and end == self.end:
             return self
         part = CachedRange(start, end)
@@ -146,8 +149,8 @@ def _loaded(start: bytes, end: bytes, rows: Iterator[tuple[bytes, bytes]], bytes
 
 
 class CachedRows:
-    """Iterates over a cached range as it was at the iterator's creation,
-    with briefs for references. Implements storage.engine.base.Rows."""
+    """Iterates over a cached range as it was at the iterator's creation, with briefs in place of references. Implements
+    storage.engine.base.Rows."""
 
     def __init__(self, cached: CachedRange, targets: Lookup | None) -> None:
         self._keys = cached.keys.copy()

@@ -3,7 +3,9 @@
     written    k key -> KeyValue                  r position -> head, KeyValue
     stored     k key -> r position, description   r position -> head, KeyValue
 
-The description (storage.key_values) gives the key's metadata without a read of its value. Format 5 has none.
+A `k` row has a key's latest KeyValue, and an `r` row has one change (storage.row_keys). The *description* gives the
+key's metadata without a read of its value. Store format 5 has none. With the key, it makes a *brief*: a KeyValue
+without its value (storage.key_values).
 
 The engine on disk resolves a reference on every read that does not ask for briefs. So the keyspace, the hashes and the
 backups see the same rows either way, and members need not agree on which rows are references. A KeyValue never begins
@@ -77,8 +79,8 @@ def briefly(row: bytes, stored: bytes, targets: Lookup) -> bytes:
 
 
 def resolve_all(rows: Sequence[bytes], values: list[bytes | None], targets: Lookup, brief: bool) -> None:
-    """Replace each reference in `values` by its KeyValue or, with `brief`, by the result of `briefly`. `rows` are the
-    keys of the values."""
+    """Replace each reference in `values`, in place, by its KeyValue. With `brief`, a reference that has a description
+    is replaced by a brief instead. `rows` are the keys of the values."""
     for at, stored in enumerate(values):
         if stored is not None and is_reference(stored):
             values[at] = briefly(rows[at], stored, targets) if brief else resolved(rows[at], stored, targets)
@@ -109,8 +111,8 @@ def shared(batch: Batch, described: bool) -> Batch:
 
 
 def cursor_row(described: bool) -> bytes:
-    """The key of the row that holds the cursor of `convert`. The formats with and without descriptions
-    each have their own."""
+    """The key of the row that records how far `convert` has come. `described` says whether the store's references have
+    descriptions; the two conversions each have their own row."""
     return row_keys.DESCRIBING if described else row_keys.SHARING
 
 
@@ -120,8 +122,13 @@ def convert(
     get: Lookup,
     described: bool,
 ) -> Batch:
-    """The batch for one step of converting large `k` rows and references from an earlier format. `stored` yields the
-    unresolved rows from the last step's cursor on. The batch includes the new cursor, and changes no visible row."""
+    """Build the batch for one step of converting the rows of an earlier format: a large `k` row becomes a reference,
+    and with `described`, each reference gets a description. The batch includes the new cursor, and changes no visible
+    row.
+
+    `stored` yields the unresolved `k` rows from the last step's cursor on. `first` returns the first row of a range,
+    and `get` looks up a row.
+    """
     batch = Batch()
     size = 0
     for count, (row, kv) in enumerate(stored):

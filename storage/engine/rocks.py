@@ -114,6 +114,8 @@ class RocksEngine:
 
     @classmethod
     def _view(cls, path: Path, *, has_owner: bool) -> RocksEngine:
+        """Make one attempt to open a view. `has_owner` says that another process may be writing the store. If it also
+        has blob files, the view reads a PinnedCopy, so that the owner cannot delete them under it."""
         options = store_options()
         options.create_if_missing(False)
         options.set_advise_random_on_open(False)  # a backup reads blob files in order, and needs the kernel's readahead
@@ -137,15 +139,15 @@ class RocksEngine:
 
     @classmethod
     def for_import(cls, path: Path) -> RocksEngine:
-        """A new store that is filled by many large batches and hardly read meanwhile. The memtables take up to
-        MEMTABLES_MAX * SIZES.import_memtable."""
+        """Create a store that is tuned to be filled by many large batches, and hardly read meanwhile. The memtables
+        take up to MEMTABLES_MAX * SIZES.import_memtable."""
         engine = cls(path, import_options(), value_cache_bytes=0)
         engine._manifest_limit = None
         return engine
 
     @classmethod
     def for_small_disk(cls, path: Path) -> RocksEngine:
-        """A new store that is filled once, and takes as little space as possible meanwhile."""
+        """Create a store that is to be filled once, and that takes as little disk space as possible meanwhile."""
         engine = cls(path, value_cache_bytes=0)
         engine._set_options(rocks_options.compaction_options(engine.disk, is_short=True))
         return engine
@@ -234,7 +236,7 @@ class RocksEngine:
     def _reopen(self) -> None:
         """Flush, close and open the store. After an OSError, the engine is unusable.
 
-        No row changes, so the caches and gaps stay valid.
+        No row changes, so the caches and the known empty ranges (storage/engine/gaps.py) stay valid.
         """
         _translated(lambda: self._db.flush(True))
         _translated(self._db.close)
@@ -245,7 +247,8 @@ class RocksEngine:
         self._set_options({"disable_auto_compactions": "false", **self._changed_options})
 
     def _stored(self, key: bytes) -> bytes | None:
-        """The value of a row as it is stored, without resolving a reference."""
+        """The value of a row as it is stored. A reference to a large value (storage.engine.references) is not
+        resolved."""
         try:
             value: bytes | None = self._db.get(key)
         except Exception as error:
@@ -271,7 +274,8 @@ class RocksEngine:
         return values
 
     def _targets(self, start: bytes, end: bytes) -> Lookup | None:
-        """The result of `targets`, or None if [start, end) has no `k` rows and therefore no references."""
+        """The function that resolves the references to large values in a scan of [start, end), or None if that range
+        can have none. Only `k` rows, which hold the keys' latest values, can be references."""
         return None if end <= row_keys.LATEST or start >= row_keys.LATEST_END else self.targets()
 
     def targets(self) -> Lookup | None:
@@ -288,7 +292,7 @@ class RocksEngine:
         return self._ranges.get(start, end, self._stored_rows)
 
     def _stored_rows(self, start: bytes, end: bytes) -> Rows:
-        """The rows of [start, end) as they are stored, without resolving references."""
+        """The rows of [start, end) as they are stored. References to large values are not resolved."""
         handle = self._cursor(start, end)
         return Pairs(handle.cursor, handle, None)
 
@@ -337,12 +341,15 @@ class RocksEngine:
         self.on_write(len(batch.rows), time.perf_counter() - began)
 
     def share_values(self, format: int) -> None:
-        """Begin to write references and blob files, in the layout of `format`. Raises OSError.
+        """Begin to store each large value only once: in a blob file, with a reference in its key's row
+        (storage.engine.references). `format` selects the layout (storage.formats). Raises OSError.
 
-        The first call flushes, so that after any crash a store that has either also has the format that says so.
-        Descriptions need no flush: they are in later batches than their format. Compression does not wait for one,
-        because all members would stall at once and a full disk would fail it. A crash before the next flush can thus
-        leave a compressed file in format 6, which only a release that may no longer be started would take for damage.
+        The first call flushes the state row with the new format, so that no crash can leave references or blob files in
+        a store whose format denies them. The later formats need no flush. The references of format 6, which include
+        metadata, are in later batches than that format's state row. The compression of format 7 does not wait for a
+        flush, because all members would stall at once and a full disk would fail it. A crash before the next flush can
+        thus leave a compressed file in format 6. Only releases that may no longer be started in this cluster would take
+        it for damage.
         """
         if not self._shares:
             self.flush()
@@ -401,7 +408,8 @@ class RocksEngine:
             options = self._unlogged_now if self._wait_while_stopped() else self._unlogged
 
     def _wait_while_stopped(self) -> bool:
-        """Wait for the end of a write stop, at most STOP_RETRY_SECONDS. Returns False if there was none."""
+        """Wait while RocksDB has stopped all writes, for at most STOP_RETRY_SECONDS. Returns False if writes were not
+        stopped."""
         stopped = False
         deadline = time.monotonic() + STOP_RETRY_SECONDS
         while self._db.property_int_value("rocksdb.is-write-stopped"):
@@ -463,9 +471,11 @@ class RocksEngine:
         return self._compactions.defragmented()
 
     def check(self) -> int:
-        """Check for background errors, and return how many compactions have run out of space since the last call. Call
-        this regularly. Raises the error of an automatic flush or compaction that has stopped the store,
-        or of a reopening."""
+        """Check for background errors, and raise the size limit of MANIFEST if necessary, which reopens the store.
+        Returns how many compactions have run out of space since the last call. Call this regularly.
+
+        Raises the error of an automatic flush or compaction that has stopped the store, or that of the reopening.
+        """
         failed = self._compactions.check()
         self._fit_manifest()
         return failed

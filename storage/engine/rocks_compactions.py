@@ -42,8 +42,8 @@ from storage.failpoint import hit
 from storage.sizes.disk import COMPACTION_BYTES, REWRITE_BYTES_MAX, DiskSizes
 
 DEFRAGMENTED_SHARE = 32
-"""The garbage that a defragmentation may leave, as a divisor of the live size. Removing that rest would mean rewriting
-all older files."""
+"""The divisor that limits the garbage left by a defragmentation: it may leave one part in this many of the live size.
+Removing that rest would mean rewriting all older blob files."""
 TABLE_TRIES = 3
 """How often a collection tries to compact one table. A table escapes a compaction if it is moved meanwhile, or if
 RocksDB silently refuses for lack of space."""
@@ -83,10 +83,10 @@ class Compactions:
         self._closing = False
         self._is_short = False  # whether disk space is short, so that the options for small compactions apply
         self._suspended = False
-        self._tables_fit = True  # into the free space; `_is_short` lasts until they also fit uncompressed
+        self._tables_fit = True  # whether a rewrite of the tables fits into the free space
         self._errors_checked = 0
         self.waste = MarkerWaste()
-        self._overhead = 0  # by how much the live values exceed the store's data when all garbage is counted
+        self._overhead = 0  # by how much the live values exceeded the store's data at the last full count of garbage
         self._measured_bytes = 0  # the size of the table files at the last measurement
         self._raw_bytes = 0  # the uncompressed size of their rows
         self._mean_key_bytes = 0
@@ -157,6 +157,8 @@ class Compactions:
         return sum(keys) + len(keys) * manifest.TABLE_BYTES + self._property("num-blob-files") * manifest.BLOB_BYTES
 
     def rewriting_bytes(self) -> int:
+        """The disk space of the data files that are not part of the store: unfinished ones, and replaced ones that are
+        still in use."""
         size = 0
         for path in data_files(Path(self._db.path())):
             with suppress(FileNotFoundError):
@@ -173,7 +175,7 @@ class Compactions:
             spare = free_bytes + self.rewriting_bytes() - self._reserve_bytes
             needed = self.table_bytes()
             self._tables_fit = spare >= min(needed, COMPACTION_BYTES)
-            if self._is_short:  # the usual compactions would decompress the upper levels
+            if self._is_short:  # stay short until the tables fit uncompressed, as normal compactions would write them
                 needed += self.saved_table_bytes()
             is_short |= spare < min(needed, COMPACTION_BYTES)
             is_suspended = is_short and spare < largest_compaction(self._db.live_files(), self._disk.step_bytes)
@@ -221,6 +223,8 @@ class Compactions:
         return True
 
     def _run_defragment(self, compresses: bool) -> None:
+        """Compact all tables, and then rewrite blob files until little garbage remains. With `compresses`, the
+        uncompressed blob files are rewritten too. Runs in the compaction thread."""
         self._interrupted = False
         self._compact_all()
         last = self._last_to_collect((self.blob_bytes().live + self.table_bytes()) // DEFRAGMENTED_SHARE)
@@ -254,13 +258,14 @@ class Compactions:
         return self._collection is not None
 
     def _begin_collection(self, data_bytes: int) -> None:
-        """Start to collect blob garbage if there is too much, or to count it first if RocksDB's count
-        is far too low."""
+        """Start a collection if the blob files have too much garbage. If they are far larger than the store's
+        `data_bytes` and the known garbage explain, start to compact all tables instead, which makes RocksDB count the
+        rest."""
         blobs = self.blob_bytes()
         if not blobs.total:
             return
         uncompressed = self.uncompressed_blob_bytes().live
-        on_disk = blobs.live / uncompressed if uncompressed else 1.0  # for each byte of data
+        on_disk = blobs.live / uncompressed if uncompressed else 1.0  # bytes on disk for each byte of data
         self._overhead = min(self._overhead, max(0, uncompressed - data_bytes))
         uncounted = (uncompressed - data_bytes - self._overhead) * on_disk
         waste = blob_garbage.waste(self._property("num-blob-files"), blobs.total, blobs.total - blobs.live)
@@ -300,7 +305,8 @@ class Compactions:
             self._collect_after = time.monotonic() + RETRY_SECONDS
 
     def _count_garbage(self, data_bytes: int) -> None:
-        """Compact all tables, so that RocksDB counts all dead values as garbage."""
+        """Compact all tables, so that RocksDB counts all dead values as garbage. Then record by how much the live
+        values still exceed `data_bytes`, so that this excess is not taken for uncounted garbage again."""
         self._compact_all()
         self._blob_sizes.wait()
         self._overhead = max(0, self.uncompressed_blob_bytes().live - data_bytes)
@@ -313,7 +319,9 @@ class Compactions:
         return blob_garbage.last_to_collect(self.listing().files, tolerated)
 
     def _collect_upto(self, last: int) -> None:
-        """Rewrite the blob files up to this number, a few at a time."""
+        """Rewrite the blob files up to number `last`, a few at a time, by compacting the tables that refer to them.
+        Ends early if a defragmentation is waiting or the store is closing. Raises OSError, with ENOSPC if a table
+        repeatedly fails to be rewritten."""
         if not last:
             return
         files, oldest = self.listing()
@@ -375,8 +383,9 @@ class Compactions:
 
 
 def largest_compaction(tables: list[dict[str, Any]], step_bytes: int) -> int:
-    """The most bytes that one compaction rewrites while space is short: level 0, or a table with those that it overlaps
-    in the next level. The latter may take `step_bytes` of the reserve, which are not counted."""
+    """The disk space that the largest single compaction of `tables` needs while space is short. That is the size of
+    level 0 or, if larger, of a table together with those that it overlaps in the next level. `step_bytes` is subtracted
+    from the latter, because it may use that much of the disk's reserve."""
     levels = sorted({table["level"] for table in tables} - {0})
     largest = sum(table["size"] for table in tables if table["level"] == 0)
     for level, below in pairwise(levels):

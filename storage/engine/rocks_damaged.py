@@ -52,7 +52,8 @@ class Table(NamedTuple):
 
 
 class DamagedStore:
-    """Reads the damaged store in `path`, which no process may write meanwhile. References are not resolved.
+    """Reads the damaged store in `path`, which no process may write meanwhile. Values are returned as they are
+    stored, so references to large values (storage.engine.references) are not resolved.
 
     Args:
       scratch: an existing directory for temporary files.
@@ -157,8 +158,12 @@ class DamagedStore:
             start = hole.end
 
     def _end_of_hole(self, start: bytes, end: bytes) -> bytes:
-        """A key above `start` at which a scan can begin, or `end`. Keys are taken as numbers, for an exponential and
-        then a binary search. A seek fails up to the last key of a damaged block."""
+        """Find where the unreadable range that begins at `start` ends: a key at which a scan can begin, or `end` if
+        there is none.
+
+        A seek fails for every key up to the last one of a damaged block. So keys are treated as numbers, and seeks are
+        tried in an exponential and then a binary search.
+        """
         width = min(len(start) + 32, SEARCH_BYTES_MAX)
         low, limit = (int.from_bytes(key[:width].ljust(width, b"\0"), "big") for key in (start, end))
 

@@ -54,8 +54,9 @@ class CursorHandle:
         self.cursor.raw.seek(self._position)
 
     def resume(self, last: bytes | None) -> bool:
-        """Move a stopped cursor to the next row, and record the gap and the wasted time. Returns whether there is such
-        a row. See storage.engine.cursors.Handle."""
+        """Move a cursor that has stopped at deletion markers to the next row. The range that it skips is recorded as
+        empty, and the time that this took as wasted. Returns False if the scan has no more rows. `last` is the last key
+        that the cursor had since its seek."""
         if not self.cursor.has_stopped():
             return False
         start = self._position if last is None else last + b"\0"
@@ -152,7 +153,8 @@ class Handles:
         return handle
 
     def probe(self, start: bytes, end: bytes) -> CursorHandle:
-        """A cursor that stops at markers and is never resumed, so it needs neither gaps nor a twin."""
+        """A cursor that stops after MARKERS_MAX deletion markers and is never resumed. It therefore needs no twin, and
+        does not use the known gaps."""
         options = ReadOptions()
         options.set_max_skippable_internal_keys(MARKERS_MAX)
         return self.cursor(start, end, options)
@@ -164,7 +166,8 @@ class Handles:
         return Cursor(self._db.iter(options), options)
 
     def first_key(self, start: bytes, end: bytes) -> bytes | None:
-        """The first key in [start, end) now. Only the parts between the gaps are read."""
+        """The first key in [start, end) in the store's current state, or None. The gaps, which are known to have no
+        rows, are skipped."""
         while (start := self.gaps.skip(start)) < end:
             stop = self.gaps.next_start(start, end)
             handle = self.cursor(start, stop)

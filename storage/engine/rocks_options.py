@@ -12,7 +12,8 @@ from storage.sizes.disk import DiskSizes
 from storage.sizes.memory import SIZES
 
 FIRST_OPTIONS = Path(__file__).with_name("rocksdb")
-"""A directory with the options that rocksdict can't set, in the form in which RocksDB keeps them."""
+"""A directory with an OPTIONS file of RocksDB, from which `store_options` starts. It holds the options that rocksdict
+has no setter for."""
 MEMTABLES_MAX = 2
 OPEN_FILES_MAX = 1024
 """The most tables and blob files that RocksDB keeps open: enough for about 15 GB of large values. Beyond that, reads
@@ -84,7 +85,8 @@ def store_options(disk: DiskSizes | None = None) -> Options:
 
 
 def _table_bytes(disk: DiskSizes) -> int:
-    """The size of a new table below level 0. A compaction rewrites whole tables, so they must fit into the reserve."""
+    """The size of a new table below level 0. A compaction rewrites whole tables, so on a small disk they must fit into
+    the space that is kept free (DiskSizes.reserve_bytes)."""
     return disk.step_bytes if disk.is_small else TABLE_BYTES
 
 

@@ -1,8 +1,9 @@
-"""Keeps the large values that were read last, because a read from a blob file takes half of the time of a list:
-a second lookup, a system call, and a checksum that RocksDB computes without the CPU's help.
+"""Caches the large values that were read last. A read from a blob file needs a second lookup, a system call, and a
+checksum that RocksDB computes without the CPU's help. That is half of the time of a range read over such values.
 
-The key is a reference (storage.engine.references). Its target never changes, and no position is used twice while the
-store is open, so an entry is never wrong. A replaced value stays until it is evicted. Pure.
+The cache's key is a *reference*: the key of the history row that holds the value (storage.engine.references). That row
+never changes, and its key is not used twice while the store is open, so an entry is never wrong. A replaced value stays
+until it is evicted. Pure.
 """
 
 from __future__ import annotations
